@@ -140,6 +140,7 @@ export class ApplyPool {
       if (this.#queue.length === 0) return;
       if (!this.#running.has(session) && !this.#lent.has(session)) void this.#run(session, this.#queue.shift()!);
     }
+    if (this.#queue.length > 0) void this.#grow();
   }
 
   /**
@@ -162,7 +163,6 @@ export class ApplyPool {
       this.#lent.delete(session);
       this.#next();
     }
-    if (this.#queue.length > 0) void this.#grow();
   }
 
   /** One more session, for what waits. Where PostgreSQL has no room for it, it goes on with those that are there. */
