@@ -1,6 +1,7 @@
 import type { ClientBase } from 'pg';
 import { mayNameByOid, mentionsLocks, releasesWhatItTakes, wordsOf, type HiddenLocks } from '../sql/advisory.ts';
 import type { SessionDependence } from '../sql/names.ts';
+import { RememberedAnswers } from './remembered-answers.ts';
 import { SESSION_DEPENDENCE } from './sql/session-state.ts';
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
 
@@ -106,10 +107,11 @@ interface CallRow {
 }
 
 /** Reads what the database's functions and views say about themselves. To be repeated after DDL. */
-export async function loadSafety(client: ClientBase): Promise<FunctionSafety> {
-  const functions = (await client.query<FunctionRow>(FUNCTIONS)).rows;
+export async function loadSafety(client: ClientBase, known = new RememberedAnswers(client)): Promise<FunctionSafety> {
+  await known.refresh();
+  const functions = await known.ask<FunctionRow>(FUNCTIONS, 'functions');
   const volatileNames = closeOverBodies(functions);
-  const calls = (await client.query<CallRow>(CALLS)).rows;
+  const calls = await known.ask<CallRow>(CALLS, 'callers');
   const unsafe = await unsafeFunctions(client, functions, volatileNames, calls);
   const tainted = closeOverViews(calls, unsafe);
   return {
@@ -117,14 +119,17 @@ export async function loadSafety(client: ClientBase): Promise<FunctionSafety> {
     volatileOperators: await namesOf(client, tainted, 'operator'),
     volatileTypes: await namesOf(client, tainted, 'type'),
     taintedRelations: await namesOf(client, tainted, 'relation'),
-    hiddenAdvisory: await loadHiddenAdvisory(client, calls),
-    hidesLocks: (await client.query<{ hides: boolean }>(HIDES_LOCKS)).rows[0].hides,
+    hiddenAdvisory: await loadHiddenAdvisory(client, known, calls),
+    hidesLocks: (await known.ask<{ hides: boolean }>(HIDES_LOCKS, 'functions', 'callers'))[0].hides,
     dependsOnSession: await loadSessionDependence(client),
   };
 }
 
 async function loadSessionDependence(client: ClientBase): Promise<SessionDependence | undefined> {
-  const { rows } = await client.query<{ names: string[] | null; of_user: boolean }>(SESSION_DEPENDENCE);
+  const { rows } = await client.query<{ names: string[] | null; of_user: boolean }>({
+    name: 'session dependence',
+    text: SESSION_DEPENDENCE,
+  });
   const [{ names, of_user: ofUser }] = rows;
   return names === null ? undefined : { names, ofUser };
 }
@@ -146,9 +151,13 @@ WHERE d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.classid <> 
   )`;
 
 /** Functions that call one of PostgreSQL's for advisory locks, or one another that does, and views over them. */
-async function loadHiddenAdvisory(client: ClientBase, calls: readonly CallRow[]): Promise<HiddenLocks> {
+async function loadHiddenAdvisory(
+  client: ClientBase,
+  known: RememberedAnswers,
+  calls: readonly CallRow[],
+): Promise<HiddenLocks> {
   type Row = { readonly name: string; readonly body: string };
-  const { rows } = await client.query<Row>(LOCKING_FUNCTIONS);
+  const rows = await known.ask<Row>(LOCKING_FUNCTIONS, 'functions');
   const functions = closeOverNames(rows);
   const bodies = wholeBodies(rows, functions);
   const those = (which: (body: string) => boolean): Set<string> =>
@@ -182,6 +191,7 @@ async function namesOf(
 ): Promise<Set<string>> {
   const [catalog, column] = CATALOGS[source];
   const oids = [...owners].filter((owner) => owner.startsWith(`${source} `)).map((owner) => owner.split(' ')[1]);
+  if (oids.length === 0) return new Set();
   const { rows } = await client.query<{ name: string }>(
     `SELECT DISTINCT ${column} AS name FROM pg_catalog.${catalog} WHERE oid = ANY ($1::oid[])`,
     [oids],
@@ -192,6 +202,7 @@ async function namesOf(
 /** Names of what mentions a lock function, one of `names`, or another of these. */
 function closeOverNames(bodies: readonly { readonly name: string; readonly body: string }[]): Set<string> {
   const found = new Set<string>();
+  if (!bodies.some(({ body }) => mentionsLocks(body))) return found;
   const words = bodies.map(({ name, body }) => ({ name, locks: mentionsLocks(body), words: new Set(wordsOf(body)) }));
   for (let before = -1; before !== found.size;) {
     before = found.size;

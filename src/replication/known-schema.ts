@@ -1,3 +1,4 @@
+import { RememberedAnswers } from '../catalog/remembered-answers.ts';
 import { loadSafety } from '../catalog/safety.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import type { SafetyNames } from '../sql/names.ts';
@@ -15,6 +16,7 @@ export interface KnownSchemaOptions {
 /** What is known of one database's schema, and the transactions that make it out of date. */
 export class KnownSchema {
   readonly #options: KnownSchemaOptions;
+  readonly #answers: RememberedAnswers;
   /** Transactions that change the schema, until they are committed here. */
   readonly #ddl = new Set<Gid>();
   readonly #committingDdl = new Set<Gid>();
@@ -25,11 +27,12 @@ export class KnownSchema {
 
   constructor(options: KnownSchemaOptions) {
     this.#options = options;
+    this.#answers = new RememberedAnswers(options.control);
   }
 
   /** To be called once, before anything is committed. */
   async read(): Promise<void> {
-    this.#safety = await loadSafety(this.#options.control);
+    this.#safety = await loadSafety(this.#options.control, this.#answers);
   }
 
   get safety(): SafetyNames {
@@ -72,7 +75,7 @@ export class KnownSchema {
     let seen: number;
     do {
       seen = this.#changes;
-      const found = await loadSafety(control);
+      const found = await loadSafety(control, this.#answers);
       const isSettled = seen === this.#changes && this.#committingDdl.size === 0;
       this.#safety = isSettled ? found : { ...found, changingSince: this.#safety.changingSince };
     } while (seen !== this.#changes && !isClosed());

@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type pg from 'pg';
+import { RememberedAnswers } from '../../src/catalog/remembered-answers.ts';
 import { loadSafety } from '../../src/catalog/safety.ts';
 import { installedBin, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
@@ -126,5 +127,26 @@ describe.each(servers)('function safety on $name', ({ bin }) => {
       expect(await depends(columns), columns).toBe(true);
     }
     await other.end();
+  });
+
+  it('finds the same with the answers that it has remembered, whatever has changed since', async () => {
+    const known = new RememberedAnswers(client);
+    let before = await loadSafety(client, known);
+    for (const change of [
+      'ALTER FUNCTION pure VOLATILE',
+      'ALTER VIEW v_wild RENAME TO v_renamed',
+      'CREATE VIEW v_new AS SELECT wild(1)',
+      'CREATE OR REPLACE VIEW v_new AS SELECT 1 AS wild',
+      'ALTER DOMAIN plain ADD CHECK (wild(VALUE) > 0)',
+      'CREATE TABLE guarded (x int); CREATE POLICY p ON guarded USING (wild(x) > 0)',
+      'CREATE OPERATOR ##- (FUNCTION = wild2, LEFTARG = int, RIGHTARG = int)',
+      'DROP FUNCTION "Quoted"',
+    ]) {
+      await client.query(change);
+      const now = await loadSafety(client, known);
+      expect(now, change).toEqual(await loadSafety(client));
+      expect(now, change).not.toEqual(before);
+      before = now;
+    }
   });
 });

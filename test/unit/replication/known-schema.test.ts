@@ -7,9 +7,10 @@ import type { Gid } from '../../../src/runtime/ids.ts';
 
 it('looks at the schema once for all that changed during the look before', async () => {
   let looks = 0;
-  const query = (sql: string) => {
+  const query = (asked: string | { text: string }) => {
+    const sql = typeof asked === 'string' ? asked : asked.text;
     if (sql === SESSION_DEPENDENCE) looks += 1;
-    return Promise.resolve({ rows: /AS hides|AS names/.test(sql) ? [{ hides: false, names: null }] : [] });
+    return Promise.resolve({ rows: /AS hides|AS names|AS callers/.test(sql) ? [{ hides: false, names: null }] : [] });
   };
   const schema = new KnownSchema({
     control: { query } as unknown as ControlClient,
