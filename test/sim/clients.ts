@@ -160,10 +160,12 @@ class Client {
     this.#gid = gid;
     this.committing = true;
     world.oracle.begun(gid, [...backend.tx.writes.values()]);
+    const held = serializable === undefined && world.rng.chance(world.settings.held);
+    if (held) this.#hold(gid, backend);
     if (serializable !== undefined) world.oracle.begunSerializable(gid, this.#node.id, serializable.seen);
     world.count('commits asked for');
     this.#node.feed({
-      ...{ type: 'begin', gid, database: 'app', everywhere: this.#everywhere },
+      ...{ type: 'begin', gid, database: 'app', everywhere: this.#everywhere, held },
       serializable: term,
     });
     const command = (reply: Reply<Tx>): void => {
@@ -171,7 +173,8 @@ class Client {
         postgres.abort(backend);
         return reply({ ok: false, sqlstate: '23503' });
       }
-      postgres.prepare(backend, gid, reply);
+      if (held) postgres.hold(backend, gid, reply);
+      else postgres.prepare(backend, gid, reply);
     };
     const life = this.#life;
     this.#preparing = true;
@@ -184,6 +187,21 @@ class Client {
       this.#preparing = false;
       if (this.#answered) this.#end();
     });
+  }
+
+  /** Something that PostgreSQL does not prepare. The proxy notices some time later that the session is gone. */
+  #hold(gid: Gid, backend: Backend): void {
+    const { world, replica, process } = this.#node;
+    world.count('held by their sessions');
+    world.oracle.held.add(gid);
+    replica.hold(gid, backend);
+    backend.gone = () =>
+      world.loop.in(process, world.rng.wait(5), () => {
+        if (replica !== this.#node.replica) return;
+        replica.letGo(gid);
+        const error = { sqlstate: '57P01', message: 'the session is gone' };
+        this.#node.feed({ type: 'lost', gid, error });
+      });
   }
 
   answer(outcome: CoordinatorOutcome): void {
@@ -238,9 +256,12 @@ class Client {
   }
 
   #end(): void {
-    const { postgres } = this.#node;
+    const { postgres, replica } = this.#node;
     const backend = this.#backend;
-    if (backend !== undefined) this.#node.world.loop.in(postgres.process, 0.2, () => postgres.hangUp(backend));
+    // A session that holds its transaction goes on with that, whatever its client was told.
+    const isHeld = this.#gid !== undefined && replica.isHeld(this.#gid);
+    if (backend !== undefined && !isHeld)
+      this.#node.world.loop.in(postgres.process, 0.2, () => postgres.hangUp(backend));
     this.busy = this.committing = this.#answered = false;
     this.#gid = undefined;
     this.think();
@@ -366,6 +387,16 @@ export class Clients {
     const client = this.#node.world.rng.pick(this.#clients);
     const backend = client.pid === undefined ? undefined : this.#node.postgres.backend(client.pid);
     if (client.busy && backend !== undefined) this.#node.postgres.breakConnection(backend);
+  }
+
+  /** The same of one whose session holds a transaction open until its outcome is known. */
+  killHolder(): void {
+    const { postgres, replica, world } = this.#node;
+    const holder = this.#clients.find(({ gid }) => gid !== undefined && replica.isHeld(gid));
+    const backend = holder?.pid === undefined ? undefined : postgres.backend(holder.pid);
+    if (backend?.tx?.held !== true) return;
+    world.count('holders killed');
+    postgres.breakConnection(backend);
   }
 
   /** The connection of a client to the server breaks, and the server goes on with what it was sent: mostly of one that is at PREPARE. */

@@ -130,6 +130,10 @@ const FAULTS: Readonly<Record<string, Fault>> = {
     node.skew += world.rng.pick([-1, 1]) * world.rng.wait(3_600_000);
   },
   'killed backend': (_world, node) => node.clients.killOne(),
+  /** Looked for often, as they hold it for a moment only. */
+  'killed holders': (world, node) => {
+    for (let i = 0; i < 20; i++) world.later(i * world.rng.between(1, 20), () => node.clients.killHolder());
+  },
   /** Looked for often, as PREPARE takes a moment only. */
   'lost connections': (world, node) => {
     for (let i = 0; i < 12; i++) {

@@ -23,6 +23,8 @@ export interface Tx {
   readonly writes: Map<string, Write>;
   readonly locks: Set<string>;
   waiting: Waiter | undefined;
+  /** Its session holds it open until the outcome is known. */
+  held: boolean;
   /** Which of the server's slots has all its changes; see LiveSlot. */
   slot: number;
 }

@@ -31,6 +31,31 @@ const HOME = 'src/cluster/serializable-home.ts';
 /** Each must be caught by some seed, or explained: a fault that nothing notices is a gap in the checks. */
 export const MUTATIONS: readonly Mutation[] = [
   {
+    name: 'proposes what may have taken the rows of a session that is gone',
+    edits: [[COORDINATOR, 'return [...this.#held].some((held) => held !== t && held.order < order);', 'return false;']],
+  },
+  {
+    name: 'commits what only a session holds',
+    edits: [[COORDINATOR, 'if (!repeated && t.held && t.votes.size === 0)', 'if (!repeated && t.held && false)']],
+  },
+  {
+    name: 'writes on without what a lost session had',
+    edits: [
+      [
+        COORDINATOR,
+        'if (isUndecided && orderOf(one) > t.order) this.#abortAll(one, reports.epochEnded);',
+        'if (isUndecided && orderOf(one) < 0) this.#abortAll(one, reports.epochEnded);',
+      ],
+    ],
+  },
+  {
+    name: 'waits for the COMMIT of a session that is gone',
+    edits: [
+      [NODE, "if (this.#coordinator.isLost(gid)) this.#coordinate({ type: 'decided', gid, index });", ''],
+      [COORDINATOR, 'if (t.lost) {', 'if (t.lost && t.index === 0) {'],
+    ],
+  },
+  {
     name: 'commits SERIALIZABLE transactions of a node that does not take them any more',
     edits: [[GUARD, 'return this.#home?.node === node && this.#home.term === term;', 'return true;']],
   },
@@ -160,8 +185,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         COORDINATOR,
-        "if (!repeated && (t.phase !== 'collecting' || this.#missing(t).length > 0)) return;",
-        "if ((!repeated && t.phase !== 'collecting') || this.#missing(t).length > 0) return;",
+        "if (!repeated && (t.phase !== 'collecting' || this.#missing(t).length > 0 || this.#isBehindHeld(t))) return;",
+        "if ((!repeated && t.phase !== 'collecting') || this.#missing(t).length > 0 || this.#isBehindHeld(t)) return;",
       ],
     ],
   },

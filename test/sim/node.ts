@@ -421,7 +421,7 @@ export class SimNode implements Endpoint {
     // A large one comes in pieces, and takes longer than any vote may. Later who waits behind it would not be told from who starves.
     const pieces = this.world.hasFaults && rng.chance(0.02) ? 2 + rng.below(6) : 0;
     if (pieces > 0) this.world.count('decoded in pieces');
-    const alone = pieces > 0 || tx.writes.size > settings.hotKeys + 3;
+    const alone = tx.held || pieces > 0 || tx.writes.size > settings.hotKeys + 3;
     const next = (left: number): void => {
       const latency = pieces === 0 ? rng.wait(settings.decodeLatency) : settings.voteTimeout * rng.between(0.2, 0.8);
       if (pieces > 0) this.world.decodingMuch(latency);

@@ -35,6 +35,8 @@ export class Oracle {
   /** Of two nodes, within a millisecond: which one wins. */
   readonly #lots = new Map<string, number>();
   readonly #announced = new Set<Gid>();
+  /** Those that their sessions hold open: their origin has them, and may lose them. */
+  readonly held = new Set<Gid>();
   readonly #serializable = new Map<Gid, { readonly node: number; readonly seen: LogIndex }>();
   /** The last COMMIT entry with a SERIALIZABLE transaction of each node. */
   readonly #lastSerializable = new Map<number, number>();
@@ -193,6 +195,7 @@ export class Oracle {
   #everyMemberPrepared(index: number, { gid, members: parts }: Commit, members: ReadonlyMap<number, number>): void {
     for (const id of members.keys()) {
       const node = this.#nodes()[id - 1];
+      if (this.held.has(gid) && id === Number(gid.split(':')[2])) continue;
       const names = parts !== undefined && id === Number(gid.split(':')[2]) ? parts : [gid];
       if (!names.every((name) => node.postgres.prepared.has(name)))
         throw new Violation('I2', `the log commits ${gid} at ${index}, and member ${id} has not prepared it`);

@@ -39,6 +39,8 @@ export interface Backend {
   closed: boolean;
   /** Tells the caller of the command under way that the connection broke. */
   broken: () => void;
+  /** The connection is gone, whatever was under way. */
+  gone: () => void;
 }
 
 export type Result<T> = { readonly ok: true; readonly value: T } | { readonly ok: false; readonly sqlstate: string };
@@ -50,6 +52,13 @@ export interface PostgresHooks {
   committed(entry: HistoryEntry): void;
   rolledBack(gid: Gid): void;
   prepared(tx: Tx): void;
+}
+
+/** What waits for the WAL's flush. */
+interface Unfinished {
+  readonly keep: () => void;
+  readonly tx: Tx;
+  readonly end?: () => void;
 }
 
 /** One COMMIT PREPARED of those that an entry of the log takes. */
@@ -82,12 +91,16 @@ export class PostgresModel {
   readonly #committed = new Set<LogIndex>();
   /** Changes of groups of which some are committed. */
   readonly #parts = new Map<LogIndex, Write[]>();
-  #unfinished = new Set<{ readonly keep: () => void; readonly tx: Tx }>();
+  #unfinished = new Set<Unfinished>();
   #finishing = new Set<Gid>();
   readonly #backends = new Set<Backend>();
   readonly #calls = new Set<() => void>();
   #pid = 100;
   slowness = 1;
+  /** How often somebody took the committer's origin to see how far it is: a session that was to commit with it before can't any more. */
+  #looks = 0;
+  /** Sessions that have it, and are committing. */
+  #committingHeld = 0;
 
   constructor(node: number, loop: Loop, rng: Rng, hooks: PostgresHooks) {
     this.process = new Process(`pg${node}`);
@@ -112,6 +125,7 @@ export class PostgresModel {
       orphaned: false,
       closed: !this.process.alive,
       broken: () => undefined,
+      gone: () => undefined,
     };
     this.#backends.add(backend);
     return backend;
@@ -145,7 +159,10 @@ export class PostgresModel {
       backend.busy = true;
       command((result) => {
         backend.busy = false;
-        if (backend.orphaned && backend.sent === 0) this.close(backend);
+        if (backend.orphaned && backend.sent === 0) {
+          this.close(backend);
+          this.#tellGone(backend);
+        }
         answer(result);
       });
     };
@@ -163,6 +180,12 @@ export class PostgresModel {
     backend.orphaned = true;
     this.#loop.in(this.process, hold, () => this.#closeIfIdle(backend));
     backend.broken();
+    this.#tellGone(backend);
+  }
+
+  #tellGone(backend: Backend): void {
+    backend.gone();
+    backend.gone = () => undefined;
   }
 
   #closeIfIdle(backend: Backend): void {
@@ -211,6 +234,7 @@ export class PostgresModel {
       writes: new Map(),
       locks: new Set(),
       waiting: undefined,
+      held: false,
       slot: 0,
     };
     this.slot.begun(tx);
@@ -324,6 +348,45 @@ export class PostgresModel {
     );
   }
 
+  /** Instead of PREPARE: the transaction stays as it is, and its changes can be read. */
+  hold(backend: Backend, gid: Gid, reply: Reply<Tx>): void {
+    const { tx } = backend;
+    if (tx?.state !== 'open') return reply({ ok: false, sqlstate: '25P02' });
+    tx.gid = gid;
+    tx.held = true;
+    this.slot.prepared(tx);
+    this.#hooks.prepared(tx);
+    reply({ ok: true, value: tx });
+  }
+
+  /** False while a session commits with the committer's origin. */
+  takeOrigin(): boolean {
+    if (this.#committingHeld > 0) return false;
+    this.#looks += 1;
+    return true;
+  }
+
+  get looks(): number {
+    return this.#looks;
+  }
+
+  /** The session's own COMMIT, with the committer's origin if nobody has taken that since. */
+  commitHeld(backend: Backend, part: CommitPart, looks: number, reply: Reply<null>): void {
+    const { tx } = backend;
+    if (tx?.state !== 'open' || tx.gid !== part.name || looks !== this.#looks)
+      return reply({ ok: false, sqlstate: '55006' });
+    tx.state = 'preparing';
+    this.#committingHeld += 1;
+    const life = this.process.life;
+    const end = (): void => {
+      if (life === this.process.life) this.#committingHeld -= 1;
+    };
+    this.#sync({ tx, keep: () => this.#commit(tx, part), end }, () => {
+      backend.tx = undefined;
+      reply({ ok: true, value: null });
+    });
+  }
+
   commitPrepared(part: CommitPart, reply: Reply<null>): void {
     const { name } = part;
     const tx = this.#take(name, reply);
@@ -403,7 +466,7 @@ export class PostgresModel {
   }
 
   /** The WAL's flush: a crash before its end keeps the record or loses it. */
-  #sync(unfinished: { readonly keep: () => void; readonly tx: Tx }, then: () => void, backend?: Backend): void {
+  #sync(unfinished: Unfinished, then: () => void, backend?: Backend): void {
     this.#unfinished.add(unfinished);
     const finish = () => {
       const hold = (backend?.heldUntil ?? 0) - this.#loop.now;
@@ -413,6 +476,7 @@ export class PostgresModel {
       }
       if (!this.#unfinished.delete(unfinished)) return;
       unfinished.keep();
+      unfinished.end?.();
       then();
     };
     this.#loop.in(this.process, this.slowness * this.#rng.between(0.2, 1.2), finish);
@@ -457,6 +521,7 @@ export class PostgresModel {
     const unfinished = this.#unfinished;
     this.#unfinished = new Set();
     this.#finishing = new Set();
+    this.#committingHeld = 0;
     // In WAL order, so a prefix is kept.
     let lost = this.#rng.chance(0.4);
     for (const one of unfinished) {
@@ -468,6 +533,7 @@ export class PostgresModel {
       if (backend.tx !== undefined && backend.tx.state !== 'prepared') backend.tx.state = 'gone';
       backend.tx = undefined;
     }
+    for (const backend of this.#backends) this.#tellGone(backend);
     this.#backends.clear();
     this.locks.reset(this.prepared.values());
     for (const tx of this.prepared.values()) tx.waiting = undefined;
@@ -502,10 +568,12 @@ export class PostgresModel {
         one.tx.state = 'gone';
         this.locks.release(one.tx);
       }
+      one.end?.();
       backend.tx = undefined;
     }
     this.close(backend);
     backend.broken();
+    this.#tellGone(backend);
   }
 
   backend(pid: number): Backend | undefined {

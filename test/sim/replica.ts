@@ -5,7 +5,7 @@ import type { DecidedCommit, DueCommit } from '../../src/commit/core/commit-queu
 import type { Gid, LogIndex, NodeId } from '../../src/runtime/ids.ts';
 import { isAtWork, takeCopy } from './copies.ts';
 import type { SimNode } from './node.ts';
-import type { Backend, HistoryEntry, PostgresModel, Reply } from './postgres.ts';
+import { DATABASE, type Backend, type HistoryEntry, type PostgresModel, type Reply } from './postgres.ts';
 import { Violation } from './trace.ts';
 
 interface CatchUp {
@@ -43,6 +43,10 @@ export class Replica {
   readonly #sources = new Set<Gid>();
   readonly #replays = new Map<Gid, Backend>();
   readonly #catchUps = new Map<Gid, CatchUp>();
+  /** Transactions that their sessions hold open. */
+  readonly #held = new Map<Gid, Backend>();
+  /** When the committer's origin was taken. */
+  #origin = 0;
   readonly #troubles: CatchUpTroubles;
   #order: CommitLanes;
   readonly #lanes: { commits: DueCommit[]; committing: boolean }[];
@@ -150,13 +154,15 @@ export class Replica {
     const { life } = postgres.process;
     const backend = this.#connect();
     const look = (reply: Reply<Look>): void => {
-      if (!postgres.terminateBefore(this.#run)) {
+      if (!postgres.terminateBefore(this.#run) || !postgres.takeOrigin()) {
         world.loop.in(postgres.process, 1, () => look(reply));
         return;
       }
       // A server that is ahead of a log that was lost is of no use before the others have sent the log.
       if (postgres.progress.highest > this.#node.raft.durableIndex) return reply({ ok: false, sqlstate: 'log-behind' });
+      this.#origin = postgres.looks;
       const prepared = new Map([...postgres.prepared].map(([gid, tx]) => [gid, tx.database]));
+      for (const gid of this.#held.keys()) prepared.set(gid, DATABASE);
       reply({ ok: true, value: { progress: postgres.progress, prepared, hasSlot: postgres.slot.isThere } });
     };
     postgres.call<Look>(process, backend, look, (result) => {
@@ -167,6 +173,7 @@ export class Replica {
       this.#looks += 1;
       this.#order = new CommitLanes(this.#lanes.length);
       for (const [gid, tx] of postgres.prepared) if (tx.kind === 'client') this.#node.decode(gid, tx);
+      for (const [gid, { tx }] of this.#held) if (tx?.held === true) this.#node.decode(gid, tx);
       const { progress, prepared, hasSlot } = result.value;
       this.#found = progress;
       if (progress.contiguous > this.#lastCommitted || !progress.has(this.#lastCommitted))
@@ -260,7 +267,7 @@ export class Replica {
         const holder = backend?.tx === undefined ? undefined : postgres.locks.holderBefore(backend.tx);
         if (holder === undefined) continue;
         world.count('blocked replays seen');
-        const isNamed = holder.kind === 'replay' || holder.state === 'prepared';
+        const isNamed = holder.kind === 'replay' || holder.state === 'prepared' || holder.held;
         const who = isNamed
           ? ({ type: 'transaction', gid: holder.gid! } as const)
           : ({ type: 'backend', pid: holder.pid, standing: this.#node.clients.standing(holder.pid) } as const);
@@ -289,9 +296,22 @@ export class Replica {
   #commitNext(number: number): void {
     const lane = this.#lanes[number];
     if (lane.committing || this.#stopped || lane.commits.length === 0) return;
-    const batch = lane.commits.splice(0, 4);
-    lane.committing = true;
     const { postgres } = this.#node;
+    lane.committing = true;
+    const [first] = lane.commits;
+    const held = this.#held.get(first.gid);
+    if (held !== undefined) {
+      lane.commits.shift();
+      this.#commitHeld(held, first, (isDone) => {
+        lane.committing = false;
+        // As LocalReplica does when a commit fails.
+        if (!isDone) this.onServerGone(this.#life);
+        this.#commitNext(number);
+      });
+      return;
+    }
+    const until = lane.commits.findIndex(({ gid }) => this.#held.has(gid));
+    const batch = lane.commits.splice(0, until === -1 ? 4 : Math.min(until, 4));
     const backend = this.#connect();
     const looks = this.#looks;
     const command = (reply: Reply<null>): void => {
@@ -310,6 +330,42 @@ export class Replica {
       postgres.close(backend);
       this.#stopped ||= !result.ok;
       this.#commitNext(number);
+    });
+  }
+
+  // ---- transactions that their sessions hold
+
+  hold(gid: Gid, backend: Backend): void {
+    this.#held.set(gid, backend);
+  }
+
+  letGo(gid: Gid): void {
+    this.#held.delete(gid);
+  }
+
+  isHeld(gid: Gid): boolean {
+    return this.#held.has(gid);
+  }
+
+  /** Its client may have heard of an unknown outcome before. */
+  #endHeld(gid: Gid, held: Backend): void {
+    this.#held.delete(gid);
+    this.#node.postgres.hangUp(held);
+  }
+
+  /** The committer lets the session have its origin for that. */
+  #commitHeld(held: Backend, entry: DueCommit, then: (isDone: boolean) => void): void {
+    const { postgres, world } = this.#node;
+    const part = { entry, name: entry.gid, isLast: true, lanes: this.#lanes.length };
+    const [origin, looks] = [this.#origin, this.#looks];
+    const command = (reply: Reply<null>): void => postgres.commitHeld(held, part, origin, reply);
+    this.call(held, command, (result) => {
+      world.count(result.ok ? 'committed by their sessions' : 'lost at COMMIT');
+      if (result.ok) {
+        this.#endHeld(entry.gid, held);
+        if (looks === this.#looks) this.#onCommitted(entry.index);
+      }
+      then(result.ok);
     });
   }
 
@@ -356,6 +412,19 @@ export class Replica {
 
   rollbackPrepared(gid: Gid): void {
     const { postgres, world } = this.#node;
+    const held = this.#held.get(gid);
+    if (held !== undefined) {
+      const rollBack = (reply: Reply<null>): void => {
+        postgres.abort(held);
+        reply({ ok: true, value: null });
+      };
+      postgres.call<null>(this.#node.process, held, rollBack, () => {
+        this.#endHeld(gid, held);
+        world.oracle.rolledBack(this.#node.id, gid);
+        this.#node.feed({ type: 'rolled-back', gid });
+      });
+      return;
+    }
     const backend = this.#connect();
     this.call<null>(
       backend,

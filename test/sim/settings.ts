@@ -17,6 +17,8 @@ export interface SimSettings {
   readonly everywhere: number;
   /** Share of SERIALIZABLE transactions. */
   readonly serializable: number;
+  /** Share of transactions that their sessions hold, as PostgreSQL does not prepare them. */
+  readonly held: number;
   readonly raftTick: number;
   readonly beatInterval: number;
   readonly heartbeatTimeout: number;
@@ -73,5 +75,6 @@ export function drawSettings(rng: Rng): SimSettings {
     outdated: rng.pick([0, 0.4, 1]),
     groups: { members: rng.pick([1, 2, 100, 100]), bytes: 1e9, patience: rng.pick([20, 100, 100]) },
     serializable: rng.pick([0, 0, 0.3, 1]),
+    held: rng.pick([0, 0.05, 0.3]),
   };
 }

@@ -292,6 +292,7 @@ export class NodeCore {
         return this.#coordinate({ ...event, now: this.#now });
       case 'prepare-failed':
       case 'prepare-unknown':
+      case 'lost':
         return this.#coordinate(event);
       case 'want-home':
         return this.#home.want(this.#now);
@@ -340,6 +341,7 @@ export class NodeCore {
     const { gid, members, database, time, dependsOn, notify } = command;
     const entry = { index, gid, database, time, dependsOn, notify, ...(members !== undefined && { members }) };
     if (!this.#queue.add(entry)) return;
+    if (this.#coordinator.isLost(gid)) this.#coordinate({ type: 'decided', gid, index });
     // What is prepared for others is not known while recovering: sorted out when it is.
     if (this.#state !== 'recovering' || this.#coordinator.has(gid)) this.#decide(entry, member);
   }
@@ -691,6 +693,11 @@ export class NodeCore {
         return;
       case 'answer':
         this.#effects.push(effect);
+        return;
+      case 'lacking':
+        if (this.#state === 'recovering') return;
+        this.#onPostgresDown();
+        this.#effects.push({ type: 'recover' });
         return;
     }
   }

@@ -95,7 +95,7 @@ export type NodeEvent =
   /** A session of this node has a SERIALIZABLE transaction that writes, or is about to begin one, and another node takes those. */
   | { readonly type: 'want-home' }
   | { readonly type: 'prepared'; readonly gid: Gid }
-  | From<CoordinatorEvent, 'prepare-failed' | 'prepare-unknown'>
+  | From<CoordinatorEvent, 'prepare-failed' | 'prepare-unknown' | 'lost'>
   /** A session of this node wants something of its advisory locks. */
   | { readonly type: 'lock-request'; readonly request: LockRequest }
   /** Its `granted` came when the clock had passed `until`. */
@@ -113,7 +113,7 @@ export type NodeEffect =
    */
   | { readonly type: 'append'; readonly term: number; readonly index: LogIndex; readonly command: LogCommand }
   /**
-   * COMMIT PREPARED, after all that were handed out before. Of a group that is prepared here in parts the entry counts as committed with the last one only.
+   * COMMIT PREPARED, after all that were handed out before; of one that a session holds, that session's COMMIT. Of a group that is prepared here in parts the entry counts as committed with the last one only.
    * Answer with `committed`.
    */
   | { readonly type: 'commit'; readonly entry: DueCommit }

@@ -1,6 +1,6 @@
 import { comparePriority, parseGid } from '../gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
-import { clientsOf, newGroup, newTransaction, type OwnTransaction, type Phase } from './own-transaction.ts';
+import { clientsOf, newGroup, newTransaction, orderOf, type OwnTransaction, type Phase } from './own-transaction.ts';
 import type { ErrorReport, Members, Rejection } from './types.ts';
 import * as reports from './reports.ts';
 
@@ -15,6 +15,9 @@ import * as reports from './reports.ts';
  *
  * Several may go as one *group* (docs/groups.md): a transaction with a name of its own that stands for all of them from `collecting` on. Where a
  * single one would be aborted the group is dissolved: nothing of it is left on any node, and its members go on alone. So nobody fails for another.
+ *
+ * One that PostgreSQL does not prepare is *held* open by its session (docs/held.md), and so are its locks. If the session is lost, others may change the same rows
+ * before anybody knows. So nothing that was prepared later is proposed before its end.
  */
 export type CoordinatorEvent =
   | {
@@ -26,6 +29,8 @@ export type CoordinatorEvent =
       /** The term in which this node took it, if it is SERIALIZABLE (home.ts). */
       readonly serializable?: LogIndex | undefined;
       readonly dependsOn: LogIndex;
+      /** Its session holds it open, instead of preparing it. */
+      readonly held?: boolean | undefined;
       /** Monotonic milliseconds, as in `tick`. */
       readonly now: number;
     }
@@ -42,6 +47,8 @@ export type CoordinatorEvent =
   | { readonly type: 'prepare-failed'; readonly gid: Gid; readonly error: ErrorReport }
   /** The connection broke: it may or may not be prepared, so it is rolled back if it's there. */
   | { readonly type: 'prepare-unknown'; readonly gid: Gid; readonly error: ErrorReport }
+  /** The session that held it is gone, and it with that. */
+  | { readonly type: 'lost'; readonly gid: Gid; readonly error: ErrorReport }
   | {
       readonly type: 'vote';
       readonly gid: Gid;
@@ -101,7 +108,9 @@ export type CoordinatorEffect =
   /** This member's vote does not come: it should be excluded. */
   | { readonly type: 'suspect'; readonly node: NodeId; readonly epoch: Epoch; readonly gid: Gid }
   /** Nothing will be asked about the transaction's changes any more. */
-  | { readonly type: 'release'; readonly gid: Gid };
+  | { readonly type: 'release'; readonly gid: Gid }
+  /** This node may lack what the log commits: it has to be brought in from another one before anything is written here. */
+  | { readonly type: 'lacking' };
 
 export type CoordinatorOutcome =
   | { readonly type: 'committed'; readonly index: LogIndex }
@@ -129,6 +138,10 @@ export class Coordinator {
   #leader: { readonly node: NodeId; readonly term: number } | undefined;
   /** Rises with every proposal of this run: the leader drops one that was overtaken on the way. */
   #attempts = 0;
+  /** See OwnTransaction.order. */
+  #order = 0;
+  /** Those that are held, until they have come to their end on this node. */
+  readonly #held = new Set<OwnTransaction>();
   #now = 0;
   #effects: CoordinatorEffect[] = [];
 
@@ -166,8 +179,13 @@ export class Coordinator {
 
   /** Whether a transaction may go with a group: nothing has been proposed of it. */
   canJoin(gid: Gid): boolean {
-    const phase = this.#transactions.get(gid)?.phase;
-    return phase === 'preparing' || phase === 'collecting';
+    const t = this.#transactions.get(gid);
+    return t?.held === false && (t.phase === 'preparing' || t.phase === 'collecting');
+  }
+
+  /** Whether it was held by a session that is gone: what the log says of it concerns this node like any other. */
+  isLost(gid: Gid): boolean {
+    return this.#transactions.get(gid)?.lost === true;
   }
 
   /** The group that a transaction goes with now; else itself. */
@@ -202,6 +220,7 @@ export class Coordinator {
       case 'committed':
         return this.#onCommitted(event.node, event.index);
       case 'recovered':
+        for (const t of [...this.#held]) if (!event.prepared.has(t.gid)) this.#lose(t, reports.aborted(t.gid));
         for (const t of this.#transactions.values()) this.#onRecovered(t, event.prepared);
         return;
       case 'decoding':
@@ -225,6 +244,7 @@ export class Coordinator {
     switch (event.type) {
       case 'prepared':
         t.prepared = true;
+        if (!t.held) t.order = ++this.#order;
         if (t.group !== undefined) return this.#onMemberPrepared(t.group);
         t.since = t.sent = event.now;
         if (t.phase === 'aborting') this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
@@ -251,6 +271,10 @@ export class Coordinator {
         return t.phase === 'aborting'
           ? this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database })
           : this.#abort(t, event.error);
+      case 'lost':
+        this.#lose(t, event.error);
+        if (t.phase === 'decided') this.#emit({ type: 'lacking' });
+        return;
       case 'vote':
         return this.#onVote(t, event.node, event.epoch, event.error);
       case 'abort':
@@ -277,7 +301,11 @@ export class Coordinator {
   #begin(event: Extract<CoordinatorEvent, { type: 'begin' }>): void {
     const parts = parseGid(event.gid);
     if (parts === undefined || this.#transactions.has(event.gid)) throw new Error(`cannot begin ${event.gid}`);
-    this.#transactions.set(event.gid, newTransaction(event, parts));
+    const t = newTransaction(event, parts);
+    this.#transactions.set(event.gid, t);
+    if (!t.held) return;
+    t.order = ++this.#order;
+    this.#held.add(t);
   }
 
   #join({ gid, members, now }: Extract<CoordinatorEvent, { type: 'group' }>): void {
@@ -309,7 +337,9 @@ export class Coordinator {
     const leader = this.#leader;
     if (leader === undefined || !t.prepared) return;
     const repeated = again && t.phase === 'proposing';
-    if (!repeated && (t.phase !== 'collecting' || this.#missing(t).length > 0)) return;
+    if (!repeated && (t.phase !== 'collecting' || this.#missing(t).length > 0 || this.#isBehindHeld(t))) return;
+    // No crash of this server must be able to take away what the log commits.
+    if (!repeated && t.held && t.votes.size === 0) return this.#abort(t, reports.heldAlone());
     t.phase = 'proposing';
     t.attempt = ++this.#attempts;
     const votes: [NodeId, Epoch][] = [...t.votes];
@@ -327,6 +357,38 @@ export class Coordinator {
       serializable: t.serializable,
       attempt: t.attempt,
     });
+  }
+
+  #isBehindHeld(t: OwnTransaction): boolean {
+    if (this.#held.size === 0) return false;
+    const order = orderOf(t);
+    return [...this.#held].some((held) => held !== t && held.order < order);
+  }
+
+  /** It has come to its end on this node, and those behind it may go on. */
+  #endHeld(t: OwnTransaction): void {
+    if (this.#held.delete(t)) for (const one of [...this.#transactions.values()]) this.#advance(one, false);
+  }
+
+  /** Nothing is left of it here, and its locks are gone: whoever has taken them since may have changed what it has changed. */
+  #lose(t: OwnTransaction, error: ErrorReport): void {
+    if (t.lost) return;
+    t.lost = true;
+    if (t.phase === 'decided') this.#leaveToOthers(t);
+    // What is proposed only the log decides.
+    else if (t.phase === 'proposing') t.error ??= error;
+    else if (!t.prepared || t.phase !== 'aborting') this.#dispatchTo(t, { type: 'prepare-unknown', gid: t.gid, error });
+  }
+
+  /** The log commits what is not here any more: it comes back as if another node had made it. */
+  #leaveToOthers(t: OwnTransaction): void {
+    for (const one of [...this.#transactions.values()]) {
+      const isUndecided = one.phase === 'preparing' || one.phase === 'collecting';
+      if (isUndecided && orderOf(one) > t.order) this.#abortAll(one, reports.epochEnded);
+    }
+    this.#answer(t, { type: 'unknown', error: reports.notHere(t.gid) });
+    this.#transactions.delete(t.gid);
+    this.#endHeld(t);
   }
 
   /** The members whose vote under their present epoch is not here. The origin's own PREPARE is its vote. */
@@ -372,6 +434,10 @@ export class Coordinator {
       one.since = this.#now;
       this.#emit({ type: 'release', gid: one.gid });
     }
+    if (t.lost) {
+      this.#emit({ type: 'lacking' });
+      return this.#leaveToOthers(t);
+    }
     for (const one of [t, ...t.members]) this.#settle(one);
   }
 
@@ -383,6 +449,7 @@ export class Coordinator {
 
   #settle(t: OwnTransaction): void {
     if (!this.#reached(this.#settings.self, t.index)) return;
+    this.#endHeld(t);
     if (t.members.length > 0) return void this.#transactions.delete(t.gid);
     if (t.everywhere && ![...this.#members.keys()].every((node) => this.#reached(node, t.index))) return;
     this.#answer(t, { type: 'committed', index: t.index });
@@ -506,7 +573,7 @@ export class Coordinator {
   #waitsFor(t: OwnTransaction): string {
     switch (t.phase) {
       case 'preparing':
-        return 'PREPARE TRANSACTION on this node';
+        return t.held ? 'its deferred constraints, and its session' : 'PREPARE TRANSACTION on this node';
       case 'grouped':
       case 'collecting': {
         if (!t.announced) return 'its changes out of the WAL of this node';
@@ -534,6 +601,7 @@ export class Coordinator {
   #forget(t: OwnTransaction): void {
     this.#transactions.delete(t.gid);
     this.#emit({ type: 'release', gid: t.gid });
+    this.#endHeld(t);
   }
 
   #emit(effect: CoordinatorEffect): void {

@@ -13,6 +13,8 @@ export interface OwnTransaction {
   readonly everywhere: boolean;
   readonly serializable: LogIndex | undefined;
   readonly dependsOn: LogIndex;
+  /** It is not prepared: its session holds it open until the outcome is known, and then ends it (docs/held.md). */
+  readonly held: boolean;
   readonly votes: Map<NodeId, Epoch>;
   /** Of a group: its transactions. */
   readonly members: readonly OwnTransaction[];
@@ -22,6 +24,10 @@ export interface OwnTransaction {
   left: readonly Gid[] | undefined;
   phase: Phase;
   prepared: boolean;
+  /** When it was prepared, in the order of this node; of one that is held, when it was about to be. */
+  order: number;
+  /** Of one that is held: it went with its session. */
+  lost: boolean;
   /** Whether the members can have heard of it. Until then nobody but this node's own decoder is waited for. */
   announced: boolean;
   /** When it was last heard to get on, for the timeouts. */
@@ -43,11 +49,12 @@ interface Begun {
   readonly everywhere: boolean;
   readonly serializable?: LogIndex | undefined;
   readonly dependsOn: LogIndex;
+  readonly held?: boolean | undefined;
   readonly now: number;
 }
 
 export function newTransaction(begun: Begun, parts: GidParts): OwnTransaction {
-  const { gid, database, everywhere, serializable, dependsOn, now } = begun;
+  const { gid, database, everywhere, serializable, dependsOn, held = false, now } = begun;
   return {
     gid,
     parts,
@@ -55,12 +62,15 @@ export function newTransaction(begun: Begun, parts: GidParts): OwnTransaction {
     everywhere,
     serializable,
     dependsOn,
+    held,
     votes: new Map(),
     members: [],
     group: undefined,
     left: undefined,
     phase: 'preparing',
     prepared: false,
+    order: Infinity,
+    lost: false,
     announced: false,
     since: now,
     sent: now,
@@ -94,6 +104,9 @@ export function newGroup(gid: Gid, parts: GidParts, members: readonly OwnTransac
   }
   return group;
 }
+
+/** Of a group: that of its last one. */
+export const orderOf = (t: OwnTransaction): number => Math.max(t.order, ...t.members.map(({ order }) => order));
 
 /** Those with a client that waits. */
 export const clientsOf = (t: OwnTransaction): readonly OwnTransaction[] => (t.members.length > 0 ? t.members : [t]);

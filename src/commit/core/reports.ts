@@ -42,6 +42,16 @@ export function notHome(): ErrorReport {
   };
 }
 
+/** PostgreSQL can't prepare it, and there is no other node that has. */
+export function heldAlone(): ErrorReport {
+  return {
+    sqlstate: '0A000',
+    message: 'a transaction that PostgreSQL does not prepare cannot change data while no other node takes part',
+    detail: 'It ends inside a procedure, or has used temporary objects that a function has made.',
+    hint: 'Retry when another node takes part.',
+  };
+}
+
 /** Not every member voted within commit.decision_timeout, and nothing had been proposed: rolled back. */
 export function noMajority(gid: Gid): ErrorReport {
   return {
