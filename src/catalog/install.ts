@@ -4,9 +4,13 @@ import type { NodeId } from '../runtime/ids.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
 import { DDL_SQL } from './sql/ddl.ts';
 import { FIRING_SQL } from './sql/firing.ts';
+import { GATE_PRIVILEGES_SQL, GATE_SQL } from './sql/gate.ts';
 import { GUARD_SQL } from './sql/guard.ts';
+import { HELD_PRIVILEGES_SQL, HELD_SQL } from './sql/held.ts';
 import { IDENTITY_SQL } from './sql/identity.ts';
+import { IMPORTED_TABLES_SQL } from './sql/imported-tables.ts';
 import { JOBS_SQL } from './sql/jobs.ts';
+import { KEPT_CURSORS_PRIVILEGES_SQL, KEPT_CURSORS_SQL } from './sql/kept-cursors.ts';
 import { LARGE_OBJECTS_SQL } from './sql/large-objects.ts';
 import { LOCKED_TYPES_SQL } from './sql/locked-types.ts';
 import { MADE_TABLES_PRIVILEGES_SQL, MADE_TABLES_SQL } from './sql/made-tables.ts';
@@ -51,10 +55,10 @@ export const ANNOUNCE_SETTING = 'multimaster.ddl';
 const SQL = [
   ...[SCHEMA_SQL, IDENTITY_SQL, SEQUENCES_SQL, SEQUENCE_BLOCKS_SQL, SEQUENCE_BOUNDS_SQL, GUARD_SQL],
   // What the event triggers call that fire always comes before them: those of an earlier installation fire meanwhile.
-  ...[FIRING_SQL, NAMES_SQL, UNREADABLE_TYPES_SQL, DDL_SQL],
+  ...[FIRING_SQL, NAMES_SQL, UNREADABLE_TYPES_SQL, DDL_SQL, IMPORTED_TABLES_SQL],
   ...[ROWS_SQL, MADE_TABLES_SQL, REWRITE_SQL, OUTCOME_SQL, LARGE_OBJECTS_SQL, SHARED_OBJECTS_SQL, OWNERS_SQL],
-  ...[REPLAYED_LARGE_OBJECTS_SQL, CLUSTER_VIEWS_SQL],
-  ...[ROW_SIZE_SQL, LOCKED_TYPES_SQL, UNSEEN_CHANGES_SQL, WRITTEN_SQL, REFRESH_SQL, MOVE_ALL_SQL, JOBS_SQL],
+  ...[REPLAYED_LARGE_OBJECTS_SQL, CLUSTER_VIEWS_SQL, GATE_SQL, KEPT_CURSORS_SQL],
+  ...[ROW_SIZE_SQL, LOCKED_TYPES_SQL, UNSEEN_CHANGES_SQL, HELD_SQL, WRITTEN_SQL, REFRESH_SQL, MOVE_ALL_SQL, JOBS_SQL],
   ...[NOTIFICATIONS_SQL, TEMPORARY_TABLES_SQL, TEMPORARY_FUNCTIONS_SQL, OWN_OBJECTS_SQL, SESSION_STATE_SQL],
   ...[PRIVILEGES_SQL, MADE_TABLES_PRIVILEGES_SQL, OUTCOME_PRIVILEGES_SQL, UNSEEN_CHANGES_PRIVILEGES_SQL],
   ...[WRITTEN_PRIVILEGES_SQL, SEQUENCE_BLOCKS_PRIVILEGES_SQL, OWNERS_PRIVILEGES_SQL, SHARED_OBJECTS_PRIVILEGES_SQL],
@@ -65,7 +69,8 @@ const SQL = [
     TEMPORARY_FUNCTIONS_PRIVILEGES_SQL,
     SESSION_STATE_PRIVILEGES_SQL,
   ],
-  ...[SEQUENCE_BOUNDS_PRIVILEGES_SQL, CLUSTER_VIEWS_PRIVILEGES_SQL],
+  ...[SEQUENCE_BOUNDS_PRIVILEGES_SQL, CLUSTER_VIEWS_PRIVILEGES_SQL, HELD_PRIVILEGES_SQL],
+  ...[GATE_PRIVILEGES_SQL, KEPT_CURSORS_PRIVILEGES_SQL],
 ].join('\n');
 const FINGERPRINT = createHash('sha256').update(SQL).update(JSON.stringify(EVENT_TRIGGERS)).digest('hex').slice(0, 16);
 

@@ -9,7 +9,14 @@ import { STEPS } from '../runtime/hybrid-clock.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { CommitLevel, CommitOutcome, Commits, ReadLevel } from '../session/ports.ts';
+import type {
+  CommitLevel,
+  CommitOutcome,
+  Commits,
+  HeldTransaction,
+  PendingCommit,
+  ReadLevel,
+} from '../session/ports.ts';
 import type { CatchUp } from './catch-up.ts';
 import type { NodeEffect } from './core/types.ts';
 import { InDoubtList, type InDoubt } from './in-doubt.ts';
@@ -40,7 +47,7 @@ export interface ClientCommitsOptions {
   readonly nameOf: (database: string) => string;
   /** How long a client that lost a conflict may wait for its turn to try again, in milliseconds. */
   readonly retryPatience: number;
-  readonly replica: Pick<Replica, 'problem' | 'lockWaits' | 'expectWrite'>;
+  readonly replica: Pick<Replica, 'problem' | 'lockWaits' | 'expectWrite' | 'hold' | 'showHeld' | 'letGo'>;
   readonly catchUp: Pick<CatchUp, 'problem'>;
   readonly outcomes: Outcomes;
   /** See Commits. */
@@ -235,26 +242,38 @@ export class ClientCommits implements Commits {
     database: string,
     level: CommitLevel,
     serializable?: LogIndex,
-  ): { prepared(error: PgError | undefined): void; readonly outcome: Promise<CommitOutcome> } {
-    this.#options.replica.expectWrite(database);
+    held?: HeldTransaction,
+  ): PendingCommit {
+    const { replica } = this.#options;
+    replica.expectWrite(database);
+    if (held !== undefined) replica.hold(gid, database, held);
     this.#revealed.delete(gid);
     const outcome = new Promise<CommitOutcome>((resolve) => this.#own.set(gid, { begun: performance.now(), resolve }));
-    this.#node.step({ type: 'begin', gid, database, everywhere: level === 'remote_apply', serializable });
+    const everywhere = level === 'remote_apply';
+    this.#node.step({ type: 'begin', gid, database, everywhere, serializable, held: held !== undefined });
     faultPoint('coordinator.prepare.before-send');
     return {
       outcome,
       prepared: (error) => {
         this.mark({ gid }, 'prepared');
         faultPoint('coordinator.prepare.answered');
-        if (error === undefined) this.#node.step({ type: 'prepared', gid });
-        else
-          this.#node.step({
-            type: error.sqlstate.startsWith('08') ? 'prepare-unknown' : 'prepare-failed',
-            gid,
-            error: toReport(error),
-          });
+        if (error === undefined) {
+          if (held !== undefined) replica.showHeld(gid);
+          return this.#node.step({ type: 'prepared', gid });
+        }
+        replica.letGo(gid);
+        const type = error.sqlstate.startsWith('08') ? 'prepare-unknown' : 'prepare-failed';
+        this.#node.step({ type, gid, error: toReport(error) });
+      },
+      lost: (error) => {
+        replica.letGo(gid);
+        this.#node.step({ type: 'lost', gid, error: toReport(error) });
       },
     };
+  }
+
+  canHold(): boolean {
+    return this.#node.core.guard.members.size > 1;
   }
 
   overview(): object {

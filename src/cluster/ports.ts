@@ -1,6 +1,7 @@
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
+import type { HeldTransaction } from '../session/ports.ts';
 import type { Chunk, HistoryMessage, PeerMessage } from './messages.ts';
 
 /** Where a replay gets a transaction's changes from: whole, or piece by piece from its origin. */
@@ -30,6 +31,12 @@ export interface Replica {
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
   /** An own transaction is about to be prepared in this database, whose changes have to be read then. */
   expectWrite(database: string): void;
+  /** A session holds an own transaction, instead of preparing it. */
+  hold(gid: Gid, database: string, held: HeldTransaction): void;
+  /** All that a session holds is written: it has to be read while the transaction is in progress. */
+  showHeld(gid: Gid): void;
+  /** It holds it no more. */
+  letGo(gid: Gid): void;
   /** An own transaction's changes are not needed any more. */
   release(gid: Gid): void;
   /** A piece of an own transaction's changes. */

@@ -5,6 +5,7 @@ import { AdminServer } from '../admin/http.ts';
 import { invite } from '../admin/invitation.ts';
 import { Metrics } from '../admin/metrics.ts';
 import { DdlMessages } from '../catalog/ddl-message.ts';
+import { encodeHeld } from '../catalog/held-message.ts';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
 import { BypassRecord } from '../cluster/bypass-record.ts';
 import { CatchUp } from '../cluster/catch-up.ts';
@@ -58,6 +59,7 @@ import {
   startingVoters,
 } from './parts.ts';
 import { createJobs, localServer, victimRegistry } from './job-parts.ts';
+import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './maintenance.ts';
 import { createNode } from './node-parts.ts';
 import { createCloneServer, createRecloner } from './reclone-parts.ts';
@@ -420,6 +422,7 @@ export class Proxy {
   #createListener(log: Logger, registry: VictimRegistry): Listener {
     const { listen, postgres, cluster, session, keepalive } = this.#config;
     const messages = new DdlMessages(cluster.secret);
+    const mailboxes = new Mailboxes((database) => connect(this.#config, database, `${APPLICATION_NAME} mailbox`));
     return createListener({
       listen: { host: listen.host, port: listen.port },
       server: { host: postgres.host, port: postgres.port },
@@ -431,6 +434,8 @@ export class Proxy {
       ddl: {
         jobs: this.#jobs,
         temporaryTables: true,
+        held: (xid, gid) => encodeHeld(cluster.secret, xid, gid),
+        mailbox: (database) => mailboxes.open(database),
         announce: (gid: Gid, ordinal, ddl) => ({
           message: messages.encode(gid, ordinal, { ...ddl, statement: withoutRows(ddl.statement) }),
           token: `${gid}/${ordinal}`,

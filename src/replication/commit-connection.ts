@@ -7,6 +7,9 @@ import { faultPoint } from '../runtime/fault-points.ts';
 import { literal } from '../runtime/sql-text.ts';
 import { Backend } from '../wire/codes.ts';
 import type { ServerConnection } from '../wire/connection.ts';
+import type { HeldTransaction } from '../session/ports.ts';
+import type { HeldTransactions } from './held-transactions.ts';
+import { lendOrigin, reclaimOrigin } from './lent-origins.ts';
 import { SET_POSITION } from './origins.ts';
 import { FrontendWriter } from '../wire/frontend.ts';
 
@@ -29,20 +32,35 @@ export type CommitHelpers = (
   done: (gid: Gid) => void,
 ) => Promise<void> | undefined;
 
+export interface OriginCommitOptions {
+  /** Holds the origin already. */
+  readonly connection: ServerConnection;
+  readonly origin: string;
+  readonly helpers: CommitHelpers;
+  readonly held: HeldTransactions;
+  /** The origin was lent and has not come back: nobody may believe its position before all is connected anew. */
+  readonly originLost: (error: Error) => void;
+}
+
 /**
  * The connection that commits in one database. Its replication origin's position is the log index, which PostgreSQL stores
  * with the commit record: what is committed is known exactly after any crash (I7).
  */
 export class OriginCommitConnection implements CommitConnection {
   readonly #connection: ServerConnection;
+  readonly #origin: string;
   readonly #helpers: CommitHelpers;
+  readonly #held: HeldTransactions;
+  readonly #originLost: (error: Error) => void;
   readonly #writer = new FrontendWriter();
   #parsed = false;
 
-  /** The connection must hold the origin already. */
-  constructor(connection: ServerConnection, helpers: CommitHelpers) {
+  constructor({ connection, origin, helpers, held, originLost }: OriginCommitOptions) {
     this.#connection = connection;
+    this.#origin = origin;
     this.#helpers = helpers;
+    this.#held = held;
+    this.#originLost = originLost;
   }
 
   /**
@@ -55,15 +73,37 @@ export class OriginCommitConnection implements CommitConnection {
     memberDone: (gid: Gid) => void,
   ): Promise<void> {
     let from = 0;
-    for (const [at, { names, time }] of entries.entries()) {
-      if (names.length === 1) continue;
+    for (const [at, entry] of entries.entries()) {
+      const { names, time } = entry;
+      const held = this.#held.get(entry.gid);
+      if (names.length === 1 && held === undefined) continue;
       if (at > from) await this.#commitLast(entries.slice(from, at), done);
       from = at;
+      if (held !== undefined) {
+        await this.#commitHeld(entry, held);
+        done(entry.index);
+        from += 1;
+        continue;
+      }
       const others = names.slice(0, -1);
       await (this.#helpers(others, time, memberDone) ?? this.#commitOthers(others, time, memberDone));
       faultPoint('coordinator.group.begun');
     }
-    await this.#commitLast(entries.slice(from), done);
+    if (from < entries.length) await this.#commitLast(entries.slice(from), done);
+  }
+
+  /** PostgreSQL lets one session at a time have the origin: the one that holds the transaction has it for its COMMIT. */
+  async #commitHeld({ gid, index, time }: DueCommit, held: HeldTransaction): Promise<void> {
+    const position = lsn(BigInt(index));
+    try {
+      const seal = await lendOrigin(this.#connection, this.#origin, held.xid, position);
+      faultPoint('coordinator.origin.lent');
+      await this.#held.commit(gid, held, { name: this.#origin, position, time: time / 1000, seal });
+      await reclaimOrigin(this.#connection, this.#origin);
+    } catch (error) {
+      this.#originLost(error as Error);
+      throw error;
+    }
   }
 
   #commitOthers(names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> {

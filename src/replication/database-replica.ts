@@ -13,14 +13,17 @@ import { BackendsAtWork } from './apply/at-work.ts';
 import { findBlockers, readAllWaits, type Blocked } from './apply/blockers.ts';
 import { SignedStatements } from './apply/signed-statements.ts';
 import { CommitProgress, type LanePositions } from '../commit/core/commit-progress.ts';
-import { OriginCommitConnection } from './commit-connection.ts';
+import { OriginCommitConnection, type CommitHelpers } from './commit-connection.ts';
 import { commitOrigin, hasRoomForLanes, noteCommitted, prepareLanes, readCommitPositions } from './commit-origins.ts';
 import { ControlClient } from './control-client.ts';
 import { DatabaseSlots, type SlotEvents } from './database-slots.ts';
 import type { Retention } from './history/history-slot.ts';
+import type { HeldTransactions } from './held-transactions.ts';
 import type { HistorySource } from './history/history-server.ts';
 import { APPLICATION_NAME, applyOrigins, endWriters, holdOrigin } from './origins.ts';
 import { KnownSchema } from './known-schema.ts';
+import { settleLentOrigins } from './lent-origins.ts';
+import { readWriters } from './message-writers.ts';
 import { LiveReader } from './live-reader.ts';
 import type { Notifications } from './notifications.ts';
 import { OpenJobs } from './open-jobs.ts';
@@ -49,6 +52,7 @@ export interface DatabaseReplicaOptions {
   readonly committers: number;
   readonly spool: TransactionSpool;
   readonly notifications: Notifications;
+  readonly held: HeldTransactions;
   /** Where notes about slots are kept. */
   readonly directory: string;
   readonly handedOut: () => LogIndex;
@@ -86,6 +90,9 @@ export interface DatabaseReplicaOptions {
 
 const OWN_OID = 'SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()';
 const FLUSHED = 'SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS flushed';
+/** A transaction with an id that has written something is flushed at its end, and all before it. */
+const FLUSH = `SELECT pg_catalog.set_config('synchronous_commit', 'local', true), pg_catalog.pg_current_xact_id(),
+  pg_catalog.pg_logical_emit_message(true, 'pgmm:flush', '')`;
 const IS_WRITTEN =
   'SELECT FROM pg_catalog.pg_stat_activity WHERE datname = pg_catalog.current_database() AND backend_xid IS NOT NULL LIMIT 1';
 const UNDEFINED_OBJECT = '42704';
@@ -179,6 +186,7 @@ export class DatabaseReplica {
     const oid = (await this.#control.ask<{ oid: number }>(OWN_OID)).rows[0].oid.toString();
     this.#oid = oid;
     await endWriters(this.#control);
+    await settleLentOrigins(this.#control);
     if (!this.#isFrugal) await this.#rollbackConnection();
     await this.readJobs();
     await this.#openPool(oid);
@@ -229,6 +237,10 @@ export class DatabaseReplica {
     return this.#spare;
   }
 
+  async flushWal(): Promise<void> {
+    await this.#control.ask(FLUSH);
+  }
+
   async #flushedNow(): Promise<Lsn> {
     return parseLsn((await this.#control.ask<{ flushed: string }>(FLUSHED)).rows[0].flushed);
   }
@@ -270,9 +282,12 @@ export class DatabaseReplica {
     const committers: OriginCommitConnection[] = [];
     for (let lane = 0; lane < lanes; lane++) {
       const connection = await this.#connect('committer');
-      await holdOrigin(connection, this.#control, commitOrigin(oid, lane, lanes));
+      const origin = commitOrigin(oid, lane, lanes);
+      await holdOrigin(connection, this.#control, origin);
+      const helpers: CommitHelpers = (names, time, done) => this.#pool.commitPrepared(names, time, done);
+      const originLost = (error: Error): void => this.#onClosed(error);
       committers.push(
-        new OriginCommitConnection(connection, (names, time, done) => this.#pool.commitPrepared(names, time, done)),
+        new OriginCommitConnection({ connection, origin, helpers, originLost, held: this.#options.held }),
       );
     }
     this.#committers = committers;
@@ -335,6 +350,8 @@ export class DatabaseReplica {
         spoolingDecoder({
           ...{ connection, slot, spool, notifications, protocolVersion, log },
           ...{ wants, locksSince, decoding, decoded, bypass, closed },
+          secret: this.#options.secret,
+          readWriters: (messages) => readWriters(this.#control, messages),
           schema: this.#schema,
           locks: this.#locks,
         }),

@@ -1,13 +1,16 @@
+import { decodeHeld, HELD_PREFIX, STREAM_FROM } from '../catalog/held-message.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../runtime/ids.ts';
-import type { PgError } from '../runtime/errors.ts';
+import { PgError } from '../runtime/errors.ts';
 import type { ConnectionOptions } from '../wire/connection.ts';
 import { DDL_PREFIX } from './apply/transaction-replay.ts';
+import { isApplyOrigin } from './origins.ts';
 import {
   hasPrefix,
   Message,
   readBeginPrepare,
   readBeginXid,
   readCommitPrepared,
+  readLogicalMessage,
   readLsn,
   readRollbackPrepared,
   readStreamPrepare,
@@ -33,8 +36,8 @@ export interface DecoderHandlers {
   largeObjects(gid: Gid): void;
   /** It notifies listeners, when it is committed. */
   notifies(gid: Gid, messages: readonly Buffer[]): void;
-  /** All of it was handed over. `end`: the position behind its last record. */
-  prepared(gid: Gid, xid: number, end: Lsn): void;
+  /** All of it was handed over. `end`: the position behind its last record. `held`: it is not prepared, but still in progress (docs/held.md). */
+  prepared(gid: Gid, xid: number, end: Lsn, held: boolean): void;
   /** A transaction that changed these tables without going through this program. */
   bypass(xid: number, relations: readonly string[]): void;
   /** The stream has ended; nothing comes any more. */
@@ -50,10 +53,11 @@ export interface DecoderOptions {
   readonly handlers: DecoderHandlers;
   /** Where `changes` puts what comes of transactions that still run. */
   readonly streams: StreamStore;
+  /** See message-writers.ts. */
+  readonly readWriters: (messages: readonly Lsn[]) => Promise<number[]>;
+  /** The cluster's, by which held transactions are signed. */
+  readonly secret: string;
 }
-
-/** Changes of running transactions that PostgreSQL holds in memory, until it sends those of the largest: others wait that long at the most. */
-const STREAM_FROM = '16MB';
 
 /** Bytes of one transaction between two calls of `decoding`. */
 const LARGE = 1024 * 1024;
@@ -90,6 +94,9 @@ export class Decoder {
   readonly #streamed: StreamedTransactions;
   /** A transaction that was not prepared. */
   #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
+  /** What has come while the WAL is asked about a savepoint. */
+  #postponed: Buffer[] | undefined;
+  #isOver = false;
 
   constructor(options: DecoderOptions) {
     this.#options = options;
@@ -111,15 +118,16 @@ export class Decoder {
     const { connection, slot, publication, statusInterval, handlers } = this.#options;
     const server = await connectForText({
       ...{ ...connection, replication: true },
-      settings: { ...connection.settings, logical_decoding_work_mem: STREAM_FROM },
+      settings: { ...connection.settings, logical_decoding_work_mem: `${STREAM_FROM}B` },
     });
     const stream = new ReplicationStream(server, {
       message: (bytes, at, end) => this.#onMessage(bytes, at, end),
       keepalive: (position) => {
-        if (this.#gid === undefined) this.#advance(position);
+        if (this.#gid === undefined && this.#postponed === undefined) this.#advance(position);
       },
       confirmed: () => (this.#outstanding.length > 0 ? this.#outstanding[0].before : this.#received),
       closed: (error) => {
+        this.#isOver = true;
         this.#streamed.close();
         handlers.closed(error);
       },
@@ -130,8 +138,9 @@ export class Decoder {
       publication_names: publication,
       two_phase: 'on',
       messages: 'true',
-      // Rows that apply sessions wrote carry an origin: from 16 on the server leaves them out by itself. Before, it would send them while their transaction runs.
-      ...(since16 && { origin: 'none', streaming: 'on' }),
+      streaming: 'on',
+      // Rows that apply sessions wrote carry an origin: from 16 on the server leaves them out by itself.
+      ...(since16 && { origin: 'none' }),
     };
     try {
       await stream.start(slot, options, statusInterval);
@@ -166,6 +175,7 @@ export class Decoder {
   }
 
   stop(): void {
+    this.#isOver = true;
     this.#streamed.close();
     this.#stream?.stop();
   }
@@ -175,13 +185,14 @@ export class Decoder {
   }
 
   #onMessage(bytes: Buffer, at: number, end: number): void {
+    if (this.#postponed !== undefined) return void this.#postponed.push(Buffer.from(bytes.subarray(at, end)));
     const { current } = this.#streamed;
     if (current !== undefined) return this.#onStreamedMessage(current, bytes, at, end);
     switch (bytes[at]) {
       case Message.streamStart:
         return this.#streamed.start(bytes, at);
       case Message.streamAbort:
-        return this.#streamed.abort(bytes, at);
+        return this.#onStreamAbort(bytes, at);
       case Message.streamPrepare:
         this.#onStreamPrepare(bytes, at);
         return this.#advance(readLsn(bytes, at + 10));
@@ -224,21 +235,55 @@ export class Decoder {
     if (bytes[at] === Message.streamStop) return this.#streamed.stop();
     if (bytes[at] === Message.origin) {
       streamed.hasOrigin = true;
+      if (isApplyOrigin(bytes.toString('latin1', at + 9, end - 1))) streamed.records.begin(false);
       return;
     }
     const start = this.#streamed.unwrap(streamed, bytes, at);
+    if (bytes[start] === Message.message && hasPrefix(bytes, start, HELD_PREFIX))
+      return this.#onHeld(streamed, bytes.subarray(start, end));
     if (bytes[start] === Message.message && isDdl(bytes, start, end)) streamed.hasDdl = true;
     streamed.records.add(bytes, start, end);
     this.#count(end - start);
   }
 
   #onStreamPrepare(bytes: Buffer, at: number): void {
+    const { gid, xid, prepareLsn, endLsn } = readStreamPrepare(bytes, at);
+    const streamed = this.#streamed.end(xid);
+    if (streamed === undefined) throw new Error(`transaction ${xid} was prepared, and nothing of it came before`);
+    this.#complete(streamed, gid as Gid, { from: prepareLsn, end: endLsn, held: false });
+  }
+
+  /** Nothing more comes of it but its end. */
+  #onHeld(streamed: Streamed, message: Buffer): void {
+    const gid = decodeHeld(this.#options.secret, streamed.xid, readLogicalMessage(message).content);
+    if (gid === undefined || this.#streamed.end(streamed.xid) === undefined) return;
+    const position = readLsn(message, 2);
+    this.#complete(streamed, gid, { from: position, end: position, held: true });
+  }
+
+  #onStreamAbort(bytes: Buffer, at: number): void {
+    const asked = this.#streamed.abort(bytes, at, this.#options.readWriters);
+    if (asked === undefined) return;
+    const postponed: Buffer[] = (this.#postponed = []);
+    this.#stream?.pause();
+    asked
+      .then(() => {
+        if (this.#isOver) return;
+        this.#postponed = undefined;
+        this.#stream?.resume();
+        for (const message of postponed) this.#onMessage(message, 0, message.length);
+      })
+      .catch((error: unknown) => {
+        this.stop();
+        this.#options.handlers.closed(
+          new PgError('58030', `the WAL of a savepoint cannot be read: ${(error as Error).message}`),
+        );
+      });
+  }
+
+  /** `from`: the position of the record that completes it. */
+  #complete(streamed: Streamed, gid: Gid, at: { readonly from: Lsn; readonly end: Lsn; readonly held: boolean }): void {
     const { handlers, streams } = this.#options;
-    const prepared = readStreamPrepare(bytes, at);
-    const gid = prepared.gid as Gid;
-    const streamed = this.#streamed.end(prepared.xid);
-    if (streamed === undefined)
-      throw new Error(`transaction ${prepared.xid} was prepared, and nothing of it came before`);
     const changed = streamed.records.end();
     this.#records.learnFrom(streamed.records);
     if (!handlers.begin(gid)) {
@@ -250,8 +295,8 @@ export class Decoder {
     if (streamed.hasDdl) handlers.ddl(gid);
     if (streamed.hasNestedDdl) handlers.nestedDdl(gid);
     this.#tell(gid, streamed.records);
-    this.#outstanding.push({ gid, before: lsn(prepared.prepareLsn - 1n) });
-    handlers.prepared(gid, prepared.xid, prepared.endLsn);
+    this.#outstanding.push({ gid, before: lsn(at.from - 1n) });
+    handlers.prepared(gid, streamed.xid, at.end, at.held);
   }
 
   #onStreamCommit(xid: number): void {
@@ -291,7 +336,7 @@ export class Decoder {
     this.#gid = undefined;
     if (gid !== undefined) {
       this.#tell(gid, this.#records);
-      this.#options.handlers.prepared(gid, this.#xid, this.#end);
+      this.#options.handlers.prepared(gid, this.#xid, this.#end, false);
     }
     if (this.#stranger !== undefined && changed.size > 0) this.#strangers.set(this.#stranger, changed);
     this.#stranger = undefined;

@@ -5,6 +5,7 @@ import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { parseGid } from '../commit/gid.ts';
 import type { Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
+import type { HeldTransaction } from '../session/ports.ts';
 import { deadline } from '../runtime/deadline.ts';
 import { cancelledResult } from './apply/apply-pool.ts';
 import type { RecordSource } from './apply/apply-session.ts';
@@ -15,6 +16,7 @@ import { CommitHolds, type HeldLook } from './commit-holds.ts';
 import { furthest } from './commit-origins.ts';
 import { DatabaseReplica, type DatabaseReplicaOptions } from './database-replica.ts';
 import { DatabasesInUse } from './databases-in-use.ts';
+import { HeldTransactions } from './held-transactions.ts';
 import { DatabaseDropped, HistoryServer, type HistoryAnswer, type HistoryRequest } from './history/history-server.ts';
 import { Housekeeping } from './housekeeping.ts';
 import type { KnownDatabase } from './known-databases.ts';
@@ -55,6 +57,7 @@ export class LocalReplica {
   #mending: Mending | undefined;
   readonly #requests = new OpenRequests();
   readonly #own = new OwnTransactions();
+  readonly #held = new HeldTransactions();
   /** With their databases: what was released while connections were made anew, whose decoders may have met it already. */
   readonly #released = new Map<Gid, string>();
   /** Counts the times that everything was set up: what an earlier one still reports is out of date. */
@@ -266,6 +269,7 @@ export class LocalReplica {
       database: name,
       spool,
       notifications: this.#notificationsOf(key),
+      held: this.#held,
       log,
       committed: () => this.#commits.last,
       wants: (gid) => {
@@ -375,6 +379,7 @@ export class LocalReplica {
         if (parseGid(gid)?.cluster === this.#options.cluster) prepared.set(gid as Gid, database.key);
       }
     }
+    for (const [gid, database] of this.#held.all) prepared.set(gid, database);
     return { progress: new CommitProgress(furthest(positions)), prepared };
   }
 
@@ -537,6 +542,7 @@ export class LocalReplica {
   }
 
   async #rollBack(gid: Gid, database: string): Promise<void> {
+    if (await this.#held.rollBack(gid)) return;
     await this.#databases.returning(database);
     const replica = this.#databases.getOrHome(database);
     if (replica === undefined) throw new Error('the local PostgreSQL is not in use now');
@@ -561,6 +567,25 @@ export class LocalReplica {
   /** One of this node's own is about to be prepared there. */
   expectWrite(database: string): void {
     this.#databases.get(database)?.expectWrite();
+  }
+
+  hold(gid: Gid, database: string, held: HeldTransaction): void {
+    this.#held.hold(gid, database, held);
+  }
+
+  letGo(gid: Gid): void {
+    this.#held.letGo(gid);
+  }
+
+  /** The decoder gets nothing that is not durable, and no PREPARE makes this so. */
+  showHeld(gid: Gid): void {
+    const database = this.#databases.get(this.#held.databaseOf(gid) ?? '');
+    database?.flushWal().catch((error: unknown) => {
+      this.#options.log.warn(
+        { err: error, gid },
+        'what a transaction has written is decoded later, as PostgreSQL was not told to flush it',
+      );
+    });
   }
 
   /** A transaction that is about to be prepared may have locked rows or tables since a position in the WAL. */

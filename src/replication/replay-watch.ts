@@ -109,7 +109,8 @@ export class ReplayWatch {
 
   #report(gid: Gid, { holder, between, table }: Blocked, database: DatabaseReplica): void {
     const { blocked, victim } = this.#options;
-    const other = holder.type === 'prepared' ? (holder.gid as Gid) : database.pool.gidOf(holder.pid);
+    const other =
+      holder.type === 'prepared' ? (holder.gid as Gid) : (database.pool.gidOf(holder.pid) ?? victim(holder.pid)?.held);
     if (other === gid) return;
     // Whom it wouldn't get past in any case, wherever that one stands in the queue.
     const pids = holder.type === 'backend' && other === undefined ? [...between, holder.pid] : between;

@@ -4,14 +4,14 @@ import { PgError } from '../runtime/errors.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConnectionOptions } from '../wire/connection.ts';
-import { Decoder } from './decoder.ts';
+import { Decoder, type DecoderOptions } from './decoder.ts';
 import type { KnownSchema } from './known-schema.ts';
 import type { Notifications } from './notifications.ts';
 import type { LockCompletion } from './row-locks/lock-completion.ts';
 import type { TransactionSpool } from './spool.ts';
 
 /** See DatabaseReplicaOptions for what is not explained here. */
-export interface SpoolingDecoderOptions {
+export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'readWriters' | 'secret'> {
   readonly connection: ConnectionOptions;
   readonly slot: string;
   readonly spool: TransactionSpool;
@@ -38,6 +38,8 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     publication: PUBLICATION,
     statusInterval: 1000,
     streams: spool,
+    readWriters: options.readWriters,
+    secret: options.secret,
     handlers: {
       begin: (gid) => {
         if (!wants(gid)) return false;
@@ -65,10 +67,10 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
       notifies: (gid, messages) => {
         for (const message of messages) notifications.add(gid, message);
       },
-      prepared: (gid, xid, to) => {
+      prepared: (gid, xid, to, held) => {
         const from = locksSince(gid);
         if (from === undefined) decoded(gid, spool.complete(gid));
-        else void locks.complete(gid, { xid, from, to });
+        else void locks.complete(gid, { xid, from, to, held });
       },
       bypass,
       closed,

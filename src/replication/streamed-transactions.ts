@@ -1,5 +1,5 @@
-import type { Gid } from '../runtime/ids.ts';
-import { Message, readAbortedXid, readStreamXid } from './pgoutput/messages.ts';
+import type { Gid, Lsn } from '../runtime/ids.ts';
+import { Message, readAbortedXid, readLsn, readStreamXid } from './pgoutput/messages.ts';
 import { TransactionRecords, type RecordsMark } from './transaction-records.ts';
 
 /** Where the changes of transactions are kept whose gid is not known yet. */
@@ -10,13 +10,23 @@ export interface StreamStore {
   release(name: Gid): void;
 }
 
+/** Where the changes of another subtransaction than before begin, or a logical message. */
+interface Turn {
+  readonly mark: RecordsMark;
+  /** The id of who wrote it. pgoutput gives every message that of the whole transaction: so its position in the WAL instead. */
+  writer: number | Lsn;
+}
+
+/** Subtransactions get their ids in the order in which they begin, and ids wrap around. */
+const isBefore = ({ writer }: Turn, xid: number): boolean => typeof writer === 'number' && ((writer - xid) | 0) < 0;
+
 /** A large transaction that has not come to its end. */
 export interface Streamed {
+  readonly xid: number;
   /** What its changes are kept under. */
   readonly name: Gid;
   readonly records: TransactionRecords;
-  /** Where each of its subtransactions began. */
-  readonly marks: Map<number, RecordsMark>;
+  readonly turns: Turn[];
   hasDdl: boolean;
   hasNestedDdl: boolean;
   hasOrigin: boolean;
@@ -31,6 +41,8 @@ export class StreamedTransactions {
   readonly #handOver: (name: Gid, records: Buffer) => void;
   readonly #streamed = new Map<number, Streamed>();
   #current: Streamed | undefined;
+  /** The current one is known from its beginning. */
+  #isKnown = false;
 
   constructor(store: StreamStore, handOver: (name: Gid, records: Buffer) => void) {
     this.#store = store;
@@ -44,10 +56,13 @@ export class StreamedTransactions {
 
   start(bytes: Buffer, at: number): void {
     const xid = readStreamXid(bytes, at);
+    this.#isKnown = bytes[at + 5] === 1 || this.#streamed.has(xid);
     this.#current = this.#streamed.get(xid) ?? this.#begin(xid);
   }
 
   stop(): void {
+    // Such as what a held transaction changes in the catalog at its COMMIT, of which PostgreSQL may tell nothing more.
+    if (this.#current?.turns.length === 0 && !this.#isKnown) this.#forget(this.#current);
     this.#current = undefined;
   }
 
@@ -60,7 +75,7 @@ export class StreamedTransactions {
     );
     records.begin(true);
     const streamed: Streamed = {
-      ...{ name, records, marks: new Map<number, RecordsMark>() },
+      ...{ xid, name, records, turns: [] },
       ...{ hasDdl: false, hasNestedDdl: false, hasOrigin: false },
     };
     this.#streamed.set(xid, streamed);
@@ -71,23 +86,54 @@ export class StreamedTransactions {
   unwrap(streamed: Streamed, bytes: Buffer, at: number): number {
     const type = bytes[at];
     if (type === Message.origin) return at;
-    const xid = readStreamXid(bytes, at);
-    if (!streamed.marks.has(xid)) streamed.marks.set(xid, streamed.records.mark);
+    const writer = type === Message.message ? readLsn(bytes, at + 6) : readStreamXid(bytes, at);
+    if (streamed.turns.at(-1)?.writer !== writer) streamed.turns.push({ writer, mark: streamed.records.mark });
     bytes[at + 4] = type;
     return at + 4;
   }
 
-  abort(bytes: Buffer, at: number): void {
+  /**
+   * A promise means that the WAL is being asked, by `readWriters`, whose the last messages are: nothing more may be taken
+   * in until then.
+   */
+  abort(
+    bytes: Buffer,
+    at: number,
+    readWriters: (messages: readonly Lsn[]) => Promise<number[]>,
+  ): Promise<void> | undefined {
     const [top, xid] = [readStreamXid(bytes, at), readAbortedXid(bytes, at)];
     const streamed = this.#streamed.get(top);
-    if (streamed === undefined) return;
+    if (streamed === undefined) return undefined;
     if (xid === top) {
-      this.#streamed.delete(top);
-      return this.#store.release(streamed.name);
+      this.#forget(streamed);
+      return undefined;
     }
-    const mark = streamed.marks.get(xid);
-    if (mark === undefined || mark.length >= streamed.records.mark.length) return;
-    this.#store.truncate(streamed.name, streamed.records.backTo(mark));
+    const { turns } = streamed;
+    const doubtful: Lsn[] = [];
+    const first = turns.findLastIndex((turn) => isBefore(turn, xid)) + 1;
+    for (const { writer } of turns.slice(first)) {
+      if (typeof writer === 'number') break;
+      doubtful.push(writer);
+    }
+    if (doubtful.length === 0) {
+      this.#takeBack(streamed, xid);
+      return undefined;
+    }
+    return readWriters(doubtful).then((writers) => {
+      writers.forEach((writer, i) => (turns[first + i].writer = writer));
+      if (this.#streamed.has(top)) this.#takeBack(streamed, xid);
+    });
+  }
+
+  #takeBack({ name, turns, records }: Streamed, xid: number): void {
+    const undone = turns.splice(turns.findLastIndex((turn) => isBefore(turn, xid)) + 1).at(0);
+    if (undone !== undefined && undone.mark.length < records.mark.length)
+      this.#store.truncate(name, records.backTo(undone.mark));
+  }
+
+  #forget({ xid, name }: Streamed): void {
+    this.#streamed.delete(xid);
+    this.#store.release(name);
   }
 
   /** The transaction is prepared or committed: whoever asks sees to what the store has of it. */

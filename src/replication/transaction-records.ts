@@ -1,3 +1,4 @@
+import { HELD_PREFIX } from '../catalog/held-message.ts';
 import { NOTIFY_PREFIX } from '../catalog/sql/notifications.ts';
 import {
   hasPrefix,
@@ -136,6 +137,7 @@ export class TransactionRecords {
         for (const id of readTruncate(bytes.subarray(at, end)).relations) this.#need(id);
         return this.#record(bytes, at, end);
       case Message.message:
+        if (hasPrefix(bytes, at, HELD_PREFIX)) return;
         this.#noteNotification(bytes, at, end);
         return this.#record(bytes, at, end);
       default:

@@ -35,12 +35,15 @@ export const COPY_FAULT_POINTS = ['copy.noted', 'copy.first-replaced', 'copy.ado
 
 /** Some members of a group are committed on their origin, and the last one is not. */
 type GroupFaultPoint = 'coordinator.group.begun';
+/** The committer has let go of its origin for a session that holds a transaction. */
+type HeldFaultPoint = 'coordinator.origin.lent';
 
 type Role = keyof typeof FAULT_POINTS;
 type FaultPoint =
   | { [R in Role]: `${R}.${(typeof FAULT_POINTS)[R][number]}` }[Role]
   | (typeof COPY_FAULT_POINTS)[number]
-  | GroupFaultPoint;
+  | GroupFaultPoint
+  | HeldFaultPoint;
 
 /** A test puts files here, named after nodes, that hold the point, and the process to kill instead of this one. */
 const directory = process.env['PGMM_FAULT_DIR'];

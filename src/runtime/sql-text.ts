@@ -9,3 +9,7 @@ export function plainLiteral(text: string): string {
 
 /** A quoted identifier. */
 export const quote = (name: string): string => `"${name.replaceAll('"', '""')}"`;
+
+/** An expression for a text that means the same whatever client_encoding and standard_conforming_strings are. */
+export const textOf = (text: string): string =>
+  `pg_catalog.convert_from(pg_catalog.decode('${Buffer.from(text).toString('hex')}', 'hex'), 'UTF8')`;

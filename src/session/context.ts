@@ -6,10 +6,11 @@ import type { Classifier } from '../sql/classifier.ts';
 import { commandComplete, errorResponse, readyForQuery } from '../wire/backend-messages.ts';
 import type { ClientStream } from '../wire/client-stream.ts';
 import { SessionLocks } from './advisory/session-locks.ts';
+import type { Gate } from './gate.ts';
 import { fixedStatement, statement } from './injected.ts';
 import type { Style } from './injected.ts';
 import type { ClientOutbox } from './client-outbox.ts';
-import type { Commits, DdlAnnouncer, JobWait, LockCarrier } from './ports.ts';
+import type { Commits, DdlAnnouncer, JobWait, LockCarrier, Mailbox } from './ports.ts';
 import { ReadState } from './read-state.ts';
 import { ClientSegment, InjectedSegment } from './segments.ts';
 import type { Skip } from './segments.ts';
@@ -46,10 +47,10 @@ export interface SessionHooks {
  * A sequence of steps that the session takes while the client waits. It runs inside the data handlers: each `yield` means "until
  * something has happened", and the step looks for itself whether it was what it waits for.
  */
+export type Procedure<Result = void> = Generator<void, Result, void>;
+
 /** Isolation level, read only and deferrable, as the settings say them. */
 export type Modes = readonly (string | null)[];
-
-export type Procedure<Result = void> = Generator<void, Result, void>;
 
 export interface ContextParts {
   readonly link: ServerLink;
@@ -71,6 +72,8 @@ export interface ContextParts {
   readonly onLost: (error: PgError) => void;
   /** Rolls back the transaction in progress, which finds this error. */
   readonly fail: (error: PgError) => void;
+  /** Breaks the connection to the server, whatever is under way. */
+  readonly dropServer: () => void;
 }
 
 /** A text of the client's as it came, and client_encoding at that time. */
@@ -124,6 +127,7 @@ export class Context implements ContextParts {
   readonly advisory: SessionLocks;
   readonly onLost: (error: PgError) => void;
   readonly fail: (error: PgError) => void;
+  readonly dropServer: () => void;
   /** The transaction in progress has lost a conflict and has not been rolled back yet; `told`: the client knows. */
   aborted: { readonly error: PgError; told: boolean } | undefined;
   /** It is being rolled back: whoever it was in the way of may say so once more. */
@@ -134,6 +138,15 @@ export class Context implements ContextParts {
   cancel: { readonly done: boolean } | undefined;
   /** PREPARE TRANSACTION has been sent and the outcome is not known: nothing may stop the session now. */
   committing = false;
+  /** That transaction, where the session holds it open meanwhile. */
+  held: Gid | undefined;
+  /** The client's statement that runs, where it ends transactions itself, and its mailbox. */
+  gate: Gate | undefined;
+  mailbox: Mailbox | undefined;
+  /** The client has declared a cursor WITH HOLD at some time, or prepared a statement that does. */
+  holdsCursors = false;
+  /** Cancel requests of the client's that are on their way to the server. */
+  cancelling = 0;
   /** The client has sent a cancel request since its statement was begun. */
   cancelled = false;
   /** What its statement does on every node, while it waits for that. */
@@ -154,6 +167,8 @@ export class Context implements ContextParts {
   explainsDdl = false;
   /** The transaction in progress may have savepoints. */
   savepoints = false;
+  /** It has done something that PREPARE TRANSACTION refuses, and that no catalog shows. */
+  mustBeHeld = false;
   /** It holds LISTEN or UNLISTEN; see procedures/listening.ts. */
   listens = false;
   /** Position in the WAL before the first statement of the transaction in progress. */
@@ -198,6 +213,7 @@ export class Context implements ContextParts {
     this.reads = new ReadState(parts.commits.reads.level);
     this.onLost = parts.onLost;
     this.fail = parts.fail;
+    this.dropServer = parts.dropServer;
     this.advisory = new SessionLocks(parts.commits.advisoryLocks, parts.database, parts.onLost);
   }
 
@@ -207,12 +223,28 @@ export class Context implements ContextParts {
 
   /** Adds a statement of the session's own, in which parts of the client's may stand. */
   inject(style: Style, sql: string): InjectedSegment {
-    return this.link.add(new InjectedSegment(), statement(style, this.encode(sql)));
+    return this.gate?.inject(sql) ?? this.link.add(new InjectedSegment(), statement(style, this.encode(sql)));
   }
 
   /** The same for one of the few texts that never change. */
   injectFixed(style: Style, sql: string): InjectedSegment {
-    return this.link.add(new InjectedSegment(), fixedStatement(style, sql));
+    return this.gate?.inject(sql) ?? this.link.add(new InjectedSegment(), fixedStatement(style, sql));
+  }
+
+  /** The server has nothing to do. */
+  get isSettled(): boolean {
+    return this.gate?.isSettled ?? this.link.queue.length === 0;
+  }
+
+  /** The procedure has ended: the session's own statements go straight to the server again. */
+  leaveGate(): void {
+    for (const { segment, sql } of this.gate?.end() ?? []) this.link.add(segment, statement('extended', sql));
+    this.gate = undefined;
+  }
+
+  closeMailbox(): void {
+    this.mailbox?.close();
+    this.mailbox = undefined;
   }
 
   /** BEGIN for an implicit transaction of the client's. */
@@ -248,6 +280,7 @@ export class Context implements ContextParts {
     this.ordinal = 0;
     this.sharedRows = undefined;
     this.savepoints = false;
+    this.mustBeHeld = false;
     this.homeTerm = undefined;
     this.listens = false;
     this.#runsSince = undefined;
@@ -358,6 +391,11 @@ export function* answered(...segments: readonly { readonly done: boolean }[]): P
   while (segments.some((segment) => !segment.done)) yield;
 }
 
+/** The same where the client has to be told an outcome, even if the server is gone. */
+export function* answeredOrLost(context: Context, ...segments: readonly { readonly done: boolean }[]): Procedure {
+  while (segments.some((segment) => !segment.done) && !context.serverLost) yield;
+}
+
 /** Until a cancel request of the session's own can't hit anything any more. */
 export function* uncancelled(context: Context): Procedure {
   while (context.cancel?.done === false) yield;
@@ -366,7 +404,7 @@ export function* uncancelled(context: Context): Procedure {
 
 /** Until nothing that was sent is unanswered. */
 export function* settled(context: Context): Procedure {
-  while (context.link.queue.length > 0) yield;
+  while (!context.isSettled) yield;
 }
 
 /** Before a block begins: whether it is SERIALIZABLE and may write, as far as that can be foreseen. */
@@ -387,6 +425,8 @@ export function* atHome(context: Context): Procedure {
   context.waitsToRepeat = false;
   context.link.idleAt = performance.now();
 }
+
+export const CANCELLED = new PgError('57014', 'canceling statement due to user request');
 
 export function refused(reason: string, hint: string, sqlstate = '0A000'): PgError {
   return new PgError(sqlstate, reason, { hint });

@@ -51,6 +51,8 @@ export interface EngineOptions {
   readonly onKey: (pid: number, key: Buffer) => void;
   /** Takes a step that no socket event caused, and then sends what there is to send. */
   readonly run: (step: () => void) => void;
+  /** Breaks the connection to the server. */
+  readonly dropServer: () => void;
   readonly retryBytes: number;
   /** The session must end at once, or when what it commits is decided: others may be given the locks that it holds. */
   readonly onLost: (error: PgError) => void;
@@ -182,6 +184,17 @@ export class Engine implements ConflictVictim {
     this.#context.endTurn('other');
     this.#context.forgetTransaction();
     this.#context.advisory.close();
+    this.#context.closeMailbox();
+  }
+
+  /** To be called when a cancel request of the client's is sent to the server; what it answers, when that has come there. */
+  cancelling(): () => void {
+    const context = this.#context;
+    context.cancelling += 1;
+    return () => {
+      context.cancelling -= 1;
+      this.#wake();
+    };
   }
 
   /** A cancel request has come; true when the server must not be told: it was for something else, or comes too late. */
@@ -198,6 +211,10 @@ export class Engine implements ConflictVictim {
     return true;
   }
 
+  get held(): Gid | undefined {
+    return this.#context.held;
+  }
+
   get standing(): Gid | undefined {
     const { stands, gid } = this.#context;
     if (!stands || this.#link.status !== 'T') return undefined;
@@ -212,10 +229,10 @@ export class Engine implements ConflictVictim {
     if (this.idle || context.isGivingWay) return;
     context.aborted = { error, told: false };
     context.stands = false;
-    if (link.queue.length > 0) {
+    if (!context.isSettled) {
       if (link.copying) this.#failCopy();
       context.cancel = this.#options.cancel(
-        () => context.aborted !== undefined && link.queue.length > 0 && !context.serverLost,
+        () => context.aborted !== undefined && !context.isSettled && !context.serverLost,
       );
     }
     this.#wake();
@@ -341,6 +358,7 @@ export class Engine implements ConflictVictim {
 
   #onSegmentDone(segment: Segment): void {
     this.#answeredAt = performance.now();
+    if (segment === this.#context.gate) this.#context.leaveGate();
     if (segment instanceof PassSegment && segment.retry) this.#retry = segment;
   }
 
@@ -352,6 +370,11 @@ export class Engine implements ConflictVictim {
       return context.committing ? 'drop' : undefined;
     }
     if (segment === undefined) return undefined;
+    if (segment === context.gate) {
+      noteDuplicate(context, sqlstate, message);
+      // The session may have a better reason to tell.
+      return 'drop';
+    }
     const { aborted, doomed } = context;
     if (aborted !== undefined && (sqlstate === '57014' || segment === this.#padded)) {
       if (segment instanceof ClientSegment && segment.repeatable) {
@@ -369,7 +392,6 @@ export class Engine implements ConflictVictim {
     noteDuplicate(context, sqlstate, message);
     if (sqlstate === '25006' && segment instanceof PassSegment && segment.implicit)
       return this.#wroteAfterAll(segment, message);
-    if (sqlstate === '2D000') return editError(message, () => undefined, { H: COMMIT_INSIDE_HINT });
     if (segment instanceof ClientSegment && segment.instead !== undefined)
       return insteadError(message, segment.instead, segment.offset);
     if (segment instanceof ClientSegment && segment.offset > 0) return shiftPosition(message, segment.offset);
@@ -400,9 +422,6 @@ function* leftDuplicates(context: Context): Procedure {
 function* granted(turn: Turn): Procedure {
   while (!turn.granted) yield;
 }
-
-const COMMIT_INSIDE_HINT =
-  'A statement runs in a transaction that is committed on every node: procedures and DO blocks cannot end it themselves.';
 
 /** The server counted from the beginning of the part it was given. */
 function shiftPosition(message: Buffer, characters: number): Buffer {

@@ -84,6 +84,17 @@ export function statementWith(
   return Buffer.concat([CLOSE, parse, bind, EXECUTE, CLOSE, SYNC]);
 }
 
+/** A statement that the client has prepared and bound, with another text. `types`: what follows the text in its Parse. */
+export function boundStatement(sql: Buffer, types: Buffer, bind: Buffer): Buffer {
+  const parse = message(Frontend.parse, NAME, ...terminated(sql), types);
+  const values = bind.subarray(bind.indexOf(0, bind.indexOf(0, 5) + 1) + 1);
+  return Buffer.concat([CLOSE, parse, message(Frontend.bind, NAME, NAME, values), EXECUTE, CLOSE, SYNC]);
+}
+
+/** Asks for the columns of a portal, which a cursor is. */
+export const describePortal = (name: Buffer): Buffer =>
+  Buffer.concat([message(Frontend.describe, Buffer.from('P'), ...terminated(name)), SYNC]);
+
 /** For the few texts that never change. */
 export function fixedStatement(style: Style, sql: string): Buffer {
   const key = `${style} ${sql}`;
@@ -124,7 +135,7 @@ export const writtenSql = (gid: string, looksAfterSequences: boolean): string =>
 
 /**
  * Asks whether the transaction wrote (facts: no transaction id means no), and if so leaves the gid in its WAL, since a prepared
- * transaction may otherwise decode to nothing. Then the commit level and the
+ * transaction may otherwise decode to nothing. Then the commit level, behind what catalog/sql/held.ts says of it, and the
  * isolation level. Where nothing was written nothing may be from here on: COMMIT runs the query of a cursor WITH HOLD that was not
  * fetched to its end. Built-ins only, whatever the search_path. `announced`: see Context.sharedRows; `savepoints`: there may be some.
  * `last`: an expression for one more column. `claims`: an expression that is not null where the session has to attend to something first, and is the first column then.
@@ -143,8 +154,8 @@ export function probeSql(
 ): string {
   const { chain, announced, savepoints, last, claims = 'NULL', session } = options;
   const modes = ['transaction_read_only', 'transaction_deferrable'];
-  const settings = ['synchronous_commit', 'transaction_isolation', ...(chain ? modes : [])];
-  return `SELECT coalesce(${claims}, CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN coalesce(multimaster.unseen_change(${announced ?? 'NULL'}), ${session === undefined ? '' : `${session}, `}pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', ${literal(gid)})::pg_catalog.text) ${savepoints ? `WHEN ${HOLDS_CURSOR} THEN ${literal(HOLDABLE_CURSOR)} ` : ''}END), ${settings
+  const settings = ['transaction_isolation', ...(chain ? modes : [])];
+  return `SELECT coalesce(${claims}, CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN coalesce(multimaster.unseen_change(${announced ?? 'NULL'}), ${session === undefined ? '' : `${session}, `}pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', ${literal(gid)})::pg_catalog.text) ${savepoints ? `WHEN ${HOLDS_CURSOR} THEN ${literal(HOLDABLE_CURSOR)} ` : ''}END), pg_catalog.concat(multimaster.held_mark(${savepoints}), pg_catalog.current_setting('synchronous_commit')), ${settings
     .map((name) => `pg_catalog.current_setting('${name}')`)
     .join(', ')}, ${FROM_NOW_ON_READ_ONLY}${last === undefined ? '' : `, ${last}`}`;
 }

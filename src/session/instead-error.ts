@@ -3,9 +3,9 @@ import { charactersOf } from '../sql/source.ts';
 import { editError, readErrorFields } from '../wire/backend-messages.ts';
 
 /** The client's statement as it runs: what stands before its own text is ours. */
-const RUN_AS = /^CREATE [A-Z ]*pgmm_/;
+const RUN_AS = /^CREATE (?:[A-Z ]*pgmm_|TEMPORARY )/;
 /** Where a call stack leaves what is the client's, innermost first. */
-const INSIDE = /^.*(?:"CREATE [A-Z ]*pgmm_|\bmultimaster\.)/m;
+const INSIDE = /^.*(?:"CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|\bmultimaster\.)/m;
 
 /**
  * An error of what ran in the place of the client's statement, as the statement itself would have had it: with its position there, and without the calls that the

@@ -1,4 +1,4 @@
-import { PgError } from '../runtime/errors.ts';
+import type { PgError } from '../runtime/errors.ts';
 import type { Statement } from '../sql/classify.ts';
 import { isSafe } from '../sql/encodings.ts';
 import type { StatementKind } from '../sql/kinds.ts';
@@ -10,13 +10,14 @@ import {
   isHarmlessLocal,
   isPlain,
   isPlainWrite,
+  mayCommit,
   takesSnapshot,
   unsupported,
 } from '../sql/kinds.ts';
 import { readable } from '../sql/reading.ts';
 import { mentionsSetval } from '../sql/setval.ts';
 import { split } from '../sql/split.ts';
-import { refused } from './context.ts';
+import { CANCELLED, refused } from './context.ts';
 import type { Context, Procedure } from './context.ts';
 
 /** What a query text is to the session. */
@@ -59,12 +60,15 @@ const PLAIN_WRITE: Plain = { type: 'plain', certain: true, copyIn: false, locks:
 const LOCKING_MAYBE: Plain = { ...PLAIN_MAYBE, locks: true };
 const LOCKING_WRITE: Plain = { ...PLAIN_WRITE, locks: true };
 
+const EXPORTS_SNAPSHOT = Buffer.from('pg_export_snapshot(');
+
 const FIRST_WORD = /^\s*(insert|update|delete|merge)\b/i;
 
 /** Judges the text of a Query. */
 export function judge(context: Context, bytes: Buffer, start: number, end: number): Judgement {
   if (mentionsSetval(bytes.subarray(start, end))) context.setsSequences = true;
   const reading = context.link;
+  if (reading.status === 'T' && bytes.subarray(start, end).includes(EXPORTS_SNAPSHOT)) context.mustBeHeld = true;
   if (reading.standardStrings && isSafe(reading.encoding)) return judgeReadable(context, bytes, start, end);
   const text = bytes.subarray(start, end);
   const changed = readable(text, reading);
@@ -120,8 +124,6 @@ export function* judgeLater(context: Context, bytes: Buffer, start: number, end:
   return found.statements === undefined ? notUnderstood(text) : judgeStatements(context, found.statements, text);
 }
 
-const CANCELLED = new PgError('57014', 'canceling statement due to user request');
-
 const asBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 
 /** First words of what begins and ends transactions; PREPARE may be PREPARE TRANSACTION. */
@@ -139,6 +141,7 @@ function notUnderstood(text: Buffer): Judged {
 function judgeStatements(context: Context, statements: readonly Statement[], text: Buffer): Judged {
   if (!statements.every((statement) => isExecutable(context, statement)))
     return { type: 'refused', error: NOT_BY_EXECUTE };
+  context.holdsCursors ||= statements.some(({ kind }) => kind.type === 'local' && kind.holdsCursor === true);
   return summarise(statements, text);
 }
 
@@ -172,7 +175,7 @@ function summarise(statements: readonly Statement[], text: Buffer): Judged {
   const [statement] = statements;
   const { kind, locks, query, setsReads } = statement;
   if (kind.type === 'read') return READING;
-  if (isPlainWrite(kind))
+  if (isPlainWrite(kind) && !mayCommit(kind))
     return {
       type: 'plain',
       certain: kind.certain,

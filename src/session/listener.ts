@@ -180,7 +180,11 @@ class ClientListener implements Listener {
     if (packet.type === 'cancel') {
       const session = this.#keys.get(keyOf(packet.pid, packet.key));
       // Past PREPARE TRANSACTION only the coordinator decides; PostgreSQL, too, ignores a cancel that comes too late.
-      if (session?.engine.cancel() !== true) await cancelOnServer(this.#options.server, packet.pid, packet.key);
+      if (session?.engine.cancel() !== true) {
+        const arrived = session?.engine.cancelling();
+        await cancelOnServer(this.#options.server, packet.pid, packet.key);
+        arrived?.();
+      }
       socket.destroy();
       return;
     }

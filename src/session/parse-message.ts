@@ -8,7 +8,7 @@ import { UNKNOWN, type Prepared } from './statements.ts';
 import { readParse } from '../wire/frontend-fields.ts';
 import type { ParseFields } from '../wire/frontend-fields.ts';
 import { withDenials } from '../sql/advisory.ts';
-import { changesReads } from '../sql/kinds.ts';
+import { changesReads, mayCommit } from '../sql/kinds.ts';
 
 export interface Announced {
   readonly prepared: Prepared;
@@ -45,11 +45,15 @@ function announce(
 ): Announced {
   const { name, nameEnd, textStart, textEnd } = fields;
   const prepared: Prepared = {
-    ...{ name, kind, text: kind.type === 'ddl' || kind.type === 'job' ? context.clientText(text ?? '') : undefined },
+    ...{
+      name,
+      kind,
+      text: kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) ? context.clientText(text ?? '') : undefined,
+    },
     locks,
     asks: asks(bytes, textStart, textEnd),
     setsReads: setsReads === true || changesReads(kind),
-    ...(kind.type === 'lock' && { parameterTypes: Buffer.from(bytes.subarray(textEnd + 1, end)) }),
+    ...((kind.type === 'lock' || mayCommit(kind)) && { parameterTypes: Buffer.from(bytes.subarray(textEnd + 1, end)) }),
     repeatable: isPersistent(kind)
       ? isPersistentText(context, bytes, textStart, textEnd)
       : query && setsReads !== true && isRepeatable(context, bytes, textStart, textEnd),

@@ -28,6 +28,8 @@ export interface ConflictVictim {
   readonly standing: Gid | undefined;
   /** Whoever it stands in the way of waits, as on one server, and is not taken for lost meanwhile: the rewrite of a table. */
   readonly awaited?: boolean;
+  /** The transaction in progress, where it is held until its outcome is known: it can only be overruled as a prepared one is. */
+  readonly held?: Gid | undefined;
   /**
    * Rolls back the transaction in progress, if it is not being prepared yet, and lets the client find `error` as the
    * answer to its current or next statement. Idempotent; does nothing when no transaction is open.
@@ -180,13 +182,11 @@ export interface Commits {
    * To be called when PREPARE TRANSACTION is sent. From then on only the coordinator decides.
    * `prepared` must be called with the server's answer: undefined on success. The promise never rejects.
    * An error of class 08 means that the connection broke before the answer: the transaction may or may not be prepared.
+   * `held`: it is not prepared, but held by its session.
    */
-  begin(
-    gid: Gid,
-    database: string,
-    level: CommitLevel,
-    serializable?: LogIndex,
-  ): { prepared(error: PgError | undefined): void; readonly outcome: Promise<CommitOutcome> };
+  begin(gid: Gid, database: string, level: CommitLevel, serializable?: LogIndex, held?: HeldTransaction): PendingCommit;
+  /** Another node takes part, which would have a held transaction if this one lost it. */
+  canHold?(): boolean;
 }
 
 /** Takes the locks that a transaction has taken on this node, other than by changing rows, to the other nodes. */
@@ -229,6 +229,34 @@ export interface ClusterJobs {
   order(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait;
 }
 
+/** The replication origin by which PostgreSQL knows what is committed, lent to a session for one COMMIT. */
+export interface LentOrigin {
+  readonly name: string;
+  readonly position: Lsn;
+  /** Seconds. */
+  readonly time: number;
+  /** See multimaster.take_origin. */
+  readonly seal: string;
+}
+
+/** A transaction that its session holds open until the outcome is known, as PostgreSQL does not prepare it (docs/held.md). */
+export interface HeldTransaction {
+  /** Its id in PostgreSQL, by which an origin is sealed for it. */
+  readonly xid: bigint;
+  /** Resolves when it is committed, and the origin free again. Rejects where it may not be. */
+  commit(origin: LentOrigin): Promise<void>;
+  /** Resolves when nothing is left of it. */
+  rollBack(): Promise<void>;
+}
+
+/** A transaction that is being committed. */
+export interface PendingCommit {
+  prepared(error: PgError | undefined): void;
+  /** The session that held it is gone. */
+  lost(error: PgError): void;
+  readonly outcome: Promise<CommitOutcome>;
+}
+
 /** What becomes of the values that sequences hand out on this node (catalog/sql/sequence-blocks.ts). */
 export interface Sequences {
   /** All nodes understand it: new sequences are handed out in blocks. */
@@ -249,7 +277,18 @@ export interface SharedObjects {
   readonly seal: string;
 }
 
+/** Where a procedure that waits at a gate finds the session's statements (catalog/sql/gate.ts). */
+export interface Mailbox {
+  readonly number: number;
+  /** `token`: what the procedure has named when it asked. */
+  post(token: string, statement: string): Promise<void>;
+  close(): void;
+}
+
 export interface DdlAnnouncer {
+  /** The content of the logical message by which the decoder knows that a held transaction has written all. */
+  readonly held?: (xid: bigint, gid: Gid) => string;
+  readonly mailbox?: (database: string) => Mailbox;
   /** Roles and other objects of the whole server as they are committed. */
   readonly sharedObjects?: (database: string) => Promise<SharedObjects>;
   /** Undefined where sequences are nobody's concern. */

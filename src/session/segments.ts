@@ -109,6 +109,20 @@ export class InjectedSegment extends Segment {
   }
 }
 
+/** The session's own Describe. */
+export class DescribingSegment extends InjectedSegment {
+  description = Buffer.alloc(0);
+
+  override wants(type: number): boolean {
+    return type === Backend.rowDescription;
+  }
+
+  override whole(_type: number, message: Buffer): boolean {
+    this.description = Buffer.from(message);
+    return false;
+  }
+}
+
 /** Messages of an answer that a repeated statement must not send again. */
 export interface Skip {
   left: number;

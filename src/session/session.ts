@@ -10,7 +10,7 @@ import type { Outbox } from './outbox.ts';
 /** Parts of one output below this are joined: one small copy is cheaper than a vector of writes. */
 const JOIN_BELOW = 16 * 1024;
 
-export interface SessionOptions extends Omit<EngineOptions, 'run'> {
+export interface SessionOptions extends Omit<EngineOptions, 'run' | 'dropServer'> {
   readonly onClose: () => void;
   /** Some input was dealt with. */
   readonly onWorked: () => void;
@@ -40,7 +40,11 @@ export class Session implements Reader {
     this.#server = server.socket;
     this.#connection = server;
     this.#options = options;
-    this.engine = new Engine({ ...options, run: (step) => this.#guard(step) });
+    this.engine = new Engine({
+      ...options,
+      run: (step) => this.#guard(step),
+      dropServer: () => this.#server.destroy(),
+    });
   }
 
   /** `startup` goes to the server first; `rest` is what the client sent behind its own. */
@@ -144,6 +148,7 @@ export class Session implements Reader {
     if (!this.#serverGone && !write(this.#server, this.engine.toServer)) this.#serverFull = true;
     this.#writeClient();
     this.#regulateClient();
+    if (this.#clientFull) this.#regulateServer();
     this.#endIfLost();
     this.#endWhenPossible();
     this.#endIfDrained();
@@ -166,7 +171,9 @@ export class Session implements Reader {
   }
 
   #regulateServer(): void {
-    if (!this.#isHeld && (this.#clientGone || !this.#clientFull)) this.#server.resume();
+    // All later commits of the node wait for a transaction that the session holds, whether or not its client reads.
+    const isRead = this.#clientGone || !this.#clientFull || this.engine.held !== undefined;
+    if (!this.#isHeld && isRead) this.#server.resume();
   }
 
   #onClientGone(): void {

@@ -9,13 +9,13 @@ export interface Prepared {
   kind: StatementKind;
   /** May lock rows or tables. */
   locks: boolean;
-  /** Only where the text itself is needed later: schema statements and jobs. */
+  /** Only where the text itself is needed later: schema statements, jobs and calls. */
   readonly text: ClientText | undefined;
   /** It calls a function that the proxy has to answer; see questions.ts. */
   readonly asks: boolean;
   /** It may change how new the session's reads must be. */
   readonly setsReads: boolean;
-  /** Of a statement that locks: the types of its parameters, as in its Parse. */
+  /** Of a statement that locks or calls: the types of its parameters, as in its Parse. */
   readonly parameterTypes?: Buffer;
   /** As the whole of an implicit transaction it may be run again; see repeatable.ts. */
   readonly repeatable: boolean;
@@ -35,7 +35,7 @@ export class Statements {
   readonly #confirmed = new Map<string, Prepared>();
   readonly #pending = new Map<string, Prepared>();
   readonly #portals = new Map<string, Prepared>();
-  /** The Bind messages of portals that lock. */
+  /** The Bind messages of portals that lock or call. */
   readonly #binds = new Map<string, Buffer>();
 
   announce(prepared: Prepared): void {
@@ -61,13 +61,13 @@ export class Statements {
     return this.#pending.get(name) ?? this.#confirmed.get(name) ?? UNKNOWN;
   }
 
-  /** Of the message only that of a portal that locks is kept. */
+  /** Of the message only that of a portal that locks or calls is kept. */
   bind(portal: string, prepared: Prepared, bytes: Buffer, start: number, end: number): void {
     this.#portals.set(portal, prepared);
-    if (prepared.kind.type === 'lock') this.#binds.set(portal, Buffer.from(bytes.subarray(start, end)));
+    if (prepared.parameterTypes !== undefined) this.#binds.set(portal, Buffer.from(bytes.subarray(start, end)));
   }
 
-  /** The Bind message of a portal that locks. */
+  /** The Bind message of such a portal. */
   boundBy(portal: string): Buffer {
     return this.#binds.get(portal) ?? Buffer.alloc(0);
   }

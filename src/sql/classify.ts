@@ -10,6 +10,7 @@ import { LARGE_OBJECT_FUNCTIONS } from './names.ts';
 import type { Charset } from './grammar.ts';
 import { child, descendants, firstEntry, flag, list, parseBytes, text } from './parser.ts';
 import type { Node, RawStatement } from './parser.ts';
+import { mayEndTransactions } from './procedure-text.ts';
 import { temporaryFunction } from './temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary-tables.ts';
 import { classifySet, classifyTransaction } from './transactions.ts';
@@ -135,7 +136,10 @@ function classifyStatement(
   if (kind.type === 'ddl' && namesTemporarySchema(node))
     return temporaryFunction(textOf(statement, sql, charset)) ?? OF_SESSION;
   if (!mayCall(kind)) return kind;
-  return (hidden === undefined ? undefined : classifyLocks(statement, sql, charset, hidden)) ?? kind;
+  const calling = (hidden === undefined ? undefined : classifyLocks(statement, sql, charset, hidden)) ?? kind;
+  if (calling.type !== 'write' && calling.type !== 'locking') return calling;
+  const mayCommit = name === 'CallStmt' || (name === 'DoStmt' && mayEndTransactions(textOf(statement, sql, charset)));
+  return mayCommit ? { ...calling, mayCommit } : calling;
 }
 
 function byRule(name: string, node: Node): StatementKind {
@@ -175,6 +179,7 @@ function declareCursor(node: Node): StatementKind {
       if (LARGE_OBJECT_FUNCTIONS.includes(name))
         return unsupported(`${name}() is not supported in a cursor WITH HOLD`, 'Call it in a statement of its own.');
     }
+    return { type: 'local', forgets: { what: 'nothing' }, holdsCursor: true };
   }
   return LOCAL;
 }

@@ -6,6 +6,7 @@ import { intoClause } from './without-rows.ts';
 
 /** Their names stand behind that of their table. */
 const PARTS = new Set(['RULE', 'TRIGGER', 'POLICY', 'COLUMN', 'TABCONSTRAINT'].map((type) => `OBJECT_${type}`));
+const ROUTINES = new Set(['OBJECT_FUNCTION', 'OBJECT_PROCEDURE', 'OBJECT_ROUTINE']);
 /** Where a statement says of what kind its object is. */
 const KINDS = ['removeType', 'objtype', 'objectType', 'renameType'];
 
@@ -23,6 +24,10 @@ function readRelations({ name, node }: RawStatement): string[] | undefined {
   switch (name) {
     case 'CreateStmt':
       return [...descendants(node, 'TableLikeClause')].map((like) => ofRelation(child(like, 'relation')));
+    case 'CreateFunctionStmt': {
+      const parameters = [...descendants(node, 'FunctionParameter')].map((one) => child(one, 'argType'));
+      return [...parameters, child(node, 'returnType')].map(ofRowType);
+    }
     case 'ViewStmt':
     case 'CreateTableAsStmt':
       return [...descendants(node['query'], 'RangeVar')].map(ofRelation);
@@ -36,6 +41,8 @@ function readRelations({ name, node }: RawStatement): string[] | undefined {
 function changedRelations({ name, node }: RawStatement): string[] {
   const wrapped = [...list(node, 'objects'), ...list(node, 'relations'), child(node, 'object')];
   const kinds = KINDS.map((key) => text(node, key));
+  if (kinds.some((kind) => ROUTINES.has(kind)))
+    return [...wrapped, { ObjectWithArgs: child(node, 'func') }].map((one) => ofFunction(namesIn(one).at(-1)));
   if (name === 'AlterStatsStmt') return [ofStatistics(stringsOf(list(node, 'defnames')))];
   if (kinds.includes('OBJECT_STATISTIC_EXT')) return wrapped.map((one) => ofStatistics(namesIn(one)));
   const vacuumed = list(node, 'rels').map((one) => child(child(one, 'VacuumRelation'), 'relation'));
@@ -52,6 +59,19 @@ function ofRelation(relation: Node): string {
   const [schema, name] = [text(relation, 'schemaname'), text(relation, 'relname')];
   if (name === '') return '';
   return `pg_catalog.to_regclass(${plainLiteral(schema === '' ? quote(name) : `${quote(schema)}.${quote(name)}`)})`;
+}
+
+function ofRowType(type: Node): string {
+  const names = stringsOf(list(type, 'names'));
+  const isTemporary = names.length === 1 || (names.length === 2 && names[0] === 'pg_temp');
+  return isTemporary ? ofRelation({ schemaname: names.at(-2), relname: names.at(-1) }) : '';
+}
+
+/** The temporary table whose row type all functions of a name have. */
+function ofFunction(name: string | undefined): string {
+  if (name === undefined) return '';
+  return `(SELECT pg_catalog.min(t.relation) FROM pg_catalog.pg_proc p LEFT JOIN multimaster.passing_functions() t ON t.function OPERATOR(pg_catalog.=) p.oid
+    WHERE p.proname OPERATOR(pg_catalog.=) ${plainLiteral(name)} HAVING pg_catalog.bool_and(t.relation IS NOT NULL))`;
 }
 
 /** Extended statistics of a temporary table may have any schema. */

@@ -27,10 +27,6 @@ const LOGIN_TRIGGER = unsupported(
   'event triggers on login are not supported',
   'What they write at a connection to one node would reach no other. Let the application write it, or read the log of each server.',
 );
-const IMPORT = unsupported(
-  'IMPORT FOREIGN SCHEMA is not supported in a coordinated database',
-  'It asks the foreign server within the transaction, which cannot be prepared then. Use CREATE FOREIGN TABLE.',
-);
 const LABEL = unsupported(
   'security labels of large objects are not replicated',
   'Large objects have their owner, privileges and comment on all nodes.',
@@ -149,7 +145,8 @@ export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   CreateUserMappingStmt: DDL,
   AlterUserMappingStmt: DDL,
   DropUserMappingStmt: DDL,
-  ImportForeignSchemaStmt: IMPORT,
+  /** Not announced: see catalog/sql/imported-tables.ts. */
+  ImportForeignSchemaStmt: WRITE,
 };
 
 /** See catalog/sql/refresh.ts. */

@@ -68,12 +68,18 @@ export class Grammar {
 
   /** The words of a text that the grammar takes. */
   scan(text: Uint8Array, charset: Charset): RawToken[] {
-    return this.#guarded((module) => {
+    const answer = this.#guarded((module) => {
       const result = withText(module, text, (pointer) => module._wasm_scan(pointer));
-      const { tokens } = JSON.parse(readString(module, result, charset)) as { tokens: RawToken[] };
+      const read = readString(module, result, charset);
       module._wasm_free_string(result);
-      return tokens;
+      return read;
     });
+    try {
+      return (JSON.parse(answer) as { tokens: RawToken[] }).tokens;
+    } catch {
+      // The answer is the lexer's complaint, such as a quote that does not end: no fault of the instance's.
+      throw new GrammarFailure(`the text cannot be divided into words: ${answer.slice(0, 100)}`);
+    }
   }
 
   #check(): void {

@@ -52,6 +52,8 @@ export type StatementKind =
       readonly temporary?: { readonly actsAtCommit: boolean };
       /** LISTEN or UNLISTEN; see listening.ts. */
       readonly listens?: true;
+      /** A CALL or DO that may end transactions itself. */
+      readonly mayCommit?: true;
     }
   /** `readWrite`: the client's own BEGIN, made READ WRITE unless it says otherwise. `unchanged`: without that. */
   | {
@@ -68,7 +70,7 @@ export type StatementKind =
   /** Takes advisory locks of the whole cluster, or lets go of them. */
   | { readonly type: 'lock'; readonly locks: LockStatement }
   /** May take such locks of its own accord, which shows when it has run. `byOid`: their keys may be made of the object ids of tables. */
-  | { readonly type: 'locking'; readonly byOid: boolean }
+  | { readonly type: 'locking'; readonly byOid: boolean; readonly mayCommit?: true }
   /** Replayed on the other nodes as a statement. */
   | { readonly type: 'ddl' }
   /** Takes no transaction: every node runs it for itself, and the client waits for all. */
@@ -78,7 +80,12 @@ export type StatementKind =
    * it stands in is rolled back, so it must stand in the right one; 'reads': of multimaster.read_level or multimaster.read_after; 'checks': of
    * session_replication_role, without which foreign keys are not checked.
    */
-  | { readonly type: 'local'; readonly forgets: Forgets; readonly sets?: 'other' | 'reads' | 'checks' }
+  | {
+      readonly type: 'local';
+      readonly forgets: Forgets;
+      readonly sets?: 'other' | 'reads' | 'checks';
+      readonly holdsCursor?: true;
+    }
   /** Changes default_transaction_read_only, which the session keeps itself; `sql` is what is left for the server. */
   | {
       readonly type: 'set-read-only';
@@ -154,6 +161,8 @@ type Write = Extract<StatementKind, { type: 'write' }>;
 /** It may change rows, and the server is given the client's own text. */
 export const isPlainWrite = (kind: StatementKind): kind is Write =>
   kind.type === 'write' && !locksTables(kind) && kind.instead === undefined && kind.temporary === undefined;
+
+export const mayCommit = (kind: StatementKind): boolean => 'mayCommit' in kind;
 
 export const isHarmlessLocal = (kind: StatementKind): boolean =>
   kind.type === 'read' || (kind.type === 'local' && kind.forgets.what === 'nothing');

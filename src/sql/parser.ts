@@ -66,7 +66,12 @@ export const tokens = (text: string): Token[] => tokensOf(Buffer.from(text), 'ut
 /** With offsets in UTF-16 units. */
 export function scan(text: string): Token[] {
   const bytes = Buffer.from(text);
-  const offset = (byte: number): number => bytes.toString('utf8', 0, byte).length;
+  let [counted, units] = [0, 0];
+  const offset = (byte: number): number => {
+    units += bytes.toString('utf8', counted, byte).length;
+    counted = Math.max(counted, byte);
+    return units;
+  };
   return tokens(text).map((token) => ({ ...token, start: offset(token.start), end: offset(token.end) }));
 }
 

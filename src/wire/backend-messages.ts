@@ -109,6 +109,19 @@ export function readParameterStatus(message: Buffer): { name: string; value: str
   return { name, value };
 }
 
+/** The columns of a RowDescription; names in the client's encoding. */
+export function readRowDescription(description: Buffer): { name: Buffer; type: number; modifier: number }[] {
+  const columns = [];
+  for (let at = 7; at < description.length;) {
+    const end = cstringEnd(description, at, description.length - 18);
+    if (end === undefined) throw new MalformedMessage(Backend.rowDescription);
+    const name = description.subarray(at, end);
+    columns.push({ name, type: description.readUInt32BE(end + 7), modifier: description.readInt32BE(end + 13) });
+    at = end + 19;
+  }
+  return columns;
+}
+
 export function parameterStatus(name: string, value: string): Buffer {
   return message(Backend.parameterStatus, Buffer.from(`${name}\0${value}\0`, 'latin1'));
 }

@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import type { DueCommit } from '../../src/commit/core/commit-queue.ts';
 import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
+import { HeldTransactions } from '../../src/replication/held-transactions.ts';
 import { OriginCommitConnection, type CommitHelpers } from '../../src/replication/commit-connection.ts';
 import { ControlClient } from '../../src/replication/control-client.ts';
 import { holdOrigin } from '../../src/replication/origins.ts';
@@ -25,7 +26,10 @@ beforeAll(async () => {
   await control.connect();
   connection = await ServerConnection.connect(options);
   await holdOrigin(connection, control, ORIGIN);
-  committer = new OriginCommitConnection(connection, (...asked) => helpers(...asked));
+  committer = new OriginCommitConnection({
+    ...{ connection, origin: ORIGIN, held: new HeldTransactions(), originLost: () => expect.unreachable() },
+    helpers: (...asked) => helpers(...asked),
+  });
   await control.ask('CREATE TABLE t (name text)');
 });
 

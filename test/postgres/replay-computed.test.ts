@@ -1,11 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { installedBin } from '../support/postgres.ts';
+import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
-
-const servers = [
-  { name: 'the newest PostgreSQL', postgresBin: undefined },
-  { name: 'the oldest PostgreSQL', postgresBin: installedBin },
-].filter(({ postgresBin }, index) => index === 0 || postgresBin !== undefined);
 
 const FUNCTIONS = [
   `CREATE FUNCTION as_text(timestamptz) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT $1::text'`,
@@ -14,7 +9,7 @@ const FUNCTIONS = [
   `CREATE FUNCTION tenant() RETURNS int STABLE LANGUAGE sql AS $$ SELECT current_setting('app.of_function')::int $$`,
 ];
 
-describe.each(servers)('what is computed with a row, on $name', ({ postgresBin }) => {
+describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgresBin }) => {
   let c: ReplayCluster;
 
   beforeAll(async () => {

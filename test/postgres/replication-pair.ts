@@ -5,6 +5,7 @@ import { runsScript } from '../../src/replication/apply/extension-scripts.ts';
 import type { ApplyResult, ApplySessionOptions, RecordSource } from '../../src/replication/apply/apply-session.ts';
 import { ControlClient } from '../../src/replication/control-client.ts';
 import { Decoder } from '../../src/replication/decoder.ts';
+import { readWriters } from '../../src/replication/message-writers.ts';
 import { holdOrigin } from '../../src/replication/origins.ts';
 import { TransactionSpool } from '../../src/replication/spool.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
@@ -134,6 +135,12 @@ export class ReplicationPair {
       publication: 'pgmm',
       statusInterval: 200,
       streams: spool,
+      secret: 'none is held here',
+      readWriters: async (messages) => {
+        const control = new ControlClient(this.connection(this.origin));
+        await control.connect();
+        return readWriters(control, messages).finally(() => control.end());
+      },
       handlers: {
         begin: (gid) => {
           if (!gid.startsWith('pgmm:')) return false;

@@ -154,7 +154,7 @@ class LocalCommits implements Commits {
         settle({ type: 'aborted', error });
       }
     };
-    return { prepared, outcome };
+    return { prepared, lost: () => undefined, outcome };
   }
 
   async #finish(gid: Gid): Promise<CommitOutcome> {

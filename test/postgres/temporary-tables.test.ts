@@ -159,9 +159,8 @@ describe('temporary tables', () => {
       await client.query(`BEGIN; INSERT INTO used VALUES (1); SELECT ${sql}; COMMIT`);
       expect(await position()).not.toEqual(now);
     }
-    await expect(run('WITH w AS (SELECT report()) INSERT INTO kept SELECT 50 FROM w')).rejects.toMatchObject({
-      code: '0A000',
-    });
+    await run('WITH w AS (SELECT report()) INSERT INTO kept SELECT 50 FROM w');
+    expect(await cluster.rows('SELECT id FROM kept WHERE id = 50')).toEqual([['50']]);
     await client.end();
     await cluster.expectSame();
   });

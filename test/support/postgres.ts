@@ -17,6 +17,12 @@ export const installedBin: string | undefined = existsSync(join(DEBIAN_BIN, 'pos
 /** What tests run on unless they name another: the same on every machine, unless PGMM_TEST_POSTGRES_BIN says where. */
 export const testedBin: string = process.env['PGMM_TEST_POSTGRES_BIN'] ?? FROM_NPM;
 
+/** For tests that run on the oldest supported version too, where that is installed. */
+export const BOTH_VERSIONS: readonly { readonly name: string; readonly postgresBin: string | undefined }[] = [
+  { name: 'the newest PostgreSQL', postgresBin: undefined },
+  ...(installedBin === undefined ? [] : [{ name: 'the oldest PostgreSQL', postgresBin: installedBin }]),
+];
+
 export interface TestPostgresOptions {
   /** Added to what a node's server is given; see nodeSettings. */
   readonly settings?: Readonly<Record<string, string>>;

@@ -83,6 +83,11 @@ BEGIN
   END IF;
   -- It may name a role that the same function has made.
   IF multimaster.changed_shared_objects(NULL) THEN PERFORM multimaster.tell_shared_objects(); END IF;
+  IF tag = 'IMPORT FOREIGN SCHEMA' THEN
+    PERFORM multimaster.write_statement(body || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', multimaster.describe_foreign_table(c.objid))))
+    FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE FOREIGN TABLE';
+    RETURN;
+  END IF;
   -- A table that is made like a temporary one comes without a call stack.
   IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR tag = 'CREATE TABLE' AND strpos(stack, E'\\n') = 0 THEN
     SELECT body || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
@@ -114,6 +119,7 @@ DECLARE
   state text := 'u';
   called text;
 BEGIN
+  IF tg_tag = 'IMPORT FOREIGN SCHEMA' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
   IF announced THEN
     PERFORM set_config('multimaster.ddl', '', true);
     state := CASE WHEN ${EXTENSION} THEN 'e' ELSE 'a' END;
@@ -129,6 +135,10 @@ BEGIN
       USING ERRCODE = '0A000', DETAIL = 'The other nodes have no such temporary objects.', HINT = 'Use two statements.';
   ELSE
     PERFORM multimaster.tell_owners();
+    -- Nobody could tell any more when they are gone.
+    IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
+      PERFORM set_config('multimaster.passing_functions', ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text, true);
+    END IF;
     IF ${EXTENSION} THEN
       state := 'e';
       GET DIAGNOSTICS called = PG_CONTEXT;
@@ -140,6 +150,14 @@ BEGIN
 END
 $function$;
 
+-- Functions that take or give the row type of a temporary table. They go with it, whatever their schema, so no other node has them.
+CREATE OR REPLACE FUNCTION multimaster.passing_functions() RETURNS TABLE (function oid, relation oid)
+LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+  SELECT d.objid, t.typrelid FROM pg_depend s JOIN pg_class c ON s.classid = 'pg_class'::regclass AND c.oid = s.objid JOIN pg_type t ON t.oid = c.reltype
+    JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid IN (t.oid, t.typarray) AND d.classid = 'pg_proc'::regclass
+  WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
+$function$;
+
 CREATE OR REPLACE FUNCTION multimaster.is_temporary(catalog oid, object oid, schema text) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
   SELECT coalesce(schema = 'pg_temp' OR to_regnamespace(quote_ident(schema)) = pg_my_temp_schema() OR (
@@ -147,6 +165,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
     WHERE c.oid = CASE catalog
       WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object)
       WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object)
+      WHEN 'pg_proc'::regclass THEN (SELECT min(p.relation) FROM multimaster.passing_functions() p WHERE p.function = object)
       WHEN 'pg_policy'::regclass THEN (SELECT polrelid FROM pg_policy WHERE oid = object)
       WHEN 'pg_statistic_ext'::regclass THEN (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object)
     END
@@ -177,6 +196,15 @@ BEGIN
     PERFORM multimaster.note_large_object(tg_tag, c.objid) FROM pg_event_trigger_ddl_commands() c;
   ELSE
     PERFORM set_config('multimaster.has_temporary', 'on', false);
+    IF EXISTS (
+      SELECT FROM pg_event_trigger_ddl_commands() c LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
+      WHERE c.schema_name = 'pg_temp' AND coalesce(r.relpersistence, 't') = 't'
+        -- Those of temporary-functions.ts can be prepared.
+        AND called !~ 'multimaster\\.create_temporary_'
+    ) THEN
+      -- See held.ts.
+      PERFORM set_config('multimaster.own_temporary', 'on', false), set_config('multimaster.touches_own', 'on', true);
+    END IF;
     PERFORM multimaster.refuse_mixed(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
   END IF;
   PERFORM multimaster.count_statement(called);
@@ -233,8 +261,11 @@ DECLARE
   has_temporary boolean;
 BEGIN
   IF right(stack, 1) <> 'u' THEN RETURN; END IF;
-  SELECT string_agg(d.object_identity, ', ') FILTER (WHERE NOT d.is_temporary), bool_or(d.is_temporary)
-  INTO permanent, has_temporary FROM pg_event_trigger_dropped_objects() d WHERE d.original;
+  SELECT string_agg(d.object_identity, ', ') FILTER (WHERE NOT t.passes), bool_or(t.passes) INTO permanent, has_temporary
+  FROM pg_event_trigger_dropped_objects() d, LATERAL (SELECT d.is_temporary OR d.classid = 'pg_proc'::regclass
+    AND d.objid = ANY (coalesce(nullif(current_setting('multimaster.passing_functions', true), ''), '{}')::oid[])) t (passes)
+  WHERE d.original;
+  IF has_temporary AND tg_tag !~ '^DROP (TABLE|VIEW|SEQUENCE|INDEX|TRIGGER|POLICY)$' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
   IF permanent IS NULL THEN RETURN; END IF;
   -- DROP OWNED names none of them.
   IF has_temporary AND tg_tag <> 'DROP OWNED' THEN

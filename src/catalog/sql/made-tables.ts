@@ -7,10 +7,10 @@ import { madeByOwn } from './own-rows.ts';
  */
 export const MADE_TABLES_SQL = `
 -- What a query makes has columns only; what is made like a temporary table may have constraints too.
-CREATE OR REPLACE FUNCTION multimaster.describe_table(relation regclass) RETURNS text
+CREATE OR REPLACE FUNCTION multimaster.describe_columns(relation regclass) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
-  SELECT format('CREATE TABLE %I.%I (%s) USING %I%s', n.nspname, c.relname, (
-    SELECT string_agg(format('%I %s%s%s%s', a.attname, format_type(a.atttypid, a.atttypmod),
+  SELECT (
+    SELECT string_agg(format('%I %s%s%s%s%s', a.attname, format_type(a.atttypid, a.atttypmod), multimaster.describe_options(a.attfdwoptions),
       (SELECT format(' COLLATE %I.%I', s.nspname, k.collname) FROM pg_collation k JOIN pg_namespace s ON s.oid = k.collnamespace
        WHERE k.oid = a.attcollation AND k.oid <> t.typcollation),
       (SELECT format(CASE a.attgenerated WHEN '' THEN ' DEFAULT %s' WHEN 's' THEN ' GENERATED ALWAYS AS (%s) STORED' ELSE ' GENERATED ALWAYS AS (%s)' END,
@@ -21,7 +21,13 @@ LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
   ) || coalesce((
     SELECT string_agg(format(', CONSTRAINT %I %s', k.conname, pg_get_constraintdef(k.oid)), '' ORDER BY k.oid) FROM pg_constraint k WHERE k.conrelid = c.oid
-  ), ''), m.amname, ' WITH (' || (
+  ), '')
+  FROM pg_class c WHERE c.oid = relation
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.describe_table(relation regclass) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+  SELECT format('CREATE TABLE %I.%I (%s) USING %I%s', n.nspname, c.relname, multimaster.describe_columns(relation), m.amname, ' WITH (' || (
     SELECT string_agg(format('%s=%L', split_part(o, '=', 1), substr(o, strpos(o, '=') + 1)), ', ') FROM (
       SELECT unnest(c.reloptions) UNION ALL SELECT 'toast.' || unnest(x.reloptions) FROM pg_class x WHERE x.oid = c.reltoastrelid
     ) options (o)

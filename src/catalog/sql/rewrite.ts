@@ -98,7 +98,7 @@ BEGIN
   FOR leaf IN
     WITH RECURSIVE family (oid) AS (
       SELECT relation::oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.oid
-    ) SELECT f.oid FROM family f JOIN pg_class c USING (oid) WHERE c.relkind = 'r'
+    ) SELECT f.oid FROM family f JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relnamespace <> pg_my_temp_schema()
   LOOP
     PERFORM multimaster.run_on_others(format(
       'UPDATE pg_catalog.pg_attribute SET attmissingval = pg_catalog.array_in(%L, %L::pg_catalog.regtype, %s) '
@@ -142,8 +142,8 @@ DECLARE
   reason integer := pg_event_trigger_table_rewrite_reason();
   persistence "char";
 BEGIN
-  SELECT c.relpersistence INTO persistence FROM pg_class c WHERE c.oid = relation;
-  IF persistence = 't' OR NOT multimaster.is_active() OR NOT multimaster.has_rows(relation) THEN RETURN; END IF;
+  SELECT c.relpersistence INTO persistence FROM pg_class c WHERE c.oid = relation AND c.relnamespace <> pg_my_temp_schema();
+  IF NOT FOUND OR NOT multimaster.is_active() OR NOT multimaster.has_rows(relation) THEN RETURN; END IF;
   -- Until now the rows of an unlogged table were each node's own.
   IF reason & 1 <> 0 AND persistence = 'u'
     -- Whatever the reason: values that were stored beside new columns go into the rows now.

@@ -47,5 +47,5 @@ $function$;
 /** Behind those of everything else. */
 export const TEMPORARY_FUNCTIONS_PRIVILEGES_SQL = `
 GRANT EXECUTE ON FUNCTION multimaster.create_temporary_function(text, text), multimaster.drop_temporary_function(text, text),
-  multimaster.remove_temporary_function(oid) TO PUBLIC;
+  multimaster.remove_temporary_function(oid), multimaster.passing_functions() TO PUBLIC;
 `;

@@ -105,10 +105,18 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_table(name text, if_not_exists text, at_commit text, before text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
-  place text := multimaster.enter_temporary_schema();
-  own text := pg_catalog.concat(place, '.', pg_catalog.quote_ident(name));
-  is_new boolean := pg_catalog.to_regclass(own) IS NULL;
+  own text;
+  is_new boolean;
 BEGIN
+  -- It may be meant as a partition, which has to be of its parent's kind.
+  IF at_commit OPERATOR(pg_catalog.=) '' AND pg_catalog.current_setting('multimaster.own_temporary', true) OPERATOR(pg_catalog.=) 'on' THEN
+    IF multimaster.has_temporary_parent() THEN
+      EXECUTE pg_catalog.concat('CREATE TEMPORARY TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ', before, definition);
+      RETURN;
+    END IF;
+  END IF;
+  own := pg_catalog.concat(multimaster.enter_temporary_schema(), '.', pg_catalog.quote_ident(name));
+  is_new := pg_catalog.to_regclass(own) IS NULL;
   EXECUTE pg_catalog.concat('CREATE UNLOGGED TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, own, ' ', before, definition);
   PERFORM multimaster.refuse_mixed(own::pg_catalog.regclass);
   IF is_new AND at_commit OPERATOR(pg_catalog.<>) '' THEN
@@ -187,6 +195,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
   SELECT EXISTS (SELECT FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relpersistence = 't' AND c.relkind IN ('r', 'p', 'v'))
 $function$;
 
+CREATE OR REPLACE FUNCTION multimaster.has_temporary_parent() RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+  SELECT EXISTS (SELECT FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid WHERE c.relnamespace = pg_my_temp_schema())
+$function$;
+
 -- Whether the transaction concerns nobody but its session, by the locks that it has kept. PostgreSQL's own temporary tables, which functions make, count as well. What
 -- was dropped was temporary if nobody was told of it, and telling takes a lock on a table too. The catalog may be seen as it was before: only what the backend itself
 -- finds gone is gone.
@@ -229,6 +242,6 @@ $function$;
 export const TEMPORARY_TABLES_PRIVILEGES_SQL = `
 GRANT EXECUTE ON FUNCTION multimaster.open_temporary_schema(), multimaster.enter_temporary_schema(), multimaster.leave_temporary_schema(),
   multimaster.create_temporary_table(text, text, text, text, text), multimaster.create_temporary_sequence(text, text, text),
-  multimaster.create_temporary_view(text, text, text, text), multimaster.has_own_temporary(), multimaster.open_view_workshop(text, boolean),
+  multimaster.create_temporary_view(text, text, text, text), multimaster.has_own_temporary(), multimaster.has_temporary_parent(), multimaster.open_view_workshop(text, boolean),
   multimaster.close_view_workshop(text), multimaster.refuse_mixed(oid), multimaster.end_temporary_tables(), multimaster.changes_only_temporary() TO PUBLIC;
 `;

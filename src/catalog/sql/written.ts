@@ -1,3 +1,4 @@
+import { USES_POSTGRES_FDW } from './held.ts';
 import { REFUSE_LONG_ROWS } from './row-size.ts';
 import { UNSEEN_BLOCKS, UNSEEN_ROWS, UNTOLD_ROWS } from './unseen-changes.ts';
 
@@ -15,7 +16,7 @@ const MANY_SEQUENCES = from('pg_catalog.pg_relation_size(2224) > 131072');
 
 /**
  * What every transaction is asked before it is prepared, in one short call: an empty text when it wrote nothing but temporary tables, which it may not from here on; else
- * synchronous_commit, and the transaction's name stands in its WAL. Null when the session has to look closer (session/injected.ts, `probeSql`): it did what must be attended
+ * synchronous_commit, behind what held.ts says of it, and the transaction's name stands in its WAL. Null when the session has to look closer (session/injected.ts, `probeSql`): it did what must be attended
  * to, or has used a sequence out of the range in which nothing is to be done.
  *
  * A condition is parsed and planned when it is first met, which is half of what a session's first write costs: so what is seldom asked stands within another one.
@@ -27,6 +28,7 @@ CREATE OR REPLACE FUNCTION multimaster.written(gid text, looks_after_sequences b
 LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
   used pg_catalog.oid[];
+  held pg_catalog.text;
 BEGIN
   IF pg_catalog.pg_current_xact_id_if_assigned() IS NULL THEN
     PERFORM pg_catalog.set_config('transaction_read_only', 'on', true);
@@ -42,11 +44,12 @@ BEGIN
   END IF;
   ${REFUSE_LONG_ROWS}
   -- Before the look at sequences, which locks them.
-  IF ${from(`pg_catalog.current_setting('multimaster.has_temporary', true) = 'on'`)} THEN
+  IF ${from(`pg_catalog.current_setting('multimaster.has_temporary', true) = 'on'`)} OR ${USES_POSTGRES_FDW} THEN
     IF multimaster.changes_only_temporary() THEN
       PERFORM pg_catalog.set_config('transaction_read_only', 'on', true);
       RETURN '';
     END IF;
+    held := multimaster.held_mark(false);
   END IF;
   -- Most transactions have used none, and setting up the second question costs more than asking the first.
   IF looks_after_sequences THEN
@@ -72,7 +75,7 @@ BEGIN
     END IF;
   END IF;
   PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', gid);
-  RETURN pg_catalog.current_setting('synchronous_commit');
+  RETURN pg_catalog.concat(held, pg_catalog.current_setting('synchronous_commit'));
 END
 $function$;
 `;

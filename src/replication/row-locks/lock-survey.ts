@@ -12,9 +12,10 @@ import { encodeLocks, type LockMode, type RowLocks, type TableLock } from './loc
 import { TransactionLocks, type LockedFile, type LockStrength, type RowLock } from './transaction-locks.ts';
 import { WAL_PAGE, WalReader } from './wal-reader.ts';
 
-/** What to look for, and where: a transaction that is prepared, so that its WAL is on disk. */
+/** What to look for, and where: a transaction that is prepared, so that its WAL is on disk, or `held` by its session (docs/held.md). */
 export interface LockQuestion {
   readonly xid: number;
+  readonly held?: boolean;
   /** Positions before its first record, and behind its last. */
   readonly from: Lsn;
   readonly to: Lsn;
@@ -66,8 +67,8 @@ SELECT pg_catalog.encode(pg_catalog.pg_read_binary_file('pg_wal/' || pg_catalog.
 PREPARE preparing (xid) AS
 SELECT 1 FROM pg_catalog.pg_stat_get_activity(NULL) WHERE backend_xid = $1;
 
-PREPARE tables (xid) AS
-WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks WHERE pid IS NULL)
+PREPARE tables (xid, pg_catalog.bool) AS
+WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks WHERE pid IS NULL OR $2)
 SELECT n.nspname, c.relname, l.mode
 FROM locks x
 JOIN locks l ON l.virtualtransaction = x.virtualtransaction AND l.locktype = 'relation'
@@ -119,8 +120,7 @@ export class LockSurvey {
 
   /** Records for the end of its changes; empty if it locked nothing more. `progress` is called after each piece of the WAL. */
   async look(question: LockQuestion, progress: () => void = () => undefined): Promise<Buffer[]> {
-    const { xid } = question;
-    const [found, tables] = await Promise.all([this.#readLocks(question, progress), this.#tables(xid)]);
+    const [found, tables] = await Promise.all([this.#readLocks(question, progress), this.#tables(question)]);
     const records: Buffer[] = [];
     if (tables.length > 0) records.push(encodeLocks({ tables, rows: [] }));
     const covered = new Set(tables.filter(({ mode }) => COVERS_ROWS.has(mode)).map(nameOf));
@@ -169,9 +169,9 @@ export class LockSurvey {
     throw new PgError('58030', 'the WAL of a transaction that locked rows ends before the transaction does');
   }
 
-  async #tables(xid: number): Promise<TableLock[]> {
-    await handedOver(async () => (await this.#connection.query(`EXECUTE preparing ('${xid}')`)).length > 0);
-    const rows = await this.#connection.query(`EXECUTE tables ('${xid}')`);
+  async #tables({ xid, held = false }: LockQuestion): Promise<TableLock[]> {
+    if (!held) await handedOver(async () => (await this.#connection.query(`EXECUTE preparing ('${xid}')`)).length > 0);
+    const rows = await this.#connection.query(`EXECUTE tables ('${xid}', ${held})`);
     return rows.map(([schema, table, mode]) => ({
       schema: schema ?? '',
       table: table ?? '',

@@ -1,7 +1,7 @@
 /** Of access/xlog_internal.h and access/xlogrecord.h, unchanged from PostgreSQL 9.5 to 18; in the server's byte order. */
 export const WAL_PAGE = 8192;
-const SHORT_HEADER = 24;
-const LONG_HEADER = 40;
+export const SHORT_HEADER = 24;
+export const LONG_HEADER = 40;
 const FIRST_IS_CONTRECORD = 0x1;
 const HAS_LONG_HEADER = 0x2;
 const RECORD_HEADER = 24;

@@ -31,6 +31,8 @@ export class SessionLocks {
   #untilEnd = false;
   #postponed = false;
   readonly #held = new Map<string, HeldLock>();
+  /** By key: whether the first call for a lock that is held was for the transaction only. */
+  readonly #kinds = new Map<string, boolean>();
   readonly #open: () => LockSession | undefined;
   #session: LockSession | undefined;
   #wait: LockWait | undefined;
@@ -60,6 +62,16 @@ export class SessionLocks {
 
   has({ key, shared }: HeldLock): boolean {
     return this.#held.has(nameOf(key, shared));
+  }
+
+  /** A call is about to take a key. Answers whether the session has it then both for itself and for its transaction. */
+  mixesKinds(key: string, transaction: boolean): boolean {
+    const isHeld = (one: string): boolean => this.#held.has(nameOf(one, true)) || this.#held.has(nameOf(one, false));
+    if (isHeld(key)) return this.#kinds.get(key) === !transaction;
+    if (this.#kinds.size > 2 * this.#held.size)
+      for (const one of this.#kinds.keys()) if (!isHeld(one)) this.#kinds.delete(one);
+    this.#kinds.set(key, transaction);
+    return false;
   }
 
   acquire(lock: HeldLock, options: AcquireOptions, wake: () => void): LockWait {

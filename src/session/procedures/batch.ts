@@ -1,6 +1,6 @@
 import type { PgError } from '../../runtime/errors.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
-import { isSetting, locksTables, needsTransaction } from '../../sql/kinds.ts';
+import { isSetting, locksTables, mayCommit, needsTransaction } from '../../sql/kinds.ts';
 import type { Instead, LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
@@ -9,12 +9,14 @@ import { answered, atHome, needsHome, refused, settled, uncancelled } from '../c
 import type { ClientText, Context, Procedure } from '../context.ts';
 import { askForKeys, setDenied, settleLocks, takeLocks } from '../advisory/taking.ts';
 import { beginUnforeseen, claimUnforeseen, followHidden } from '../advisory/unforeseen.ts';
+import { boundStatement } from '../injected.ts';
 import { announceLater } from '../parse-message.ts';
 import { ClientSegment, PassSegment } from '../segments.ts';
 import type { Segment } from '../segments.ts';
 import { BatchSender } from './batch-sender.ts';
 import type { Repetition } from './batch-sender.ts';
 import type { Prepared } from '../statements.ts';
+import { examineCall, runCall } from './call.ts';
 import { askWhetherWritten, commitTransaction, failureOf, rollBack } from './commit.ts';
 import { announceDdl, endDdl } from './ddl.ts';
 import { beginChained, commitExplicit, endDoomed, keepModes } from './explicit.ts';
@@ -39,6 +41,8 @@ export class Batch {
   #block: 'none' | 'implicit' | 'explicit';
   readonly #sender: BatchSender;
   #over = false;
+  /** Something has run in the implicit transaction. */
+  #hasExecuted = false;
 
   /** `open`: messages of this batch that were passed on before it needed attention. `kept`: what is told of each. */
   constructor(context: Context, open: Segment | undefined, repetition?: Repetition, kept?: KeptBatch) {
@@ -157,6 +161,8 @@ export class Batch {
     const { kind } = prepared;
     this.#sender.setFlushing(false);
     if (needsTransaction(kind)) yield* this.#ensureBlock(kind);
+    if (mayCommit(kind) && (yield* this.#committingCall(prepared, readExecute(bytes, start, end)))) return;
+    this.#hasExecuted = true;
     this.#context.mayLock(prepared.locks, isSetting(kind));
     if (prepared.setsReads) this.#context.reads.touch();
     else if (!needsTransaction(kind)) this.#context.reads.control();
@@ -200,6 +206,25 @@ export class Batch {
     this.#sender.forward(bytes, start, end);
   }
 
+  /** A CALL or DO that ends transactions runs outside the block that it was bound in. Answers whether it is dealt with. */
+  *#committingCall(prepared: Prepared, portal: string): Procedure<boolean> {
+    const context = this.#context;
+    if (this.#block !== 'implicit' || this.#hasExecuted) return false;
+    const bind = context.statements.boundBy(portal);
+    yield* this.#sender.cut();
+    if (this.#sender.failed) return true;
+    const call = yield* examineCall(context, 'extended', textOf(prepared).bytes);
+    if (call === undefined) return false;
+    this.#sender.releaseHeld();
+    yield* rollBack(context, 'extended');
+    this.#sender.failed = yield* runCall(context, call, {
+      ...{ style: 'extended', locks: prepared.locks, takesLocks: prepared.kind.type === 'locking' },
+      messages: (sql) => boundStatement(sql, prepared.parameterTypes ?? Buffer.alloc(2), bind),
+    });
+    this.#blockFromStatus();
+    return true;
+  }
+
   /** Opens the implicit transaction before a message that may read or write. */
   *#ensureBlock(kind: StatementKind): Procedure {
     if (this.#block !== 'none' || !needsTransaction(kind)) return;
@@ -213,6 +238,7 @@ export class Batch {
     yield* followHidden(context);
     this.#sender.begin = context.injectBegin('extended');
     this.#block = 'implicit';
+    this.#hasExecuted = false;
     yield* this.#attendReads();
   }
 

@@ -1,7 +1,7 @@
 import { PgError } from '../../runtime/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { editError, errorResponse, readSqlState } from '../../wire/backend-messages.ts';
-import { answered, refused, settled, uncancelled } from '../context.ts';
+import { answered, answeredOrLost, refused, settled, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { HOLDABLE_CURSOR, probeSql, SHARED_OBJECTS, TEMPORARY_TABLES, writtenSql } from '../injected.ts';
 import type { Style } from '../injected.ts';
@@ -9,6 +9,7 @@ import type { CommitOutcome } from '../ports.ts';
 import type { InjectedSegment } from '../segments.ts';
 import { heldExpression, heldLocks } from '../advisory/held.ts';
 import { claimLocks } from '../advisory/unforeseen.ts';
+import { isToBeHeld, readyToHold } from './held.ts';
 import { dueListening, listen } from './listening.ts';
 import { reportToken } from './reads.ts';
 import { claimExpression, extended, readClaims, tellClaims, valuesLost } from './sequences.ts';
@@ -72,7 +73,7 @@ function* claimHidden(context: Context, style: Style, row: readonly (string | nu
 export type CommitError = Buffer | undefined;
 
 const PREPARE_HINT =
-  'The transaction did something that PREPARE TRANSACTION refuses, such as using a temporary object, a foreign table of postgres_fdw or WITH HOLD. Do that in a transaction of its own that changes no data. For NOTIFY in a function use pg_notify().';
+  'The transaction did something that PREPARE TRANSACTION refuses, such as changing a foreign table of postgres_fdw, or WITH HOLD outside a transaction block. Do that in a transaction of its own that changes no data. For NOTIFY in a function use pg_notify().';
 
 /**
  * Ends the open transaction: plainly when it wrote nothing, else by PREPARE TRANSACTION and the coordinator's decision. The
@@ -102,7 +103,7 @@ export function* commitTransaction(context: Context, style: Style, asked: Inject
     return yield* giveUp(context, style, errorResponse(refusal));
   }
   if (!wrote) return yield* commitRead(context, style);
-  return yield* commitWrite(context, style, row[1] === 'remote_apply');
+  return yield* commitWrite(context, style, row[1]);
 }
 
 /** By the answer to the short question. */
@@ -111,7 +112,7 @@ function* commitOrdinary(context: Context, style: Style, written: string | null)
   if (written === '') return yield* commitRead(context, style);
   context.isSerializable = false;
   const refusal = context.commits.refusal();
-  if (refusal === undefined) return yield* commitWrite(context, style, written === 'remote_apply');
+  if (refusal === undefined) return yield* commitWrite(context, style, written);
   context.hooks.count('refused');
   return yield* giveUp(context, style, errorResponse(refusal));
 }
@@ -152,7 +153,10 @@ function* commitRead(context: Context, style: Style): Procedure<CommitError> {
   return commit.failed === undefined ? undefined : failureOf(context, commit.failed);
 }
 
-function* commitWrite(context: Context, style: Style, everywhere: boolean): Procedure<CommitError> {
+/** `written`: synchronous_commit, and whether the transaction has to be held (catalog/sql/held.ts). */
+function* commitWrite(context: Context, style: Style, written: string | null): Procedure<CommitError> {
+  const held = isToBeHeld(context, written) ? yield* readyToHold(context, style) : undefined;
+  if (Buffer.isBuffer(held)) return yield* giveUp(context, style, failureOf(context, held));
   const listening = yield* listeningOf(context, style);
   if (Buffer.isBuffer(listening)) return yield* giveUp(context, style, listening);
   const gid = context.transactionName();
@@ -160,26 +164,40 @@ function* commitWrite(context: Context, style: Style, everywhere: boolean): Proc
   context.committing = true;
   const { locksSince } = context;
   if (locksSince !== undefined) context.locks.carry(gid, locksSince);
-  const prepare = context.inject(style, `PREPARE TRANSACTION ${literal(gid)}`);
-  const level = everywhere ? 'remote_apply' : 'on';
-  const pending = context.commits.begin(gid, context.database, level, context.homeTerm);
+  if (held !== undefined) {
+    // Whatever could hit its COMMIT later has to hit something before.
+    yield* uncancelled(context);
+    while (context.cancelling > 0) yield;
+    context.held = gid;
+  }
+  const end =
+    held === undefined
+      ? `PREPARE TRANSACTION ${literal(gid)}`
+      : `SELECT multimaster.hold(${literal(context.ddl.held?.(held.xid, gid) ?? '')})`;
+  const prepare = context.inject(style, end);
+  const level = written?.endsWith('remote_apply') === true ? 'remote_apply' : 'on';
+  const pending = context.commits.begin(gid, context.database, level, context.homeTerm, held);
   let outcome: CommitOutcome | undefined;
   void pending.outcome.then((value) => {
     outcome = value;
     context.wake();
   });
-  while (!prepare.done && !context.serverLost) yield;
+  yield* answeredOrLost(context, prepare);
   const error = prepareError(context, prepare);
   pending.prepared(error);
+  if (error !== undefined) held?.lose();
   if (error !== undefined && !context.serverLost) {
     context.committing = false;
+    context.held = undefined;
     context.forgetTransaction();
     hooks.count('aborted');
     if (link.status !== 'I') return yield* giveUp(context, style, prepare.failed);
     return explained(prepare.failed ?? errorResponse(error));
   }
+  if (held !== undefined && error === undefined) yield* held.serve(pending);
   while (outcome === undefined) yield;
   context.committing = false;
+  context.held = undefined;
   if (outcome.type === 'committed') {
     context.noteCommit();
     link.keepReadOnly();
@@ -196,7 +214,12 @@ function* commitWrite(context: Context, style: Style, everywhere: boolean): Proc
  * coordinator.
  */
 function prepareError(context: Context, prepare: InjectedSegment): PgError | undefined {
-  if (prepare.done && prepare.error === undefined && prepare.tag !== 'PREPARE TRANSACTION') {
+  if (
+    prepare.done &&
+    prepare.error === undefined &&
+    context.held === undefined &&
+    prepare.tag !== 'PREPARE TRANSACTION'
+  ) {
     return new PgError('40000', `PREPARE TRANSACTION was answered by ${prepare.tag}`);
   }
   if (prepare.done) return prepare.error;
@@ -210,7 +233,7 @@ function explained(failed: Buffer): Buffer {
 }
 
 /** Rolls back what is open and hands the error on. */
-function* giveUp(context: Context, style: Style, error: CommitError): Procedure<CommitError> {
+export function* giveUp(context: Context, style: Style, error: CommitError): Procedure<CommitError> {
   yield* rollBack(context, style);
   return error ?? errorResponse(new PgError('XX000', 'the server did not tell whether the transaction wrote'));
 }

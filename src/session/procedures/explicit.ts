@@ -7,8 +7,9 @@ import { queryMessage } from '../injected.ts';
 import type { Style } from '../injected.ts';
 import { PassSegment } from '../segments.ts';
 import { settleLocks } from '../advisory/taking.ts';
-import { askWhetherWritten, commitTransaction } from './commit.ts';
+import { askWhetherWritten, commitTransaction, failureOf, giveUp } from './commit.ts';
 import type { CommitError } from './commit.ts';
+import { keepCursors, restoreCursors } from './kept-cursors.ts';
 
 /** Ends the client's own transaction block. With `chain`, also tells the modes the next one must have. */
 export function* commitExplicit(
@@ -16,8 +17,11 @@ export function* commitExplicit(
   style: Style,
   chain: boolean,
 ): Procedure<{ error: CommitError; modes: Modes }> {
+  const cursors = yield* keepCursors(context, style);
+  if (Buffer.isBuffer(cursors)) return { error: yield* giveUp(context, style, failureOf(context, cursors)), modes: [] };
   const asked = askWhetherWritten(context, style, chain);
   const error = yield* commitTransaction(context, style, asked);
+  if (error === undefined) yield* restoreCursors(context, style, cursors);
   return { error, modes: asked.rows[0]?.slice(2) ?? [] };
 }
 

@@ -1,6 +1,6 @@
 import { quote } from '../../runtime/sql-text.ts';
 import { channelIn, isListening, LISTENING } from '../../sql/listening.ts';
-import { answered } from '../context.ts';
+import { answered, answeredOrLost } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../injected.ts';
 
@@ -25,7 +25,7 @@ function statementOf(change: string): string {
 export function* listen(context: Context, style: Style, statements: readonly string[]): Procedure {
   for (const sql of statements) {
     const segment = context.inject(style, sql);
-    while (!segment.done && !context.serverLost) yield;
+    yield* answeredOrLost(context, segment);
     if (segment.error !== undefined)
       context.hooks.log.warn({ err: segment.error }, `a client does not get what it asked for by ${sql}`);
   }

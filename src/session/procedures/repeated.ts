@@ -1,6 +1,5 @@
-import { PgError } from '../../runtime/errors.ts';
 import { Frontend } from '../../wire/codes.ts';
-import { settled, uncancelled } from '../context.ts';
+import { CANCELLED, settled, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { valuesMoved } from './sequences.ts';
 
@@ -53,7 +52,7 @@ export function* repeated(
 function endIfCancelled(context: Context): void {
   if (!context.cancelled) return;
   context.client.discard();
-  context.sendError(new PgError('57014', 'canceling statement due to user request'));
+  context.sendError(CANCELLED);
   context.sendReady();
 }
 

@@ -3,15 +3,24 @@ import { withoutCalls } from '../../sql/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { countCharacters } from '../../sql/encodings.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
-import { changesReads, isPlain, isSetting, locksTables, switchesChecks, takesSnapshot } from '../../sql/kinds.ts';
+import {
+  changesReads,
+  isPlain,
+  isSetting,
+  locksTables,
+  mayCommit,
+  switchesChecks,
+  takesSnapshot,
+} from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, noticeResponse, textRow } from '../../wire/backend-messages.ts';
 import { atHome, needsHome, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { askForKeys, settleLocks, takeLocks } from '../advisory/taking.ts';
 import { beginUnforeseen, claimUnforeseen, followHidden } from '../advisory/unforeseen.ts';
-import { queryParts } from '../injected.ts';
+import { queryMessage, queryParts } from '../injected.ts';
 import type { ClientSegment } from '../segments.ts';
+import { examineCall, runCall } from './call.ts';
 import { askWhetherWritten, commitTransaction, rollBack } from './commit.ts';
 import { announceDdl, endDdl } from './ddl.ts';
 import { exclusive } from './exclusive.ts';
@@ -61,6 +70,7 @@ export class Script {
   readonly #context: Context;
   readonly #text: Buffer;
   readonly #parts: Part[];
+  readonly #isSingle: boolean;
   #block: 'none' | 'implicit' | 'explicit' = 'none';
   /** The statement whose completion the client has not been told. */
   #last: ClientSegment | undefined;
@@ -70,6 +80,7 @@ export class Script {
     this.#context = context;
     this.#text = text;
     this.#parts = joinPlain(statements);
+    this.#isSingle = statements.length === 1;
   }
 
   *run(): Procedure {
@@ -86,10 +97,21 @@ export class Script {
       const instead = kind.type === 'write' ? kind.instead : undefined;
       const text = instead === undefined ? this.#sql(part) : context.encode(instead.sql);
       yield* exclusive(context, { text, instead, offset, isDdl: kind.type === 'ddl', locks });
-    } else {
+    } else if (!(yield* this.#committingCall())) {
       yield* this.#each();
     }
     context.sendReady();
+  }
+
+  /** Answers whether the Query was a CALL or DO that ends transactions, as it may where it stands alone. */
+  *#committingCall(): Procedure<boolean> {
+    const [part] = this.#parts;
+    if (this.#block !== 'none' || !this.#isSingle || !mayCommit(part.kind)) return false;
+    const call = yield* examineCall(this.#context, 'simple', this.#sql(part));
+    if (call === undefined) return false;
+    const takesLocks = part.kind.type === 'locking';
+    yield* runCall(this.#context, call, { style: 'simple', messages: queryMessage, locks: part.locks, takesLocks });
+    return true;
   }
 
   /** One statement that locks whole tables, and nothing else. In a read-only session PostgreSQL's own error is the answer. */

@@ -1,3 +1,4 @@
+import { textOf } from '../../runtime/sql-text.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
@@ -19,11 +20,9 @@ export function* tellSharedObjects(context: Context, style: Style): Procedure<Bu
     context.hooks.count('refused');
     return errorResponse(NOT_TOLD);
   }
-  // Hexadecimal: independent of client_encoding and of standard_conforming_strings.
-  const objects = `pg_catalog.convert_from(pg_catalog.decode('${Buffer.from(before.objects).toString('hex')}', 'hex'), 'UTF8')`;
   const told = context.inject(
     style,
-    `SELECT multimaster.tell_shared_objects(${objects}, '${before.seal}'), multimaster.shared_rows()`,
+    `SELECT multimaster.tell_shared_objects(${textOf(before.objects)}, '${before.seal}'), multimaster.shared_rows()`,
   );
   yield* answered(told);
   context.sharedRows = told.rows.at(0)?.at(1) ?? undefined;

@@ -17,6 +17,10 @@ function control(type: string, ...xids: number[]): Buffer {
   return message;
 }
 
+const unasked = (): never => {
+  throw new Error('rows tell whose they are');
+};
+
 describe('transactions that are decoded while they run', () => {
   const kept = new Map<string, Buffer>();
   const streams = new StreamedTransactions(
@@ -52,9 +56,9 @@ describe('transactions that are decoded while they run', () => {
     piece(20, within(20, relation), within(20, row('other')));
     piece(10, within(11, row('2')), within(12, row(large)), within(12, row(large)), within(12, row(large)));
     expect(kept.get('streamed:10')!.length).toBeGreaterThan(0);
-    streams.abort(control('A', 10, 12), 0);
+    void streams.abort(control('A', 10, 12), 0, unasked);
     piece(10, within(10, row('3')));
-    streams.abort(control('A', 10, 99), 0);
+    void streams.abort(control('A', 10, 99), 0, unasked);
     // Described once more: it could have been what was taken back.
     expect(end(10)).toEqual([relation, row('1'), row('2'), relation, row('3')].map(String));
     expect(end(20)).toEqual([relation, row('other')].map(String));
@@ -62,7 +66,7 @@ describe('transactions that are decoded while they run', () => {
 
   it('leave nothing when they are rolled back', () => {
     piece(30, within(30, relation), within(30, row('1')));
-    streams.abort(control('A', 30, 30), 0);
+    void streams.abort(control('A', 30, 30), 0, unasked);
     expect(streams.end(30)).toBeUndefined();
     expect([...kept.keys()].includes('streamed:30')).toBe(false);
   });

@@ -103,6 +103,7 @@ export class Bench {
           this.begun.push(gid);
           return {
             prepared: () => undefined,
+            lost: () => undefined,
             outcome: this.later ?? Promise.resolve(this.outcomes.shift() ?? this.outcome),
           };
         },
@@ -136,6 +137,7 @@ export class Bench {
         this.#exchange();
       },
       onLost: () => undefined,
+      dropServer: () => undefined,
       retryBytes: 65536,
       statementRetries,
     });

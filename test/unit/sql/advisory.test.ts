@@ -106,7 +106,7 @@ describe('calls that lock', () => {
     'SELECT * FROM locking_view',
     'SELECT pg_try_advisory_xact_lock(id), pg_advisory_unlock(id) FROM t',
   ])('are found afterwards where they cannot be foreseen: %s', (sql) => {
-    expect(kindOf(sql)).toEqual({ type: 'locking', byOid: false });
+    expect(kindOf(sql)).toEqual({ type: 'locking', byOid: false, mayCommit: sql.startsWith('CALL') || undefined });
   });
 
   it.each([

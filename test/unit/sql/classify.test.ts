@@ -142,7 +142,6 @@ const REFUSED = [
   "security label on large object 1 is 'x'",
   "create subscription s connection '' publication p",
   'alter subscription s enable',
-  'import foreign schema s from server s into p',
   'alter subscription s refresh publication',
   'create event trigger e on login execute function f()',
   'alter event trigger e enable always',
@@ -176,14 +175,7 @@ const LOCAL = [
 ];
 
 const MAY_WRITE = [
-  ...[
-    'select 1',
-    'call p()',
-    'do $$ begin end $$',
-    'execute p',
-    'explain analyze select 1',
-    'copy (table t) to stdout',
-  ].slice(0, 5),
+  ...['select 1', 'do $$ begin end $$', 'execute p', 'explain analyze select 1'],
   ...[
     'set transaction read write',
     'set transaction_read_only = off',
@@ -193,6 +185,7 @@ const MAY_WRITE = [
 ];
 
 const WRITES = [
+  'import foreign schema s from server s into p',
   ...['insert into t values (1)', 'update t set a = 1', 'delete from t', "copy t from '/file'"],
   ...['merge into t using s on true when matched then do nothing', 'explain analyze insert into t values (1)'],
 ];
@@ -217,6 +210,10 @@ describe('what becomes of a statement', () => {
 
   it.each(LOCAL)('local: %s', (sql) => {
     expect(kindOf(sql)).toMatchObject({ type: 'local' });
+  });
+
+  it.each(['call p()', 'do $$ begin commit; end $$'])('may write and commit: %s', (sql) => {
+    expect(kindOf(sql)).toEqual({ type: 'write', certain: false, copyIn: false, mayCommit: true });
   });
 
   it.each(MAY_WRITE)('may write: %s', (sql) => {
@@ -295,7 +292,9 @@ describe('what becomes of a statement', () => {
 
   it('is decided for every row of the table by one of these examples', () => {
     const seen = new Set(
-      [...REPLAYED, ...REFUSED, ...LOCAL, ...JOBS, ...INSTEAD.map(([sql]) => sql)].map((sql) => parse(sql)?.[0]?.name),
+      [...REPLAYED, ...REFUSED, ...LOCAL, ...JOBS, ...WRITES, ...INSTEAD.map(([sql]) => sql)].map(
+        (sql) => parse(sql)?.[0]?.name,
+      ),
     );
     const missing = Object.keys(DDL_RULES).filter((name) => !seen.has(name));
     // Written by no statement of this grammar version as a node of its own.

@@ -12,16 +12,16 @@ const read = (path: string): string => readFileSync(new URL(`../../../${path}`, 
 const [, TABLE] = read('docs/statements.md').split(/^\| statement .*$/m);
 const ROWS = [...TABLE.matchAll(/^\| `([^`]+)`\s*\| (.*?)\s*\|$/gm)].map(([, sql, said]) => [sql, said] as const);
 
-/** Nodes of the grammar that change no schema, or that no text of a statement gives. */
-const NO_SCHEMA = new Set(
-  `RawStmt PlannedStmt ReplicaIdentityStmt InsertStmt DeleteStmt UpdateStmt MergeStmt SelectStmt SetOperationStmt ReturnStmt PLAssignStmt VariableSetStmt
-   VariableShowStmt CopyStmt CreatePLangStmt DeclareCursorStmt ClosePortalStmt FetchStmt TruncateStmt DoStmt CallStmt TransactionStmt
-   NotifyStmt ListenStmt UnlistenStmt LoadStmt ExplainStmt CheckPointStmt DiscardStmt LockStmt ConstraintsSetStmt PrepareStmt
-   ExecuteStmt DeallocateStmt`.split(/\s+/),
+/** Nodes of the grammar that no text of a statement gives. */
+const NO_STATEMENT = new Set(
+  'RawStmt PlannedStmt ReplicaIdentityStmt SetOperationStmt ReturnStmt PLAssignStmt CreatePLangStmt'.split(' '),
 );
 
 function outcome(kind: StatementKind): string {
-  if (kind.type === 'write' && kind.temporary !== undefined) return 'local';
+  if (['read', 'begin', 'savepoint', 'rollback'].includes(kind.type)) return 'local';
+  if (kind.type === 'commit') return 'on every node where the transaction wrote';
+  if (kind.type === 'write' && (kind.temporary !== undefined || kind.listens === true)) return 'local';
+  if (kind.type === 'write' && !kind.certain) return 'replicated where it writes';
   // Described to the other nodes by what it has made, not announced.
   if (kind.type === 'ddl' || kind.type === 'write') return 'replicated';
   return kind.type === 'unsupported' ? `refused: ${kind.reason}` : kind.type;
@@ -33,11 +33,11 @@ describe('docs/statements.md', () => {
     expect(kind && outcome(kind)).toBe(said);
   });
 
-  it('leaves out no schema statement of the grammar', () => {
+  it('leaves out no statement of the grammar', () => {
     const nodes = read('node_modules/@pgsql/types/types.d.ts').matchAll(/^export interface (\w+Stmt) /gm);
     const grammar = new Set([...nodes].map(([, name]) => name));
     expect(grammar.size).toBeGreaterThan(100);
     const shown = new Set(ROWS.map(([sql]) => parse(sql)?.at(0)?.name));
-    expect([...grammar].filter((name) => !NO_SCHEMA.has(name) && !shown.has(name))).toEqual([]);
+    expect([...grammar].filter((name) => !NO_STATEMENT.has(name) && !shown.has(name))).toEqual([]);
   });
 });

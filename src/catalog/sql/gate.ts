@@ -1,0 +1,136 @@
+/** The cursor whose query PostgreSQL runs at each COMMIT of a procedure. */
+export const GATE_CURSOR = 'multimaster gate';
+/** Of the notices by which a procedure talks to its proxy, and of the error by which the proxy ends it. */
+export const GATE_SQLSTATE = 'PGMM1';
+
+/** PostgreSQL leaves this directory out of backups. */
+const MAILBOX = `'pg_stat_tmp/pgmm_mailbox_' || mailbox`;
+
+/**
+ * Procedures that commit (docs/held.md). PostgreSQL runs the query of a cursor WITH HOLD as the last thing before a
+ * COMMIT that can still fail: there the procedure stops at a gate, and runs what its proxy tells it. A backend reads
+ * nothing from its client in the midst of a statement, and a table would be hidden by its snapshot: so it asks by a
+ * notice, and finds the answer in a file.
+ */
+export const GATE_SQL = `
+-- By the proxy, over another connection. The token stands at both ends, so that a reader knows when it has all.
+CREATE OR REPLACE FUNCTION multimaster.post(mailbox int, token uuid, statement bytea) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+BEGIN
+  EXECUTE format('COPY (SELECT %L) TO %L', concat_ws(' ', token, encode(statement, 'hex'), token, ''),
+    current_setting('data_directory') || '/' || ${MAILBOX});
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.ask_proxy(mailbox int, event text, answer text) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+DECLARE
+  token text;
+  posted text[];
+BEGIN
+  LOOP
+    BEGIN
+      IF token IS NULL THEN
+        token := gen_random_uuid();
+        RAISE INFO '% % %', event, token, encode(convert_to(answer, 'UTF8'), 'hex') USING ERRCODE = '${GATE_SQLSTATE}';
+      END IF;
+      FOR look IN 1..200 LOOP
+        PERFORM pg_sleep(0.001);
+        posted := string_to_array(pg_read_file(${MAILBOX}, 0, (pg_stat_file(${MAILBOX}, true)).size, true), ' ');
+        IF posted[1] = token AND posted[3] = token THEN RETURN convert_from(decode(posted[2], 'hex'), 'UTF8'); END IF;
+      END LOOP;
+      -- A backend notices that its proxy is gone only when it says something. This also repeats what a cancel request has cut short.
+      RAISE INFO '% % %', event, token, encode(convert_to(answer, 'UTF8'), 'hex') USING ERRCODE = '${GATE_SQLSTATE}';
+    EXCEPTION WHEN query_canceled THEN
+      -- Only the proxy knows whether the transaction may still be given up.
+      RAISE INFO 'canceled - %', encode(convert_to(SQLERRM, 'UTF8'), 'hex') USING ERRCODE = '${GATE_SQLSTATE}';
+    END;
+  END LOOP;
+END
+$function$;
+
+-- As the client, like every statement that the proxy adds to a session.
+CREATE OR REPLACE FUNCTION multimaster.serve_proxy(mailbox int, event text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  statement text := multimaster.ask_proxy(mailbox, event, '');
+  answer record;
+BEGIN
+  WHILE statement OPERATOR(pg_catalog.<>) 'COMMIT' LOOP
+    IF statement OPERATOR(pg_catalog.=) 'ROLLBACK' THEN
+      RAISE EXCEPTION 'the procedure was ended by its proxy' USING ERRCODE = '${GATE_SQLSTATE}';
+    END IF;
+    EXECUTE statement INTO answer;
+    statement := multimaster.ask_proxy(mailbox, 'answers', pg_catalog.concat(answer));
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.close_gate() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+BEGIN
+  IF EXISTS (SELECT FROM pg_cursors WHERE name = '${GATE_CURSOR}') THEN EXECUTE 'CLOSE "${GATE_CURSOR}"'; END IF;
+END
+$function$;
+
+-- At the beginning of a procedure, and with is_new behind each COMMIT and ROLLBACK.
+CREATE OR REPLACE FUNCTION multimaster.set_gate(mailbox int, is_new boolean) RETURNS boolean
+LANGUAGE plpgsql AS $function$
+BEGIN
+  IF is_new THEN
+    PERFORM multimaster.serve_proxy(mailbox, 'begins');
+    PERFORM multimaster.close_gate();
+  ELSIF EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE name OPERATOR(pg_catalog.=) '${GATE_CURSOR}') THEN
+    RETURN true;
+  END IF;
+  EXECUTE pg_catalog.format('DECLARE "${GATE_CURSOR}" NO SCROLL CURSOR WITH HOLD FOR SELECT multimaster.serve_proxy(%s, %L)', mailbox, 'commits');
+  RETURN true;
+END
+$function$;
+
+-- The procedures that a name may mean to the client, if all of them can be copied: their ids and their sources.
+CREATE OR REPLACE FUNCTION multimaster.procedures_named(written text) RETURNS TABLE (id oid, name text, source text)
+LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+  parts pg_catalog.name[] := pg_catalog.parse_ident(written);
+  last int := pg_catalog.cardinality(parts);
+BEGIN
+  RETURN QUERY
+  WITH named AS (
+    SELECT p.oid, p.proname, p.prosrc, l.lanname OPERATOR(pg_catalog.=) 'plpgsql' AND NOT p.prosecdef AND p.proconfig IS NULL
+      AND pg_catalog.has_function_privilege(p.oid, 'EXECUTE') AND pg_catalog.has_schema_privilege(p.pronamespace, 'USAGE') AS is_open
+    FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) p.prolang
+    WHERE p.proname OPERATOR(pg_catalog.=) parts[last] AND p.prokind OPERATOR(pg_catalog.=) 'p'
+      AND CASE last WHEN 1 THEN pg_catalog.pg_function_is_visible(p.oid)
+        ELSE p.pronamespace OPERATOR(pg_catalog.=) pg_catalog.to_regnamespace(pg_catalog.quote_ident(parts[last OPERATOR(pg_catalog.-) 1])) END
+  )
+  SELECT n.oid, pg_catalog.encode(pg_catalog.convert_to(n.proname, 'UTF8'), 'hex'), pg_catalog.encode(pg_catalog.convert_to(n.prosrc, 'UTF8'), 'hex')
+  FROM named n WHERE (SELECT pg_catalog.bool_and(is_open) FROM named) ORDER BY 1;
+END
+$function$;
+
+-- The copy has no other rights than whoever calls it.
+CREATE OR REPLACE FUNCTION multimaster.copy_procedure(original oid, name text, source text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET check_function_bodies = off AS $function$
+BEGIN
+  PERFORM multimaster.execute_quietly(format('CREATE PROCEDURE pg_temp.%I(%s) LANGUAGE plpgsql AS %L; GRANT EXECUTE ON PROCEDURE pg_temp.%1$I(%4$s) TO PUBLIC',
+    name, pg_get_function_arguments(original), source, pg_get_function_identity_arguments(original)));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.drop_copied_procedures() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.close_gate(), set_config('synchronous_commit', 'off', true);
+  PERFORM multimaster.execute_quietly('DROP PROCEDURE ' || p.oid::regprocedure) FROM pg_proc p
+  WHERE p.pronamespace = pg_my_temp_schema() AND p.prokind = 'p' AND p.prosrc LIKE '%multimaster.set_gate(%';
+END
+$function$;
+`;
+
+/** Behind those of everything else. */
+export const GATE_PRIVILEGES_SQL = `
+GRANT EXECUTE ON FUNCTION multimaster.ask_proxy(int, text, text), multimaster.serve_proxy(int, text), multimaster.close_gate(),
+  multimaster.set_gate(int, boolean), multimaster.procedures_named(text), multimaster.copy_procedure(oid, text, text),
+  multimaster.drop_copied_procedures() TO PUBLIC;
+`;

@@ -1,0 +1,126 @@
+import { HELD_PREFIX, STREAM_FROM } from '../held-message.ts';
+import { GATE_CURSOR } from './gate.ts';
+
+/** A session has this setting once it has loaded the library. */
+export const USES_POSTGRES_FDW = `(pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL)`;
+
+/**
+ * Transactions that PostgreSQL does not prepare: their sessions hold them open until the outcome is known, and commit
+ * them then (docs/held.md).
+ */
+export const HELD_SQL = `
+CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);
+COMMENT ON TABLE multimaster.held IS 'Has a row for a moment when a transaction is held until its outcome is known.';
+CREATE TABLE IF NOT EXISTS multimaster.lent_origin (origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
+COMMENT ON TABLE multimaster.lent_origin IS 'Replication origins with which a held transaction is being committed.';
+REVOKE ALL ON multimaster.held, multimaster.lent_origin FROM PUBLIC;
+
+-- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any of it.
+CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+BEGIN
+  RETURN CASE
+    WHEN current_setting('transaction_isolation') = 'serializable' THEN 'is SERIALIZABLE'
+    WHEN EXISTS (
+      SELECT FROM pg_cursors
+      WHERE is_holdable AND name <> '${GATE_CURSOR}' AND creation_time >= least(transaction_timestamp(), statement_timestamp())
+    ) THEN 'has a cursor WITH HOLD'
+    WHEN EXISTS (SELECT FROM pg_foreign_table) AND EXISTS (
+      SELECT FROM pg_locks l JOIN pg_foreign_table f ON f.ftrelid = l.relation
+      WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'
+    ) THEN 'has changed a foreign table'
+    -- ON COMMIT DELETE ROWS may be refused to their tables, and no catalog says which tables have that clause.
+    WHEN current_setting('multimaster.touches_own', true) = 'on' AND EXISTS (
+      SELECT FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
+      WHERE k.contype = 'f' AND k.connamespace = pg_my_temp_schema() AND c.relpersistence = 't'
+    ) THEN 'has made temporary tables with foreign keys'
+  END;
+END
+$function$;
+
+-- What stands before the commit level of a transaction that has touched temporary objects of PostgreSQL's own kind, or tables of postgres_fdw; '' for any other.
+-- A savepoint that is rolled back takes the locks with it by which that shows.
+CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+DECLARE
+  has_own boolean := current_setting('multimaster.own_temporary', true) IS NOT DISTINCT FROM 'on';
+BEGIN
+  IF NOT has_own AND NOT ${USES_POSTGRES_FDW} THEN RETURN ''; END IF;
+  IF NOT (has_own AND savepoints) AND current_setting('multimaster.touches_own', true) IS DISTINCT FROM 'on' AND NOT EXISTS (
+    -- What is gone may have been temporary.
+    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.relation >= 16384
+      AND (has_own AND c.oid IS NULL OR c.relpersistence = 't' OR c.relkind = 'f')
+  ) THEN RETURN ''; END IF;
+  -- PREPARE TRANSACTION knows for certain, and refuses what it must.
+  RETURN CASE WHEN multimaster.judged_at_commit() IS NULL THEN 'held ' ELSE '' END;
+END
+$function$;
+
+-- Answers the transaction's id. From here on only the cluster ends it.
+CREATE OR REPLACE FUNCTION multimaster.ready_to_hold() RETURNS xid8
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+DECLARE
+  obstacle text := multimaster.judged_at_commit();
+BEGIN
+  IF obstacle IS NOT NULL THEN
+    RAISE EXCEPTION 'a transaction that % cannot be committed on all nodes from here', obstacle USING ERRCODE = 'feature_not_supported',
+      DETAIL = 'PostgreSQL does not prepare it, and could refuse its COMMIT after the other nodes have committed it.',
+      HINT = 'Let the client create its temporary tables and end the transaction.';
+  END IF;
+  PERFORM set_config('statement_timeout', '0', true), set_config('lock_timeout', '0', true), set_config('idle_in_transaction_session_timeout', '0', true);
+  IF current_setting('transaction_timeout', true) IS NOT NULL THEN PERFORM set_config('transaction_timeout', '0', true); END IF;
+  IF current_setting('synchronous_commit') = 'off' THEN PERFORM set_config('synchronous_commit', 'local', true); END IF;
+  -- PostgreSQL sends nothing of a running transaction whose last change is part of a row, as a failed INSERT leaves one in a TOAST table.
+  IF current_setting('transaction_read_only') = 'off' THEN
+    INSERT INTO multimaster.held VALUES (pg_current_xact_id());
+    DELETE FROM multimaster.held WHERE xid = pg_current_xact_id();
+  END IF;
+  RETURN pg_current_xact_id();
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.hold(message text) RETURNS pg_lsn
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+  SELECT pg_logical_emit_message(true, '${HELD_PREFIX}', message || repeat(repeat(' ', 1024), ${STREAM_FROM / 1024}))
+$function$;
+
+-- By the committer: PostgreSQL lets one session at a time have an origin. Answers the seal for take_origin().
+CREATE OR REPLACE FUNCTION multimaster.lend_origin(origin text, xid xid8, place pg_lsn) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+BEGIN
+  PERFORM pg_replication_origin_session_reset(), set_config('synchronous_commit', 'off', true);
+  INSERT INTO multimaster.lent_origin VALUES (origin, xid, coalesce(pg_replication_origin_progress(origin, false), '0/0'), place);
+  RETURN multimaster.seal_of(concat_ws(' ', 'origin for', xid, origin, place));
+END
+$function$;
+
+-- What the session commits next has this position of the committer's origin, by which PostgreSQL knows after a crash what is committed.
+CREATE OR REPLACE FUNCTION multimaster.take_origin(origin text, place pg_lsn, at float8, seal text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+BEGIN
+  IF seal IS DISTINCT FROM multimaster.seal_of(concat_ws(' ', 'origin for', pg_current_xact_id_if_assigned(), origin, place)) THEN
+    RAISE EXCEPTION 'permission denied for replication origin "%"', origin USING ERRCODE = 'insufficient_privilege';
+  END IF;
+  PERFORM pg_replication_origin_session_setup(origin);
+  PERFORM pg_replication_origin_xact_setup(place, to_timestamp(at));
+END
+$function$;
+
+-- Answers what has become of the transaction.
+CREATE OR REPLACE FUNCTION multimaster.release_origin(xid xid8) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+BEGIN
+  IF current_setting('multimaster.proxy', true) = 'on' AND pg_replication_origin_session_is_setup() THEN
+    PERFORM pg_replication_origin_session_reset();
+  END IF;
+  RETURN pg_xact_status(xid);
+END
+$function$;
+`;
+
+/** Behind those of everything else. */
+export const HELD_PRIVILEGES_SQL = `
+GRANT EXECUTE ON FUNCTION multimaster.held_mark(boolean), multimaster.ready_to_hold(), multimaster.hold(text),
+  multimaster.take_origin(text, pg_lsn, float8, text), multimaster.release_origin(xid8) TO PUBLIC;
+`;

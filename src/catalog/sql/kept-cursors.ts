@@ -1,0 +1,58 @@
+/** The rows of cursors WITH HOLD, on their way over a PREPARE TRANSACTION (session/procedures/kept-cursors.ts). */
+export const KEPT_CURSORS_SQL = `
+-- An unlogged table in the session's temporary schema. Answers its columns, which are numbered from 1.
+CREATE OR REPLACE FUNCTION multimaster.create_cursor_table(number int, types oid[], modifiers int[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
+DECLARE
+  name text := format('%I.pgmm_cursor_%s', multimaster.enter_temporary_schema(), number);
+  columns text := (
+    SELECT string_agg(format('"%s" %s', c.n, format_type(c.type, c.modifier)), ', ' ORDER BY c.n)
+    FROM unnest(types, modifiers) WITH ORDINALITY c (type, modifier, n));
+BEGIN
+  PERFORM multimaster.execute_quietly(
+    format('DROP TABLE IF EXISTS %s; CREATE UNLOGGED TABLE %1$s (%s, place bigint); GRANT SELECT, INSERT ON %1$s TO PUBLIC', name, columns));
+  PERFORM multimaster.leave_temporary_schema();
+  RETURN columns;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.drop_cursor_table(number int) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('synchronous_commit', 'off', true), multimaster.execute_quietly('DROP TABLE pg_temp.pgmm_cursor_' || number);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.fetch_all(name text) RETURNS SETOF record
+LANGUAGE plpgsql AS $function$
+BEGIN
+  RETURN QUERY EXECUTE pg_catalog.format('FETCH ALL FROM %I', name);
+END
+$function$;
+
+-- As the client, whose query runs to its end here. Answers the cursor's position among the rows that are kept.
+CREATE OR REPLACE FUNCTION multimaster.keep_cursor(kept refcursor, scrolls boolean, number int, types oid[], modifiers int[]) RETURNS bigint
+LANGUAGE plpgsql AS $function$
+DECLARE
+  is_on_row boolean := false;
+  before bigint := 0;
+BEGIN
+  IF scrolls THEN
+    MOVE FORWARD 0 FROM kept;
+    is_on_row := FOUND;
+    MOVE BACKWARD ALL FROM kept;
+    GET DIAGNOSTICS before = ROW_COUNT;
+  END IF;
+  EXECUTE pg_catalog.format('INSERT INTO pg_temp.pgmm_cursor_%s SELECT * FROM ROWS FROM (multimaster.fetch_all(%L) AS (%s)) WITH ORDINALITY',
+    number, kept, multimaster.create_cursor_table(number, types, modifiers));
+  CLOSE kept;
+  RETURN CASE WHEN is_on_row OR before OPERATOR(pg_catalog.>) 0 THEN before OPERATOR(pg_catalog.+) 1 ELSE 0 END;
+END
+$function$;
+`;
+
+/** Behind those of everything else. */
+export const KEPT_CURSORS_PRIVILEGES_SQL = `
+GRANT EXECUTE ON FUNCTION multimaster.create_cursor_table(int, oid[], int[]), multimaster.drop_cursor_table(int),
+  multimaster.fetch_all(text), multimaster.keep_cursor(refcursor, boolean, int, oid[], int[]) TO PUBLIC;
+`;

@@ -1,0 +1,161 @@
+import { plainLiteral } from '../runtime/sql-text.ts';
+import { GrammarFailure } from './grammar.ts';
+import { child, list, parse, scan, text } from './parser.ts';
+import type { Token } from './parser.ts';
+
+/** How a text is to be changed, so that each of its transactions comes to a gate (catalog/sql/gate.ts). */
+export interface Gating {
+  readonly mailbox: number;
+  /** The name of the gated copy of a procedure, by its name as it is written; undefined where there is none. */
+  readonly copyOf: (written: string) => string | undefined;
+}
+
+const MAX_LENGTH = 256 * 1024;
+
+/** By a quick look at its words. */
+export const mayEndTransactions = (source: string): boolean => /commit|rollback|call/i.test(source);
+
+/** A statement of PL/pgSQL begins behind one of these. */
+const BEFORE_STATEMENT = new Set([';', 'begin', 'then', 'else', 'loop']);
+
+/** A statement that may end a transaction, by its place in the text, without its semicolon. */
+type Step = { readonly start: number; readonly end: number } & (
+  | { readonly type: 'end' }
+  | { readonly type: 'call'; readonly name: string; readonly nameEnd: number }
+  /** Without a body where it is in another language. */
+  | { readonly type: 'do'; readonly body: ProcedureText | undefined }
+);
+
+/** A body in PL/pgSQL, or a client's CALL or DO, as far as it ends transactions or runs what may. */
+export class ProcedureText {
+  readonly #text: string;
+  #scanned: readonly Token[] | undefined;
+  readonly #steps: Step[] = [];
+
+  constructor(source: string) {
+    this.#text = source;
+    if (!mayEndTransactions(source)) return;
+    for (const at of this.#tokens.keys()) {
+      const step = at === 0 || BEFORE_STATEMENT.has(this.#word(at - 1)) ? this.#stepAt(at) : undefined;
+      if (step !== undefined) this.#steps.push(step);
+    }
+  }
+
+  get #tokens(): readonly Token[] {
+    if (this.#text.length > MAX_LENGTH) throw new GrammarFailure('the text is too long to be read while others wait');
+    return (this.#scanned ??= scan(this.#text));
+  }
+
+  /** It has COMMIT or ROLLBACK itself. */
+  get endsTransactions(): boolean {
+    return this.#steps.some(
+      (step) => step.type === 'end' || (step.type === 'do' && step.body?.endsTransactions === true),
+    );
+  }
+
+  /** Not where it closes all cursors, of which the gate is one. */
+  get canBeGated(): boolean {
+    return this.#tokens.length > 0 && !/\bclose\s+all\b/i.test(this.#text);
+  }
+
+  /** The procedures that it calls, by their names as they are written. */
+  get calls(): string[] {
+    return this.#steps.flatMap((step) =>
+      step.type === 'call' ? [step.name] : step.type === 'do' ? (step.body?.calls ?? []) : [],
+    );
+  }
+
+  /** Of a client's CALL or DO: what runs in its place. */
+  gatedStatement(gating: Gating): string | undefined {
+    const step = this.#steps.at(0);
+    return step === undefined ? undefined : this.#gated(step, gating);
+  }
+
+  /** Of a body. All lines keep their numbers. */
+  gatedBody(gating: Gating): string {
+    // Options of the compiler, such as #variable_conflict use_column, must stay first.
+    let first = 0;
+    while (this.#word(first) === '#') first += 3;
+    const last = this.#tokens.findLast((token) => token.text !== ';');
+    let at = this.#tokens.at(first)?.start ?? 0;
+    let body = `${this.#text.slice(0, at)}BEGIN ${setGate(gating, false)}; `;
+    for (const step of this.#steps) {
+      body +=
+        this.#text.slice(at, step.start) +
+        (this.#gated(step, gating) ?? atomic(this.#text.slice(step.start, step.end)));
+      at = step.end;
+    }
+    return `${body}${this.#text.slice(at, last?.end)}; END`;
+  }
+
+  #gated(step: Step, gating: Gating): string | undefined {
+    switch (step.type) {
+      case 'end':
+        return `${this.#text.slice(step.start, step.end)}; ${setGate(gating, true)}`;
+      case 'do':
+        return step.body === undefined ? undefined : `DO ${plainLiteral(step.body.gatedBody(gating))}`;
+      case 'call': {
+        const copy = gating.copyOf(step.name);
+        return copy === undefined ? undefined : `CALL ${copy}${this.#text.slice(step.nameEnd, step.end)}`;
+      }
+    }
+  }
+
+  /** None of these words is reserved in PL/pgSQL: what follows tells a statement from a variable or a column. */
+  #stepAt(at: number): Step | undefined {
+    const [word, next] = [this.#word(at), this.#word(at + 1)];
+    if (word === 'commit' || word === 'rollback') {
+      if (next !== ';' && (next !== 'and' || !['chain', 'no'].includes(this.#word(at + 2)))) return undefined;
+      // SET TRANSACTION must come before any query, the gate's too.
+      let last = at;
+      while (this.#word(this.#semicolon(last) + 1) === 'set') last = this.#semicolon(last) + 1;
+      return { type: 'end', ...this.#place(at, last) };
+    }
+    if (word === 'do' && next !== 'nothing') {
+      const place = this.#place(at);
+      return { type: 'do', ...place, body: bodyOf(this.#text.slice(place.start, place.end)) };
+    }
+    if (word !== 'call' || /^(?:[!#-@[]|and$|or$|else$|when$|in$)/.test(next)) return undefined;
+    let end = at + 2;
+    while (['.', 'uescape'].includes(this.#word(end))) end += 2;
+    if (this.#word(end) !== '(') return undefined;
+    const name = this.#tokens.slice(at + 1, end).map((token) => this.#text.slice(token.start, token.end));
+    return { type: 'call', ...this.#place(at), name: name.join(''), nameEnd: this.#tokens[end].start };
+  }
+
+  #place(first: number, last = first): { readonly start: number; readonly end: number } {
+    return {
+      start: this.#tokens[first].start,
+      end: this.#tokens.at(this.#semicolon(last))?.start ?? this.#text.length,
+    };
+  }
+
+  #semicolon(from: number): number {
+    let at = from;
+    while (at < this.#tokens.length && this.#word(at) !== ';') at++;
+    return at;
+  }
+
+  #word(at: number): string {
+    return this.#tokens.at(at)?.text.toLowerCase() ?? '';
+  }
+}
+
+/** Unlike PERFORM, IF leaves FOUND and ROW_COUNT as they are. */
+const setGate = ({ mailbox }: Gating, isNew: boolean): string =>
+  `IF multimaster.set_gate(${mailbox}, ${isNew}) THEN END IF`;
+
+/** Nothing can end the transaction within a block that has an exception handler. */
+const atomic = (statement: string): string => `BEGIN ${statement}; EXCEPTION WHEN SQLSTATE 'PGMM0' THEN RAISE; END`;
+
+function bodyOf(statement: string): ProcedureText | undefined {
+  const options = new Map(
+    list(parse(statement)?.at(0)?.node ?? {}, 'args')
+      .map((option) => child(option, 'DefElem'))
+      .map((option) => [text(option, 'defname'), text(child(child(option, 'arg'), 'String'), 'sval')]),
+  );
+  const body = options.get('as');
+  return body !== undefined && (options.get('language') ?? 'plpgsql') === 'plpgsql'
+    ? new ProcedureText(body)
+    : undefined;
+}
