@@ -11,11 +11,11 @@
 node: 1
 
 cluster:
-  # Required. What the nodes have in common: up to 32 lower-case letters, digits, _ and -, beginning with a letter. It is part
+  # Required. The cluster's name: up to 32 lower-case letters, digits, _ and -, beginning with a letter. It is part
   # of the name of every prepared transaction and replication slot, so it can't be changed later.
   name: dev
-  # Required, or `secret_file`. What nodes prove to each other that they belong together: the same on every node, at least
-  # 16 characters. `openssl rand -hex 32` makes a good one. Who knows it can write everything on every node.
+  # Required, or `secret_file`. The secret by which the nodes recognize each other: the same on every node, at least
+  # 16 characters. `openssl rand -hex 32` makes a good one. Whoever knows it can write everything on every node.
   secret: change-me-0123456789abcdef
   # The file to read it from instead; a line break at its end is not part of it.
   #secret_file: /etc/pgmm/secret
@@ -29,20 +29,21 @@ listen:
   host: 0.0.0.0
   port: 6432
   # TLS for applications: a PEM file with the certificate chain and one with its private key. Without: no TLS is offered.
-  #tls: { cert_file: server.crt, key_file: server.key }
+  # The optional `ca_file` holds the authorities of client certificates, for `require-certificate` under `access`.
+  #tls: { cert_file: server.crt, key_file: server.key, ca_file: clients-ca.crt }
 
 # Where the other nodes connect; see `nodes` for the address they use.
 peer_listen:
   host: 0.0.0.0
   port: 6433
 
-# TLS between the nodes (docs/security.md). Without: everything between them travels in clear. All but `mode` is required:
-#   mode       prefer    TLS with each node that has it, the others in clear; what is wrong with a certificate is reported only
-#              require   nobody is talked to without TLS and a certificate that names the node. The default
+# TLS between the nodes (docs/security.md). Without: everything between them travels in clear. The files are read anew
+# when they change. All but `mode` is required:
+#   mode       `require`, the default, talks to no node without TLS and a certificate that names it. `prefer` uses TLS
+#              with each node that has it, and only reports what is wrong with a certificate
 #   ca_file    a PEM file with the certificates of the authorities that the nodes' certificates come from
 #   cert_file  this node's certificate, for servers and clients, with those that lead to the authority. It must name the node: see `certificate_name`
 #   key_file   its private key, without a passphrase
-# The files are read anew when they change.
 #peer_tls: { mode: require, ca_file: ca.crt, cert_file: node1.crt, key_file: node1.key }
 
 # Status page, metrics and health checks over HTTP. They ask for no password: keep them off public addresses.
@@ -63,14 +64,18 @@ postgres:
   #password_file: /etc/pgmm/password
   # The database for what belongs to no database, such as roles.
   database: postgres
-  # TLS to PostgreSQL. Choices: disable, require (encrypted, certificate not checked), verify-full.
+  # TLS for the proxy's own connections to PostgreSQL. Choices: disable, require (encrypted, certificate not checked),
+  # verify-full.
   ssl: disable
+  # TLS for the connections that carry clients' sessions, with the choices of `ssl`. Without: disable. Where clients use
+  # TLS and SCRAM, `listen.tls` needs PostgreSQL's own certificate (docs/security.md).
+  #session_ssl: verify-full
   # For verify-full: a PEM file with the authority's certificate. Without: the system's authorities.
   #ssl_ca_file: root.crt
 
-# The databases that are one database on all nodes, of those that are found on the server: names, or patterns with `*`, such as 'test_*'. What is
-# created through a proxy always is. Others are only reachable by going round the proxy. The first one by name can't be dropped, and keeps what concerns
-# all (docs/databases.md). The same on every node.
+# Which of the server's existing databases are replicated: names, or patterns such as `test_*`. A database created
+# through a proxy is always replicated; others can't be reached through it. The first one given by name holds the
+# cluster's own records and can't be dropped (docs/databases.md). The same on every node.
 databases:
   - postgres
 
@@ -213,6 +218,11 @@ session:
   # Client connections, each of which holds one connection to PostgreSQL: 1 to 100000. PostgreSQL's max_connections must be
   # higher by `apply.sessions` per database and about ten, and by six for each database that clients create.
   max_connections: 80
+  # Connections that one role may have through this proxy, superusers included. Without: no limit.
+  #max_connections_per_user: 20
+  # Memory for input of one client that the proxy has not passed on yet. A larger statement or set of parameters ends
+  # the session with 54000; COPY data is streamed and may be larger. Without: PostgreSQL's limit of 1GB a message.
+  #max_input: 64MB
   # How much of a statement outside a block is kept to run it again, as a write or after a conflict, and after a conflict how much of its answer:
   # 0B to 16MB; 0B never runs it again.
   retry_buffer: 64kB
@@ -221,7 +231,7 @@ session:
   # for functions whose work goes beyond their transaction, as that happens in each attempt, or whose NOTICEs are wanted while they run, as they come at
   # the end. See docs/performance.md, "Many clients, few rows".
   statement_retries: 100
-  # Texts of statements whose classification is kept: 0 to 1000000, about 1 kB each.
+  # Has no effect: the cache of classified statements has a fixed size.
   statement_cache: 5000
   # How long a client may take to log in: 1s to 1h.
   startup_timeout: 60s
@@ -230,6 +240,15 @@ session:
   #   password  they get in with the password that PostgreSQL asks the proxy's connection for
   # Without: refuse, or password where a version made data_dir that did not ask pg_hba.conf about clients.
   #unlisted_clients: refuse
+
+# The proxy's own rules for clients, checked before pg_hba.conf (docs/connecting.md). The first rule that matches
+# decides, and a client that matches none is refused. Without: pg_hba.conf alone decides. Only `action` is required:
+#   addresses                 IP addresses or networks. Without: all
+#   users                     names of roles, or patterns with `*`. Without: all
+#   databases                 names of databases, or patterns with `*`. Without: all
+#   action                    allow, require-tls, require-certificate (its common name is the role's name), or reject
+#   max_connections_per_user  takes the place of `session.max_connections_per_user` for the clients of this rule
+#access: [{ addresses: [10.0.0.0/8], users: [app], databases: [shop], action: allow, max_connections_per_user: 50 }]
 
 raft:
   # Size at which a file of the decision log is closed and the next begun: 64kB to 1GB.
@@ -260,3 +279,18 @@ keepalive:
 log:
   # Choices: trace, debug, info, warn, error, fatal, silent.
   level: info
+  # How the log on standard error looks. Choices:
+  #   json  one JSON object a line
+  #   text  time, level and message, then the details as name=value
+  format: json
+  # A commit that takes this long is logged with its slowest phase and the node that it waited for.
+  slow_commit: 1s
+
+# Traces of commits for OpenTelemetry (docs/monitoring.md).
+telemetry:
+  # The full URL at which a collector takes traces by OTLP over HTTP. Without: no traces, and the library is not loaded.
+  #endpoint: http://127.0.0.1:4318/v1/traces
+  # A file with the value of the Authorization header, such as `Bearer TOKEN`.
+  #authorization_file: /etc/pgmm/collector-token
+  # One commit in so many is traced. Commits that are logged as slow or failed are traced as well.
+  sample_every: 100

@@ -62,5 +62,8 @@ export const DEFAULTS = {
   reclone: { mode: 'off', method: 'auto', wait: '1min', max_rate: '100MB', keep_old: true },
   /** A vanished machine is noticed in about 16 s, instead of the two hours of most systems. */
   keepalive: { idle: '10s', interval: '2s', count: 3, user_timeout: '16s' },
-  log: { level: 'info' },
+  /** A commit takes milliseconds: one that takes a second has waited for something that an operator should know. */
+  log: { level: 'info', format: 'json', slow_commit: '1s' },
+  /** A trace has six spans. One commit in a hundred keeps their cost small beside that of the commits. */
+  telemetry: { sample_every: 100 },
 } as const;

@@ -12,7 +12,7 @@ import { configSchema } from './schema.ts';
 import type { Config, FileConfig } from './schema.ts';
 import { knownKeys } from './shape.ts';
 import { suggest } from './suggest.ts';
-import { finishPeerTls } from './tls.ts';
+import { finishAuthority, finishPeerTls } from './tls.ts';
 
 /** One thing wrong with the configuration file, where an editor can jump to. */
 export interface ConfigProblem {
@@ -108,7 +108,8 @@ function valuesOf(document: Document.Parsed, complain: (offset: number, message:
         return visit.BREAK;
       },
     });
-    complain(first, `is not YAML: ${reason(error)}`);
+    // The name of an unresolved alias may be a password that begins with a star.
+    complain(first, `is not YAML: ${reason(error).replace(/^(Unresolved alias.*?): .*/s, '$1')}`);
     return undefined;
   }
 }
@@ -166,6 +167,13 @@ function finish(
     read(['listen', 'tls', 'cert_file'], tls.cert_file);
     read(['listen', 'tls', 'key_file'], tls.key_file);
   }
+  const clientAuthority = tls?.ca_file !== undefined && {
+    ca_file: finishAuthority('listen.tls.ca_file', at(tls.ca_file), complain),
+  };
+  if (postgres.session_ssl === 'verify-full' && postgres.ssl_ca_file !== undefined)
+    finishAuthority('postgres.ssl_ca_file', at(postgres.ssl_ca_file), complain);
+  const { authorization_file: authorizationFile } = config.telemetry;
+  if (authorizationFile !== undefined) read(['telemetry', 'authorization_file'], authorizationFile);
   const peerTls = config.peer_tls && finishPeerTls(config.peer_tls, at, complain);
   return camelize({
     ...others,
@@ -174,7 +182,14 @@ function finish(
     databases: homeFirst(config.databases, config.postgres.database) ?? config.databases,
     data_dir: at(config.data_dir),
     cluster: { name: config.cluster.name, secret: clusterSecret ?? '' },
-    listen: { ...config.listen, ...(tls && { tls: { cert_file: at(tls.cert_file), key_file: at(tls.key_file) } }) },
+    listen: {
+      ...config.listen,
+      ...(tls && { tls: { cert_file: at(tls.cert_file), key_file: at(tls.key_file), ...clientAuthority } }),
+    },
+    telemetry: {
+      ...config.telemetry,
+      ...(authorizationFile !== undefined && { authorization_file: at(authorizationFile) }),
+    },
     reclone: {
       ...config.reclone,
       ...(config.reclone.tools_directory !== undefined && { tools_directory: at(config.reclone.tools_directory) }),

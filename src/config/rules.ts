@@ -18,6 +18,8 @@ export function crossCheck(config: FileConfig): Complaint[] {
     ...checkTimes(config),
     ...checkDatabases(config),
     ...checkSpool(config),
+    ...checkSessionSsl(config),
+    ...checkAccess(config),
   ];
 }
 
@@ -153,4 +155,21 @@ function checkSpool({ spool }: FileConfig): Complaint[] {
       message: `expected at most spool.memory (${spool.memory} bytes), got ${spool.inline} bytes`,
     },
   ];
+}
+
+function checkSessionSsl({ postgres: { host, session_ssl: mode = 'disable' } }: FileConfig): Complaint[] {
+  if (mode === 'disable' || !host.startsWith('/')) return [];
+  const message = 'expected disable: postgres.host is a Unix-domain socket, on which PostgreSQL offers no TLS';
+  return [{ path: ['postgres', 'session_ssl'], message }];
+}
+
+/** A rule that asks for what the listener does not offer would shut its clients out. */
+function checkAccess({ access = [], listen: { tls } }: FileConfig): Complaint[] {
+  return access.flatMap(({ action }, index) => {
+    const path = ['access', index, 'action'];
+    if (action === 'require-tls' && tls === undefined) return [{ path, message: `${action} needs listen.tls` }];
+    if (action === 'require-certificate' && tls?.ca_file === undefined)
+      return [{ path, message: `${action} needs listen.tls.ca_file` }];
+    return [];
+  });
 }

@@ -1,7 +1,21 @@
 import { z } from 'zod';
 import { nodeId } from '../runtime/ids.ts';
 import { DEFAULTS } from './defaults.ts';
-import { boolean, choice, duration, group, integer, list, port, redisUrl, size, text } from './values.ts';
+import {
+  boolean,
+  choice,
+  duration,
+  group,
+  httpUrl,
+  integer,
+  list,
+  network,
+  port,
+  redisUrl,
+  secret,
+  size,
+  text,
+} from './values.ts';
 
 /**
  * The configuration file: which settings exist and what each may be. What every setting is for is told once, in
@@ -21,11 +35,12 @@ const listenAt = (at: { host: string; port: number }) => ({
 
 const cluster = group({
   name: text('up to 32 lower-case letters, digits, _ and -, beginning with a letter', /^[a-z][a-z0-9_-]{0,31}$/),
-  secret: text('at least 16 characters', /^.{16,}$/s).optional(),
+  secret: secret('at least 16 characters', /^.{16,}$/s).optional(),
   secret_file: file().optional(),
 });
 
-const tls = group({ cert_file: file(), key_file: file() });
+const tls = group({ cert_file: file(), key_file: file(), ca_file: file().optional() });
+const sslMode = () => choice(['disable', 'require', 'verify-full']);
 
 const peerTls = group({
   mode: choice(['prefer', 'require']).default(DEFAULTS.peer_tls.mode),
@@ -38,10 +53,11 @@ const postgres = group({
   host: text('a host name, an address, or the absolute path of a socket directory').default(DEFAULTS.postgres.host),
   port: port().default(DEFAULTS.postgres.port),
   user: text('the name of a role').default(DEFAULTS.postgres.user),
-  password: text('a password').optional(),
+  password: secret('a password').optional(),
   password_file: file().optional(),
   database: text('the name of a database').default(DEFAULTS.postgres.database),
-  ssl: choice(['disable', 'require', 'verify-full']).default(DEFAULTS.postgres.ssl),
+  ssl: sslMode().default(DEFAULTS.postgres.ssl),
+  session_ssl: sslMode().optional(),
   ssl_ca_file: file().optional(),
 });
 
@@ -75,11 +91,29 @@ const keepalive = group({
 
 const session = group({
   max_connections: integer(1, 100_000).default(DEFAULTS.session.max_connections),
+  max_connections_per_user: integer(1, 100_000).optional(),
+  max_input: size('1MB', '1GB').optional(),
   retry_buffer: size('0B', '16MB').prefault(DEFAULTS.session.retry_buffer),
   statement_retries: integer(0, 1000).default(DEFAULTS.session.statement_retries),
   statement_cache: integer(0, 1_000_000).default(DEFAULTS.session.statement_cache),
   startup_timeout: duration('1s', '1h').prefault(DEFAULTS.session.startup_timeout),
   unlisted_clients: choice(['refuse', 'password']).optional(),
+});
+
+const names = () => list(text('a name, or a pattern with *'), 'a list of names or patterns with *');
+
+const accessRule = group({
+  addresses: list(network(), 'a list of addresses or networks').optional(),
+  users: names().optional(),
+  databases: names().optional(),
+  action: choice(['allow', 'require-tls', 'require-certificate', 'reject']),
+  max_connections_per_user: integer(1, 100_000).optional(),
+});
+
+const telemetry = group({
+  endpoint: httpUrl().optional(),
+  authorization_file: file().optional(),
+  sample_every: integer(1, 1_000_000).default(DEFAULTS.telemetry.sample_every),
 });
 
 const reclone = group({
@@ -144,6 +178,7 @@ export const configSchema = group({
   }).prefault({}),
   sequences: group({ stride: integer(1, MAX_NODE_ID).default(DEFAULTS.sequences.stride) }).prefault({}),
   session: session.prefault({}),
+  access: list(accessRule, 'a list of at least one rule').optional(),
   raft: group({
     segment_size: size('64kB', '1GB').prefault(DEFAULTS.raft.segment_size),
     retain_entries: integer(100, 1_000_000_000).default(DEFAULTS.raft.retain_entries),
@@ -156,7 +191,10 @@ export const configSchema = group({
   keepalive: keepalive.prefault({}),
   log: group({
     level: choice(['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent']).default(DEFAULTS.log.level),
+    format: choice(['json', 'text']).default(DEFAULTS.log.format),
+    slow_commit: duration('1ms', '24h').prefault(DEFAULTS.log.slow_commit),
   }).prefault({}),
+  telemetry: telemetry.prefault({}),
 });
 
 /** The file's settings with defaults filled in, quantities as numbers, names as in the file. */
@@ -187,4 +225,9 @@ export type NodeConfig = Config['nodes'][number];
 export const isWitness = ({ node: self, nodes }: Pick<Config, 'node' | 'nodes'>): boolean =>
   nodes.some(({ id, witness }) => id === self && witness);
 
+/** Whether clients' sessions reach PostgreSQL by TLS. */
+export const encryptsSessions = ({ postgres: { sessionSsl = 'disable' } }: Pick<Config, 'postgres'>): boolean =>
+  sessionSsl !== 'disable';
+
 export type PostgresConfig = Config['postgres'];
+export type AccessRule = NonNullable<Config['access']>[number];

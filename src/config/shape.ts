@@ -15,15 +15,16 @@ export function knownKeys(path: readonly PropertyKey[]): string[] {
 }
 
 /** Every setting's name, lists as `nodes[].id`. A group is listed by its settings only. */
-export function allSettings(at: unknown = configSchema, name = ''): string[] {
+export const allSettings = (): string[] => settingSchemas().map(([name]) => name);
+
+/** The same, each with the schema of its value. */
+export function settingSchemas(at: z.ZodType = configSchema, name = ''): [string, z.ZodType][] {
   const inner = unwrap(at);
-  if (inner instanceof z.ZodArray) {
-    const below = allSettings(inner.element, `${name}[]`);
-    return below.length === 1 && below[0] === `${name}[]` ? [name] : below;
-  }
-  if (!(inner instanceof z.ZodObject)) return [name];
-  return Object.entries(inner.shape as Record<string, unknown>).flatMap(([key, value]) =>
-    allSettings(value, name === '' ? key : `${name}.${key}`),
+  if (inner instanceof z.ZodArray && unwrap(inner.element) instanceof z.ZodObject)
+    return settingSchemas(inner.element as z.ZodType, `${name}[]`);
+  if (!(inner instanceof z.ZodObject)) return [[name, at]];
+  return Object.entries(inner.shape as Record<string, z.ZodType>).flatMap(([key, value]) =>
+    settingSchemas(value, name === '' ? key : `${name}.${key}`),
   );
 }
 

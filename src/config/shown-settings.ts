@@ -9,13 +9,15 @@ export interface ShownSetting {
 }
 
 /** Secrets, and where files, servers and other nodes are: whoever may connect can read the others. */
-const HIDDEN =
-  /^(cluster\.secret|data_dir|nodes|referee|postgres)\b|(_file|host|port|directory|reclone\.(start|stop|tablespaces))/;
+const HIDDEN = [
+  /^(cluster\.secret|data_dir|nodes|referee|postgres|access)\b/,
+  /_file|host|port|endpoint|directory|reclone\.(start|stop|tablespaces)/,
+];
 
 /** What the proxy runs with, by the names in its file. Durations are milliseconds, sizes bytes. */
 export function shownSettings(config: Config): readonly ShownSetting[] {
   return Object.entries(DUE)
-    .filter(([name]) => !HIDDEN.test(name))
+    .filter(([name]) => !HIDDEN.some((pattern) => pattern.test(name)))
     .flatMap(([name, change]) => {
       const value = valueOf(config, name);
       return value === undefined

@@ -29,6 +29,12 @@ export function finishPeerTls(
   return absolute;
 }
 
+/** Complains unless the file holds an authority's certificate. Answers the path. */
+export function finishAuthority(setting: string, path: string, complain: (complaint: Complaint) => void): string {
+  complainOfFiles({ ca: { setting, path } }, complain);
+  return path;
+}
+
 /** At the setting whose file it is. */
 function complainOfFiles(files: CredentialFiles, complain: (complaint: Complaint) => void): void {
   try {

@@ -1,4 +1,5 @@
 import { z } from 'zod';
+import { parseNetwork } from '../runtime/networks.ts';
 
 /** The kinds of value a setting can have. Each says in one phrase what it expects, which is what the user gets to read. */
 
@@ -18,6 +19,8 @@ function describe(input: unknown): string {
   if (input === null) return 'nothing';
   if (Array.isArray(input)) return 'a list';
   if (typeof input === 'object') return 'a mapping';
+  // A connection string in the place of a mapping may hold a password.
+  if (typeof input === 'string' && /:\/\/.*@|password/is.test(input)) return 'a text';
   const text = JSON.stringify(input);
   return text.length <= 60 ? text : `${text.slice(0, 57)}…"`;
 }
@@ -78,6 +81,28 @@ export function text(what: string, pattern = /./s) {
   const error = (issue: { input?: unknown }): string =>
     typeof issue.input === 'number' ? `expected ${what}: put it in quotes` : expected(what)(issue);
   return z.string({ error }).regex(pattern, { error });
+}
+
+/** For values that must not reach a log, even when they are wrong. */
+function expectedUnshown(what: string): (issue: { input?: unknown }) => string {
+  return ({ input }) => `expected ${what}${typeof input === 'number' ? ': put it in quotes' : ''}`;
+}
+
+/** A text that no message repeats. */
+export function secret(what: string, pattern = /./s) {
+  const error = expectedUnshown(what);
+  return z.string({ error }).regex(pattern, { error });
+}
+
+export function httpUrl() {
+  const error = expectedUnshown('an http:// or https:// URL without a user or password');
+  const isUrl = (input: string): boolean => /^https?:\/\/[^/@\s]+(\/\S*)?$/.test(input) && URL.canParse(input);
+  return z.string({ error }).refine(isUrl, { error });
+}
+
+export function network() {
+  const error = expected('an IP address, or a network such as 10.0.0.0/8');
+  return z.string({ error }).refine((input) => parseNetwork(input) !== undefined, { error });
 }
 
 /** A password may be in it, so it is never shown. */

@@ -305,3 +305,25 @@ describe('how data are replaced by a copy', () => {
     expect(problem).toContain('reclone.method: expected another method, or a database that is not among databases');
   });
 });
+
+describe('the settings for security', () => {
+  it.each([
+    ['postgres: { session_ssl: require }', 'postgres.session_ssl: expected disable: postgres.host is a Unix-domain'],
+    ['postgres: { host: a, session_ssl: verify-full, ssl_ca_file: /nowhere }', "ssl_ca_file: /nowhere can't be read"],
+    ['access: [{ action: require-tls }]', 'access[0].action: require-tls needs listen.tls'],
+    ['access: [{ action: require-certificate }]', 'needs listen.tls.ca_file'],
+    ['access: [{ action: allow, addresses: [10.0.0.0/33] }]', 'access[0].addresses[0]: expected an IP address'],
+    ['telemetry: { authorization_file: /nowhere }', 'telemetry.authorization_file: expected a file that can be read'],
+  ])('refuse %s', (line, problem) => {
+    expect(problemsOf(MINIMAL + line).join()).toContain(problem);
+  });
+
+  it.each([
+    MINIMAL.replace('0123456789abcdef', 'hidden'),
+    `${MINIMAL}postgres: postgresql://me:hidden@host`,
+    `${MINIMAL}postgres: { password: *hidden }`,
+    `${MINIMAL}telemetry: { endpoint: 'https://me:hidden@host/' }`,
+  ])('keep a secret out of the message about it (%#)', (text) => {
+    expect(problemsOf(text)).toEqual([expect.not.stringContaining('hidden')]);
+  });
+});
