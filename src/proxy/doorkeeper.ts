@@ -1,6 +1,6 @@
 import { IdentityFile } from '../cluster/identity.ts';
 import { clientConfig } from '../config/client-config.ts';
-import type { Config } from '../config/schema.ts';
+import { encryptsSessions, type Config } from '../config/schema.ts';
 import type { Logger } from '../runtime/log.ts';
 import { adviseOnRules } from '../session/access/advice.ts';
 import type { Advice } from '../session/access/advice.ts';
@@ -8,10 +8,12 @@ import { HbaDoorkeeper } from '../session/access/doorkeeper.ts';
 import type { Unlisted } from '../session/access/verdict.ts';
 import { ServerConnection } from '../wire/connection.ts';
 
-/** What judges clients by this node's pg_hba.conf. */
+/** What judges clients by the setting `access` and this node's pg_hba.conf. */
 export function createDoorkeeper(config: Config, log: Logger): HbaDoorkeeper {
   return new HbaDoorkeeper({
     ...{ connect: () => connectToAsk(config), unlisted: unlistedClients(config), log },
+    ownRules: () => config.access,
+    encryptsSessions: encryptsSessions(config),
     changed: () => {
       examineAccess(config, log).catch((error: unknown) => {
         log.error(`pg_hba.conf has changed: ${(error as Error).message}`);

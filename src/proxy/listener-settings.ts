@@ -1,10 +1,29 @@
 import { readFileSync } from 'node:fs';
-import type { Config } from '../config/schema.ts';
-import type { ListenerOptions, ListenerTls } from '../session/listener.ts';
+import { encryptsSessions, type Config } from '../config/schema.ts';
+import type { Logger } from '../runtime/log.ts';
+import { TlsFiles } from '../runtime/tls-files.ts';
+import type { ListenerTls } from '../session/client-tls.ts';
+import type { ListenerOptions } from '../session/listener.ts';
 
 /** The certificate for clients as it is on disk now; undefined where none is configured. */
 export function readTls({ listen: { tls } }: Pick<Config, 'listen'>): ListenerTls | undefined {
-  return tls === undefined ? undefined : { cert: readFileSync(tls.certFile), key: readFileSync(tls.keyFile) };
+  if (tls === undefined) return undefined;
+  const { certFile, keyFile, caFile } = tls;
+  return {
+    cert: readFileSync(certFile),
+    key: readFileSync(keyFile),
+    ...(caFile !== undefined && { ca: readFileSync(caFile) }),
+  };
+}
+
+/** How clients' sessions reach PostgreSQL. */
+export function sessionServer({ postgres }: Pick<Config, 'postgres'>, log: Logger): ListenerOptions['server'] {
+  const { host, port, sessionSsl, sslCaFile: path } = postgres;
+  if (!encryptsSessions({ postgres })) return { host, port };
+  const verifies = sessionSsl === 'verify-full';
+  const ca = verifies && path !== undefined ? { setting: 'postgres.ssl_ca_file', path } : undefined;
+  const files = new TlsFiles({ ca }, { minVersion: 'TLSv1.2' }, (problem) => log.error(problem));
+  return { host, port, tls: { verifies, context: () => files.current.context } };
 }
 
 /** As the configuration has them whenever they are asked for. */
@@ -12,6 +31,12 @@ export function sessionLimits(session: Config['session']): NonNullable<ListenerO
   return {
     get maxConnections() {
       return session.maxConnections;
+    },
+    get maxConnectionsPerUser() {
+      return session.maxConnectionsPerUser;
+    },
+    get maxInput() {
+      return session.maxInput;
     },
     get startupTimeout() {
       return session.startupTimeout;

@@ -1,19 +1,23 @@
 import { connect } from 'node:net';
 import type { NetConnectOpts, Socket } from 'node:net';
 import { join } from 'node:path';
+import { secureServer } from './server-tls.ts';
+import type { ServerTls } from './server-tls.ts';
 
 /** Where the local PostgreSQL listens; a host that begins with a slash is a directory with its unix socket, as in libpq. */
 export interface ServerAddress {
   readonly host: string;
   readonly port: number;
+  readonly tls?: ServerTls | undefined;
 }
 
 /** Bytes that one read takes at most. */
 const READ_SIZE = 64 * 1024;
 
-/** A plain connection, read as a stream. */
-export function connectToServer(server: ServerAddress): Promise<Socket> {
-  return connected(connect(options(server)));
+/** A connection that is read as a stream. */
+export async function connectToServer(server: ServerAddress): Promise<Socket> {
+  const socket = await connected(connect(options(server)));
+  return server.tls === undefined ? socket : await secureServer(socket, server.host, server.tls);
 }
 
 /**
@@ -28,7 +32,12 @@ export class ServerConnection {
   inUse: () => boolean = () => false;
   #buffer: Buffer | undefined;
 
-  private constructor(server: ServerAddress) {
+  private constructor(server: ServerAddress, secured?: Socket) {
+    if (secured !== undefined) {
+      // Node takes no buffer of ours for TLS on a socket that is connected already.
+      this.socket = secured.on('data', (chunk: Buffer) => this.onData(chunk));
+      return;
+    }
     const onread = {
       buffer: (): Buffer => this.#next(),
       callback: (length: number, bytes: Uint8Array): boolean => {
@@ -40,6 +49,7 @@ export class ServerConnection {
   }
 
   static async open(server: ServerAddress): Promise<ServerConnection> {
+    if (server.tls !== undefined) return new ServerConnection(server, await connectToServer(server));
     const connection = new ServerConnection(server);
     await connected(connection.socket);
     return connection;

@@ -1,7 +1,6 @@
 import { createServer } from 'node:net';
 import type { ListenOptions, Server, Socket } from 'node:net';
-import { createSecureContext, TLSSocket } from 'node:tls';
-import type { SecureContext } from 'node:tls';
+import { TLSSocket } from 'node:tls';
 import { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import { tuneSocket, waitForSlowReader } from '../runtime/sockets.ts';
@@ -12,8 +11,11 @@ import { loadParser } from '../sql/parser.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
 import { startupMessage } from '../wire/startup-packet.ts';
 import { Authentication } from './access/authentication.ts';
+import { bindingPasses } from './access/channel-binding.ts';
 import type { Doorkeeper } from './access/doorkeeper.ts';
+import { INPUT_TOO_LARGE, TOO_MANY_CLIENTS, UserConnections } from './access/limits.ts';
 import { cancelOnServer } from './cancel.ts';
+import { certifiedName, ClientTls, type ListenerTls } from './client-tls.ts';
 import type { SessionEvent, Traffic } from './context.ts';
 import { ServerConnection, connectToServer } from './connect.ts';
 import type { ServerAddress } from './connect.ts';
@@ -29,6 +31,9 @@ import type { StartupPlan, Who } from './startup.ts';
 
 interface ListenerLimits {
   readonly maxConnections: number;
+  readonly maxConnectionsPerUser?: number | undefined;
+  /** Bytes of one client that may wait in the proxy. */
+  readonly maxInput?: number | undefined;
   /** Milliseconds in which a client must have sent its StartupMessage. */
   readonly startupTimeout: number;
   /** Bytes of a passed read that are kept for a second try as a write. */
@@ -42,15 +47,9 @@ const DEFAULT_LIMITS: ListenerLimits = {
   ...{ retryBytes: 64 * 1024, statementRetries: 0 },
 };
 
-export interface ListenerTls {
-  readonly cert: string | Buffer;
-  readonly key: string | Buffer;
-  readonly ca?: string | Buffer;
-}
-
 /** Throws where the certificate or its key can't be used. Without either, no TLS is offered. */
-export function secureContext(tls: ListenerTls | undefined): SecureContext | undefined {
-  return tls === undefined ? undefined : createSecureContext({ ...tls, minVersion: 'TLSv1.2' });
+export function secureContext(tls: ListenerTls | undefined): ClientTls | undefined {
+  return tls === undefined ? undefined : new ClientTls(tls);
 }
 
 export interface ListenerOptions {
@@ -98,10 +97,11 @@ export function createListener(options: ListenerOptions): Listener {
 class ClientListener implements Listener {
   readonly #options: ListenerOptions;
   readonly #server: Server;
-  #secure: SecureContext | undefined;
+  #secure: ClientTls | undefined;
   readonly #classifiers = new Map<string, Classifier>();
   readonly traffic: Traffic = { fromClients: 0, fromServer: 0 };
   readonly #sessions = new Set<Session>();
+  readonly #users = new UserConnections();
   readonly #rounds = new InputRounds();
   /** By process id and cancel key of the server's backend. */
   readonly #keys = new Map<string, Session>();
@@ -156,7 +156,8 @@ class ClientListener implements Listener {
 
   /** Whether the client was told that none is taken now. */
   #refuse(socket: Socket): boolean {
-    const error = this.#options.closed?.();
+    const isFull = this.#sessions.size >= this.#limits.maxConnections;
+    const error = this.#options.closed?.() ?? (isFull ? TOO_MANY_CLIENTS : undefined);
     if (error !== undefined) socket.end(errorResponse(error));
     return error !== undefined;
   }
@@ -187,30 +188,26 @@ class ClientListener implements Listener {
     if (this.#refuse(socket)) return;
     const plan = await this.#plan(socket, packet.parameters);
     if (plan === undefined) return;
-    if (this.#sessions.size >= this.#limits.maxConnections) {
-      socket.end(errorResponse(fatal('53300', 'sorry, too many clients already')));
-      return;
-    }
     const admitted = await this.#admit(socket, plan.who);
     if (admitted === undefined) return;
-    const { authentication, readOnly } = admitted;
+    const { authenticate, readOnly } = admitted;
     if (plan.type === 'relay') {
       const server = await this.#connect(socket, () => connectToServer(this.#options.server));
       if (server === undefined) return;
       server.write(startupMessage(packet.version, packet.parameters));
-      new Relay({ client: socket, server, authentication, instead: plan.instead }).start(rest);
+      new Relay({ client: socket, server, authentication: authenticate(server), instead: plan.instead }).start(rest);
       return;
     }
     const server = await this.#connect(socket, () => ServerConnection.open(this.#options.server));
     if (server === undefined) return;
-    // It came before that, and would be overlooked when the sessions are ended.
+    // Maintenance may have begun meanwhile, or other clients may have taken the last places.
     if (this.#refuse(socket)) {
       server.destroy();
       return;
     }
     settle();
     const session = this.#createSession(socket, server, {
-      ...{ authentication, database: plan.database },
+      ...{ authentication: authenticate(server.socket), database: plan.database },
       readOnly: plan.readOnly ?? readOnly,
     });
     session.start(startupMessage(packet.version, plan.parameters), rest);
@@ -232,15 +229,26 @@ class ClientListener implements Listener {
     return undefined;
   }
 
-  /** Undefined when pg_hba.conf does not let the client in, which it is told. */
+  /** Undefined when `access` or pg_hba.conf does not let the client in, which it is told. */
   async #admit(
     socket: Socket,
     who: Who,
-  ): Promise<{ readonly authentication: Authentication; readonly readOnly: boolean } | undefined> {
+  ): Promise<{ readonly authenticate: (server: Socket) => Authentication; readonly readOnly: boolean } | undefined> {
     try {
-      const caller = { ...who, address: socket.remoteAddress, encrypted: socket instanceof TLSSocket };
-      const { verdict, readOnly } = await this.#options.doorkeeper.judge(caller);
-      if (verdict.type === 'admitted') return { authentication: new Authentication(verdict.proof), readOnly };
+      const caller = {
+        ...who,
+        address: socket.remoteAddress,
+        encrypted: socket instanceof TLSSocket,
+        certifiedName: certifiedName(socket),
+      };
+      const { verdict, readOnly, maxConnections } = await this.#options.doorkeeper.judge(caller);
+      if (verdict.type === 'admitted') {
+        const enter = (): PgError | undefined =>
+          this.#users.enter(who.user, socket, maxConnections ?? this.#limits.maxConnectionsPerUser);
+        const authenticate = (server: Socket): Authentication =>
+          new Authentication(verdict.proof, { bindingPasses: bindingPasses(socket, server), enter });
+        return { authenticate, readOnly };
+      }
       const { message, detail } = verdict.error;
       this.#options.log.info({ address: caller.address, detail }, `a client was not let in: ${message}`);
       socket.end(errorResponse(verdict.error));
@@ -293,14 +301,22 @@ class ClientListener implements Listener {
       classifier: this.#classifier(database),
       hooks: { log, count: metrics?.count ?? ((): void => undefined), traffic: this.traffic },
       retryBytes: this.#limits.retryBytes,
+      maxInput: this.#limits.maxInput,
       statementRetries: this.#limits.statementRetries,
       cancel: (needed) => this.#cancelRepeatedly(session, backend, needed),
       onKey: (pid, key) => {
+        // The key may come in one read with the message at which the client was refused.
+        if (!this.#sessions.has(session)) return;
         backend = { pid, key };
         this.#keys.set(keyOf(pid, key), session);
         registry.add(pid, session.engine);
       },
-      onLost: (error) => session.lose(error),
+      onLost: (error) => {
+        // A client that is still sending may see only a reset connection.
+        if (error === INPUT_TOO_LARGE)
+          log.warn({ address: socket.remoteAddress, database }, 'a session was ended: it exceeded session.max_input');
+        session.lose(error);
+      },
       onWorked: () => this.#rounds.worked(),
       onClose: () => {
         session.engine.closed();

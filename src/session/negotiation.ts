@@ -1,9 +1,8 @@
 import type { Socket } from 'node:net';
-import { TLSSocket } from 'node:tls';
-import type { SecureContext } from 'node:tls';
 import { errorResponse } from '../wire/backend-messages.ts';
 import { readStartupPacket } from '../wire/startup-packet.ts';
 import type { StartupPacket } from '../wire/startup-packet.ts';
+import { ALPN, type ClientTls } from './client-tls.ts';
 import { fatal } from './startup.ts';
 
 /** A client that has said what it wants: its socket, under TLS by then if it asked for it, paused. */
@@ -15,13 +14,12 @@ export interface Startup {
 }
 
 interface Settings {
-  readonly secure: SecureContext | undefined;
+  readonly secure: ClientTls | undefined;
   readonly timeout: number;
 }
 
 /** A TLS ClientHello in place of a startup packet: PostgreSQL 17's sslnegotiation=direct. */
 const TLS_HANDSHAKE = 0x16;
-const ALPN = 'postgresql';
 
 /**
  * Reads from a new connection up to its StartupMessage or CancelRequest ("Start-up", "SSL Session Encryption"). TLS ends here; GSSAPI
@@ -120,14 +118,12 @@ class Negotiation {
     this.#upgrade(socket, secure, true);
   }
 
-  #upgrade(socket: Socket, secureContext: SecureContext, direct: boolean): void {
+  #upgrade(socket: Socket, secure: ClientTls, direct: boolean): void {
     this.#encrypted = true;
-    const secured = new TLSSocket(socket, { isServer: true, secureContext, ALPNProtocols: [ALPN] });
-    secured.once('error', () => secured.destroy());
-    secured.once('secure', () => {
+    secure.accept(socket, (secured) => {
       // Without ALPN a direct connection may be another protocol's client that was led here (CVE of the ALPACA kind).
       if (direct && secured.alpnProtocol !== ALPN) secured.destroy();
+      else this.read(secured);
     });
-    this.read(secured);
   }
 }

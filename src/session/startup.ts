@@ -108,8 +108,8 @@ const AUTHENTICATION_SASL = 10;
 const CHANNEL_BINDING = 'SCRAM-SHA-256-PLUS';
 
 /**
- * AuthenticationSASL without the mechanism that binds to the TLS channel: the client's channel ends at the proxy, so the
- * server's is another one. The same buffer when there is nothing to take out.
+ * AuthenticationSASL without the mechanism that binds to the TLS channel, for a client that has not seen PostgreSQL's
+ * certificate. The same buffer when there is nothing to take out.
  */
 export function withoutChannelBinding(message: Buffer): Buffer {
   if (message.length < 10 || message.readInt32BE(5) !== AUTHENTICATION_SASL) return message;

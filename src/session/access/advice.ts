@@ -1,5 +1,5 @@
 import { namedDatabases } from '../../config/databases.ts';
-import type { Config } from '../../config/schema.ts';
+import { encryptsSessions, type Config } from '../../config/schema.ts';
 import { demandOf, placeOf } from './demands.ts';
 import { examineRules } from './examine.ts';
 import type { Finding, Reach } from './examine.ts';
@@ -37,7 +37,7 @@ export async function adviseOnRules(connection: Queries, config: Settings, unlis
   const findings = examineRules({
     rules,
     applicants: await readApplicants(connection, config, rules),
-    proxy: { address: proxyAddress ?? undefined, encrypted: false, networks },
+    proxy: { address: proxyAddress ?? undefined, encrypted: encryptsSessions(config), networks },
     reach: reachOf(config, networks),
     offersTls: config.listen.tls !== undefined,
     ownRole: config.postgres.user,

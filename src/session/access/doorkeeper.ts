@@ -1,7 +1,9 @@
 import { lookup, lookupService } from 'node:dns/promises';
+import type { AccessRule } from '../../config/schema.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { plainAddress } from './addresses.ts';
 import { networksOf } from './networks.ts';
+import { judgeByOwnRules } from './own-rules.ts';
 import type { Applicant, Origin } from './rules.ts';
 import { namesHosts } from './rules.ts';
 import { BrokenRules, readFacts, readRules } from './server-rules.ts';
@@ -15,12 +17,16 @@ export interface Caller extends Pick<Applicant, 'user' | 'database' | 'physical'
   readonly address: string | undefined;
   /** By TLS, which ends at the proxy. */
   readonly encrypted: boolean;
+  /** The common name of the client's certificate, if that comes from an authority in `listen.tls.ca_file`. */
+  readonly certifiedName?: string | undefined;
 }
 
 export interface Judgement {
   readonly verdict: Verdict;
   /** See Facts. */
   readonly readOnly: boolean;
+  /** The limit that the client's rule under `access` sets for its role. */
+  readonly maxConnections?: number | undefined;
 }
 
 /** Judges clients as PostgreSQL would if they connected to it themselves. */
@@ -39,6 +45,10 @@ export interface DoorkeeperOptions {
   /** A connection of the proxy's own, from where sessions are connected as well. */
   readonly connect: () => Promise<Connection>;
   readonly unlisted: Unlisted;
+  /** The setting `access`, which a reload may change. */
+  readonly ownRules?: () => readonly AccessRule[] | undefined;
+  /** Whether sessions reach PostgreSQL by TLS, so that `hostssl` lines apply to them. */
+  readonly encryptsSessions?: boolean;
   readonly log: Logger;
   /** PostgreSQL has read its rules again, and they are others now. */
   readonly changed?: () => void;
@@ -56,6 +66,12 @@ export class HbaDoorkeeper implements Doorkeeper {
   }
 
   async judge(caller: Caller): Promise<Judgement> {
+    const own = judgeByOwnRules(this.#options.ownRules?.(), caller);
+    if (own.type === 'refused') return { verdict: own, readOnly: false };
+    return { ...(await this.#judgeByServer(caller)), maxConnections: own.maxConnections };
+  }
+
+  async #judgeByServer(caller: Caller): Promise<Judgement> {
     const asked = await this.#connect();
     try {
       return await this.#judge(asked, caller);
@@ -84,7 +100,7 @@ export class HbaDoorkeeper implements Doorkeeper {
       hostName: named && from !== undefined ? await hostNameOf(from) : undefined,
     });
     const client = await origin(address, caller.encrypted);
-    const proxy = await origin(known.proxyAddress ?? undefined, false);
+    const proxy = await origin(known.proxyAddress ?? undefined, this.#options.encryptsSessions ?? false);
     const { applicant, readOnly } = facts;
     return { verdict: judgeClient(known.rules, { applicant, client, proxy }, this.#options.unlisted), readOnly };
   }

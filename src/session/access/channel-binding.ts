@@ -1,0 +1,28 @@
+import type { Socket } from 'node:net';
+import { TLSSocket } from 'node:tls';
+import type { PeerCertificate } from 'node:tls';
+import type { PgError } from '../../runtime/errors.ts';
+import { fatal } from '../startup.ts';
+
+/**
+ * SCRAM binds to a hash of the server's certificate (tls-server-end-point, RFC 5929), not to the connection. So the
+ * binding holds through a proxy that shows its client the certificate that PostgreSQL shows the proxy.
+ */
+export function bindingPasses(client: Socket, server: Socket): boolean {
+  if (!(client instanceof TLSSocket && server instanceof TLSSocket)) return false;
+  const shown = (client.getCertificate() as Partial<PeerCertificate> | null)?.fingerprint256;
+  return shown !== undefined && shown === server.getPeerX509Certificate()?.fingerprint256;
+}
+
+/**
+ * Whether a SASLInitialResponse has the flag "y": the client could bind, and believes that the server cannot. A server
+ * that has offered binding takes that for an attack. The flag is part of what the client signs, so it can't be changed.
+ */
+export const wantedBinding = (message: Buffer): boolean =>
+  /^SCRAM-SHA-256\0.{4}y,/s.test(message.toString('latin1', 5, 32));
+
+export const BINDING_FAILS: PgError = fatal('28000', 'SCRAM channel binding cannot pass through pg-multimaster', {
+  detail:
+    'The proxy reaches PostgreSQL by TLS (postgres.session_ssl), and has not shown this client the same certificate.',
+  hint: "Give listen.tls PostgreSQL's own certificate and key, or connect with channel_binding=disable.",
+});

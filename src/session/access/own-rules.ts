@@ -1,0 +1,47 @@
+import { isChosen } from '../../config/databases.ts';
+import type { AccessRule } from '../../config/schema.ts';
+import type { PgError } from '../../runtime/errors.ts';
+import { parseNetwork } from '../../runtime/networks.ts';
+import { fatal } from '../startup.ts';
+import { plainAddress } from './addresses.ts';
+import type { Caller } from './doorkeeper.ts';
+
+export type OwnVerdict =
+  | { readonly type: 'allowed'; readonly maxConnections: number | undefined }
+  | { readonly type: 'refused'; readonly error: PgError };
+
+/** Judges a client by the setting `access`. These rules only keep clients out: pg_hba.conf judges those that pass. */
+export function judgeByOwnRules(rules: readonly AccessRule[] | undefined, caller: Caller): OwnVerdict {
+  if (rules === undefined) return { type: 'allowed', maxConnections: undefined };
+  const address = plainAddress(caller.address ?? '[local]');
+  const refused = (detail: string): OwnVerdict => {
+    const who = `host "${address}", user "${caller.user}"${caller.physical ? '' : `, database "${caller.database}"`}`;
+    return { type: 'refused', error: fatal('28000', `pg-multimaster rejects connection for ${who}`, { detail }) };
+  };
+  const index = rules.findIndex((rule) => matches(rule, caller, address));
+  if (index < 0) return refused('No rule of the setting "access" matches this client.');
+  const objection = objectionOf(rules[index], caller);
+  if (objection !== undefined) return refused(`Rule access[${index}] ${objection}.`);
+  return { type: 'allowed', maxConnections: rules[index].maxConnectionsPerUser };
+}
+
+function matches({ addresses, users, databases }: AccessRule, caller: Caller, address: string): boolean {
+  if (addresses?.some((network) => parseNetwork(network)?.contains(address)) === false) return false;
+  if (users !== undefined && !isChosen(caller.user, users)) return false;
+  // Physical replication reads all databases, whichever one its client names.
+  return databases === undefined || (!caller.physical && isChosen(caller.database, databases));
+}
+
+function objectionOf({ action }: AccessRule, { encrypted, certifiedName, user }: Caller): string | undefined {
+  switch (action) {
+    case 'allow':
+      return undefined;
+    case 'reject':
+      return 'rejects this client';
+    case 'require-tls':
+      return encrypted ? undefined : 'requires TLS';
+    case 'require-certificate':
+      if (certifiedName === undefined) return 'requires a valid certificate from an authority in listen.tls.ca_file';
+      return certifiedName === user ? undefined : `requires a certificate for "${user}", not for "${certifiedName}"`;
+  }
+}
