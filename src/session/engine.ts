@@ -6,6 +6,7 @@ import type { Turn } from '../commit/turns.ts';
 import type { Gid } from '../runtime/ids.ts';
 import type { Classifier } from '../sql/classifier.ts';
 import type { Authentication } from './access/authentication.ts';
+import { INPUT_TOO_LARGE } from './access/limits.ts';
 import { LOCKS_LOST } from './advisory/session-locks.ts';
 import { settleLocks } from './advisory/taking.ts';
 import { Context } from './context.ts';
@@ -52,6 +53,8 @@ export interface EngineOptions {
   /** Takes a step that no socket event caused, and then sends what there is to send. */
   readonly run: (step: () => void) => void;
   readonly retryBytes: number;
+  /** Bytes of the client's that may wait here. */
+  readonly maxInput?: number | undefined;
   /** The session must end at once, or when what it commits is decided: others may be given the locks that it holds. */
   readonly onLost: (error: PgError) => void;
   readonly statementRetries: number;
@@ -111,7 +114,11 @@ export class Engine implements ConflictVictim {
   /** The client should not be read from: what it has sent waits already. */
   get congested(): boolean {
     if (this.#authenticating) return this.#stream.buffered > AUTHENTICATION_BYTES;
-    return this.#stream.buffered > HIGH_WATER && this.#stream.peek() !== undefined;
+    return this.#stream.buffered > HIGH_WATER && (this.#hasTooMuch || this.#stream.peek() !== undefined);
+  }
+
+  get #hasTooMuch(): boolean {
+    return this.#stream.buffered > (this.#options.maxInput ?? Infinity);
   }
 
   /** Neither a transaction nor an answer is outstanding. */
@@ -150,6 +157,7 @@ export class Engine implements ConflictVictim {
     if (!advisory.isSure) return this.#options.onLost(LOCKS_LOST);
     advisory.resume();
     this.#stream.push(chunk);
+    if (this.#hasTooMuch) return this.#options.onLost(INPUT_TOO_LARGE);
     this.#pump();
   }
 
@@ -325,7 +333,10 @@ export class Engine implements ConflictVictim {
   *#authenticate(startup: PassSegment): Procedure {
     while (!startup.done) {
       while (this.#stream.peek() === Frontend.password && this.#stream.next()) {
-        this.toServer.range(this.#stream.bytes, this.#stream.start, this.#stream.end);
+        const { bytes, start, end } = this.#stream;
+        const refusal = this.#options.authentication.fromClient(bytes.subarray(start, end));
+        if (refusal === undefined) this.toServer.range(bytes, start, end);
+        else this.#options.onLost(refusal);
       }
       yield;
     }
@@ -333,10 +344,10 @@ export class Engine implements ConflictVictim {
     yield* beginReads(this.#context);
   }
 
-  #onAuthentication(message: Buffer): boolean {
+  #onAuthentication(message: Buffer): Buffer | undefined {
     const refusal = this.#options.authentication.take(message);
     if (refusal !== undefined) this.#options.onLost(refusal);
-    return refusal === undefined;
+    return refusal === undefined ? this.#options.authentication.forClient(message) : undefined;
   }
 
   #onSegmentDone(segment: Segment): void {

@@ -48,8 +48,12 @@ export class Relay {
     const stream = this.#fromClient;
     try {
       stream.push(chunk);
-      while (stream.peek() === Frontend.password && stream.next())
-        server.write(stream.bytes.subarray(stream.start, stream.end));
+      while (stream.peek() === Frontend.password && stream.next()) {
+        const message = stream.bytes.subarray(stream.start, stream.end);
+        const refusal = this.#options.authentication.fromClient(message);
+        if (refusal !== undefined) return void this.#end(errorResponse(refusal));
+        server.write(message);
+      }
       // The rest waits until the client is let in, and so does a longer answer than there is any.
       if (stream.peek() !== undefined || stream.buffered > AUTHENTICATION_BYTES) client.pause();
     } catch {
@@ -84,7 +88,7 @@ export class Relay {
     } else if (this.#isAuthenticated && instead !== undefined && type !== Backend.notice) {
       return this.#end(type === Backend.error ? message : errorResponse(instead));
     }
-    client.write(message);
+    client.write(type === Backend.authentication ? authentication.forClient(message) : message);
     if (!this.#isAuthenticated || instead !== undefined) return true;
     this.#join();
     return false;

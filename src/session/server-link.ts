@@ -17,15 +17,14 @@ import { ClientSegment, InjectedSegment, PassSegment } from './segments.ts';
 import { withoutOwnCalls } from './own-calls.ts';
 import type { Segment } from './segments.ts';
 import type { Statements } from './statements.ts';
-import { withoutChannelBinding } from './startup.ts';
 
 const READ_ONLY_SETTING = 'default_transaction_read_only';
 
 export interface LinkEvents {
   /** What an error of the client's statement becomes: other bytes, the same (undefined), or nothing. Without one: what ends the session. */
   error(segment: Segment | undefined, sqlstate: string, message: Buffer): Buffer | 'drop' | undefined;
-  /** An Authentication message; false: the client must not be let in, and the session is over. */
-  authentication(message: Buffer): boolean;
+  /** What the client gets for an Authentication message; undefined: it is not let in, and the session is over. */
+  authentication(message: Buffer): Buffer | undefined;
   /** The server's process id and cancel key, during startup. */
   key(pid: number, key: Buffer): void;
   segmentDone(segment: Segment): void;
@@ -139,8 +138,8 @@ export class ServerLink implements ServerSink {
         return true;
       }
       case Backend.authentication: {
-        if (!this.#events.authentication(message)) return false;
-        const filtered = withoutChannelBinding(message);
+        const filtered = this.#events.authentication(message);
+        if (filtered === undefined) return false;
         if (filtered === message) return true;
         this.toClient.push(filtered);
         return false;
