@@ -1,3 +1,4 @@
+import { CommitReporter } from '../admin/commit-reporter.ts';
 import type { ConflictLog } from '../admin/conflicts.ts';
 import type { EventLog } from '../admin/events.ts';
 import type { Metrics } from '../admin/metrics.ts';
@@ -12,6 +13,7 @@ import type { PeerLinks } from '../cluster/peer-links.ts';
 import type { Replica } from '../cluster/ports.ts';
 import type { CloneClient } from '../cluster/reclone/clone-client.ts';
 import type { CloneServer } from '../cluster/reclone/clone-server.ts';
+import { winnerOf } from '../commit/core/reports.ts';
 import type { Config } from '../config/schema.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
@@ -46,12 +48,18 @@ interface DataNode {
   readonly node: ClusterNode;
   readonly commits: ClientCommits;
   readonly data: LocalData;
+  readonly reporter: CommitReporter;
 }
 
 /** A node of the cluster that holds data and has clients. */
 export function createNode(config: Config, parts: NodeParts): DataNode {
   const { raft, links, replica, catchUp, history, cloneClient, cloneServer, events, log } = parts;
-  const observer = commitObserver(parts.metrics, parts.conflicts);
+  const reporter = new CommitReporter({
+    ...{ config, log, winnerOf },
+    leader: () => raft.status.leader,
+    nameOf: (database) => parts.databases.nameOf(database),
+  });
+  const observer = commitObserver(parts.metrics, parts.conflicts, reporter);
   const outcomes = createOutcomes(config, parts, () => created);
   const commits = createCommits(config, parts, { node: () => created.node, outcomes, observer });
   const data = new LocalData({
@@ -80,7 +88,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
       sendBulk: (to, message) => links.sendBulk(to, message),
     }),
   });
-  const created: DataNode = { node, commits, data };
+  const created: DataNode = { node, commits, data, reporter };
   return created;
 }
 
@@ -138,8 +146,9 @@ function createOutcomes(config: Config, { raft, links }: NodeParts, created: () 
   });
 }
 
-function commitObserver(metrics: Metrics, conflicts: ConflictLog): CommitObserver {
+function commitObserver(metrics: Metrics, conflicts: ConflictLog, reporter: CommitReporter): CommitObserver {
   return {
+    ended: (course, outcome) => reporter.ended(course, outcome),
     finished: (outcome, sqlstate, phases) => {
       const { transactions, phases: histograms } = metrics;
       transactions[outcome].inc();

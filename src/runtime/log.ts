@@ -1,11 +1,25 @@
 import pino from 'pino';
+import { asText } from './log-text.ts';
 
 export type Logger = pino.Logger;
 
-/** One JSON line an event on standard error; `level` as pino's: trace, debug, info, warn, error, fatal, silent. */
-export function createLogger(level: string, node?: number): Logger {
+/** Libraries hang these on their errors: ioredis the command, which may be AUTH, and node-postgres the connection. */
+const MAY_HOLD_SECRETS = ['err.command', 'err.client'];
+
+/** One entry an event; `level` as pino's: trace, debug, info, warn, error, fatal, silent. */
+export function createLogger(
+  level: string,
+  node?: number,
+  format: 'json' | 'text' = 'json',
+  output: pino.DestinationStream = pino.destination(2),
+): Logger {
   return pino(
-    { level, base: node === undefined ? {} : { node }, timestamp: pino.stdTimeFunctions.isoTime },
-    pino.destination(2),
+    {
+      level,
+      base: node === undefined ? {} : { node },
+      timestamp: pino.stdTimeFunctions.isoTime,
+      redact: { paths: MAY_HOLD_SECRETS, remove: true },
+    },
+    format === 'json' ? output : { write: (line) => output.write(asText(line)) },
   );
 }

@@ -1,0 +1,99 @@
+import { readFileSync } from 'node:fs';
+import { ROOT_CONTEXT, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
+import type { Tracer } from '@opentelemetry/api';
+import { OTLPTraceExporter } from '@opentelemetry/exporter-trace-otlp-http';
+import { resourceFromAttributes } from '@opentelemetry/resources';
+import { BatchSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace';
+import type { SpanExporter } from '@opentelemetry/sdk-trace';
+import type { Logger } from '../runtime/log.ts';
+import type { CommitReport } from './commit-reporter.ts';
+
+export interface CommitTracesOptions {
+  readonly endpoint: string;
+  readonly authorizationFile: string | undefined;
+  readonly cluster: string;
+  readonly node: number;
+  readonly log: Logger;
+}
+
+/** Milliseconds. A collector that hangs must not use up the time that a proxy has to stop. */
+const EXPORT_TIMEOUT = 2000;
+const EXPORT_INTERVAL = 1000;
+
+/**
+ * Sends commits to an OpenTelemetry collector. Spans are made from the noted times when a commit is over, so nothing is
+ * instrumented. Only this file imports the library, and it is loaded only where `telemetry.endpoint` is set.
+ */
+export class CommitTraces {
+  readonly #provider: TracerProvider;
+  readonly #tracer: Tracer;
+  readonly #log: Logger;
+
+  constructor({ endpoint, authorizationFile, cluster, node, log }: CommitTracesOptions) {
+    const headers: Record<string, string> =
+      authorizationFile === undefined ? {} : { authorization: readFileSync(authorizationFile, 'utf8').trim() };
+    const exporter = logFailures(new OTLPTraceExporter({ url: endpoint, headers, timeoutMillis: EXPORT_TIMEOUT }), log);
+    this.#provider = new TracerProvider({
+      resource: resourceFromAttributes({
+        'service.name': 'pgmm',
+        'service.namespace': cluster,
+        'service.instance.id': String(node),
+      }),
+      spanProcessors: [new BatchSpanProcessor({ exporter, scheduledDelayMillis: EXPORT_INTERVAL })],
+    });
+    this.#tracer = this.#provider.getTracer('pgmm');
+    this.#log = log;
+  }
+
+  /** Answers the id of the trace. */
+  record({ course, database, outcome, sqlstate, steps }: CommitReport): string {
+    // Not performance.timeOrigin: the wall clock may have been set since the process began.
+    const origin = Date.now() - performance.now();
+    const root = this.#tracer.startSpan('COMMIT', {
+      kind: SpanKind.SERVER,
+      startTime: origin + course.begun,
+      attributes: {
+        'db.system.name': 'postgresql',
+        'db.namespace': database,
+        'db.response.status_code': sqlstate,
+        'pgmm.gid': course.gid,
+        'pgmm.outcome': outcome,
+      },
+    });
+    const parent = trace.setSpan(ROOT_CONTEXT, root);
+    for (const { phase, from, to, nodes } of steps) {
+      const options = { startTime: origin + from, attributes: { 'pgmm.nodes': [...nodes] } };
+      this.#tracer.startSpan(phase, options, parent).end(origin + to);
+    }
+    for (const { node, at } of course.votes) root.addEvent('vote', { 'pgmm.node': node }, origin + at);
+    const last = steps[steps.length - 1];
+    if (sqlstate !== undefined) root.setStatus({ code: SpanStatusCode.ERROR, message: `${sqlstate} in ${last.phase}` });
+    root.end(origin + last.to);
+    return root.spanContext().traceId;
+  }
+
+  /** Sends the spans that still wait. */
+  async stop(): Promise<void> {
+    try {
+      await this.#provider.shutdown();
+    } catch (error) {
+      this.#log.warn(`telemetry.endpoint: the last traces are lost: ${String(error)}`);
+    }
+  }
+}
+
+/** The library drops spans without a word. This logs when that begins and when it ends. */
+function logFailures(exporter: SpanExporter, log: Logger): SpanExporter {
+  let wasFailing = false;
+  return {
+    shutdown: () => exporter.shutdown(),
+    export: (spans, done) =>
+      exporter.export(spans, (result) => {
+        const fails = result.error !== undefined;
+        if (fails && !wasFailing) log.warn(`telemetry.endpoint: traces are dropped: ${String(result.error)}`);
+        if (!fails && wasFailing) log.info('telemetry.endpoint: the collector takes traces again');
+        wasFailing = fails;
+        done(result);
+      }),
+  };
+}
