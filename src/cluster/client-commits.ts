@@ -11,6 +11,7 @@ import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { CommitLevel, CommitOutcome, Commits, ReadLevel } from '../session/ports.ts';
 import type { CatchUp } from './catch-up.ts';
+import type { CommitCourse, CommitEnded } from './commit-course.ts';
 import type { NodeEffect } from './core/types.ts';
 import { InDoubtList, type InDoubt } from './in-doubt.ts';
 import type { LockConnection } from './lock-stand-in.ts';
@@ -55,6 +56,8 @@ type Conflict = 'client_aborted' | 'prepared_aborted' | 'replay_refused' | 'repl
 /** Hooks for metrics. */
 export interface CommitObserver {
   finished(outcome: 'committed' | 'aborted' | 'unknown', sqlstate: string | undefined, phases: CommitPhases): void;
+  /** For the log and for traces. */
+  readonly ended: CommitEnded;
   /** `table`: where that is known of a client's transaction. */
   conflict(kind: Conflict, table?: string): void;
   /** One entry of the log commits so many transactions of this node. */
@@ -71,13 +74,8 @@ export interface CommitPhases {
   readonly total: number;
 }
 
-interface OwnCommit {
-  readonly begun: number;
+interface OwnCommit extends CommitCourse {
   readonly resolve: (outcome: CommitOutcome) => void;
-  prepared?: number;
-  decoded?: number;
-  proposed?: number;
-  decided?: number;
 }
 
 /** What the core has to say to sessions. */
@@ -238,13 +236,18 @@ export class ClientCommits implements Commits {
   ): { prepared(error: PgError | undefined): void; readonly outcome: Promise<CommitOutcome> } {
     this.#options.replica.expectWrite(database);
     this.#revealed.delete(gid);
-    const outcome = new Promise<CommitOutcome>((resolve) => this.#own.set(gid, { begun: performance.now(), resolve }));
-    this.#node.step({ type: 'begin', gid, database, everywhere: level === 'remote_apply', serializable });
+    const everywhere = level === 'remote_apply';
+    const members = [...this.#node.core.guard.members.keys()];
+    const outcome = new Promise<CommitOutcome>((resolve) =>
+      this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve }),
+    );
+    this.#node.step({ type: 'begin', gid, database, everywhere, serializable });
     faultPoint('coordinator.prepare.before-send');
     return {
       outcome,
       prepared: (error) => {
         this.mark({ gid }, 'prepared');
+        if (error !== undefined) this.voted(gid, this.#options.self, false);
         faultPoint('coordinator.prepare.answered');
         if (error === undefined) this.#node.step({ type: 'prepared', gid });
         else
@@ -312,6 +315,16 @@ export class ClientCommits implements Commits {
     }
   }
 
+  /** A node has voted on a transaction or a group. A no for a group says nothing of its transactions. */
+  voted(gid: Gid, node: NodeId, isYes: boolean): void {
+    for (const name of isYes ? this.#node.core.coordinator.namesOf(gid) : [gid]) {
+      const own = this.#own.get(name);
+      if (own === undefined) continue;
+      if (isYes) own.votes.push({ node, at: performance.now() });
+      else own.refusedBy ??= node;
+    }
+  }
+
   #answer({ gid, outcome }: Extract<NodeEffect, { type: 'answer' }>): void {
     const own = this.#own.get(gid);
     if (own === undefined) return;
@@ -321,6 +334,7 @@ export class ClientCommits implements Commits {
     if (outcome.type !== 'committed' && sqlstate === '40001' && own.prepared !== undefined)
       this.#options.observer.conflict('prepared_aborted', reports.tableOf(outcome.error));
     this.#options.observer.finished(outcome.type, sqlstate, phasesOf(own));
+    this.#options.observer.ended(own, outcome);
     own.resolve(outcome.type === 'committed' ? outcome : { type: outcome.type, error: toPgError(outcome.error) });
   }
 }

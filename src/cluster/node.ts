@@ -259,6 +259,7 @@ export class ClusterNode {
         break;
       case 'vote':
         faultPoint('coordinator.vote.received');
+        this.#options.commits?.voted(message.gid, from, message.error === undefined);
         break;
       case 'propose':
         faultPoint('leader.proposal.received');

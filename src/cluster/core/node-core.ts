@@ -139,7 +139,7 @@ export class NodeCore {
     return this.#queue.length;
   }
 
-  get coordinator(): Pick<Coordinator, 'list'> {
+  get coordinator(): Pick<Coordinator, 'list' | 'namesOf'> {
     return this.#coordinator;
   }
 

@@ -18,6 +18,12 @@ export function overruled(winner: Gid, parts: GidParts, table?: string): ErrorRe
 export const tableOf = ({ detail = '' }: ErrorReport): string | undefined =>
   / won on table "(.+)"\.$/.exec(detail)?.[1];
 
+/** The node that `overruled` names. */
+export function winnerOf({ detail = '' }: ErrorReport): NodeId | undefined {
+  const node = /^Transaction "[^"]+" of node (\d+) won/.exec(detail)?.[1];
+  return node === undefined ? undefined : (Number(node) as NodeId);
+}
+
 /** The coordinator gave the transaction up and nothing more is known. */
 export function aborted(gid: Gid): ErrorReport {
   return { sqlstate: '40000', message: 'transaction was rolled back', detail: `Transaction "${gid}".` };
