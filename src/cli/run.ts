@@ -33,7 +33,7 @@ export function runCommand(): Command {
         process.exitCode = 1;
         return;
       }
-      await run(config, resolve(options.config), createLogger(config.log.level, config.node));
+      await run(config, resolve(options.config), createLogger(config.log.level, config.node, config.log.format));
     });
 }
 

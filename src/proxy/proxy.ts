@@ -44,7 +44,7 @@ import { loadParser } from '../sql/parser.ts';
 import { withoutRows } from '../sql/without-rows.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import { createDoorkeeper } from './doorkeeper.ts';
-import { readTls, sessionLimits } from './listener-settings.ts';
+import { readTls, sessionLimits, sessionServer } from './listener-settings.ts';
 import {
   createDeparture,
   createLinks,
@@ -181,7 +181,7 @@ export class Proxy {
     const cloneClient = new CloneClient((to, message) => this.#links.send(to, message));
     this.#cloneServer = createCloneServer(config, this.#replica, this.#databases);
     const conflicts = new ConflictLog();
-    const { node, commits, data } = createNode(config, {
+    const { node, commits, data, reporter } = createNode(config, {
       lastIndex: lastIndexOf(restored),
       ...{ raft: this.#raft, referee: this.#referee, links: this.#links, replica: this.#replica },
       ...{ databases: this.#databases, catchUp: this.#catchUp, history, cloneClient, cloneServer: this.#cloneServer },
@@ -192,6 +192,7 @@ export class Proxy {
       bypassed: () => !this.#bypasses.isEmpty,
       needed: () => this.#recloner.standsAt,
     });
+    this.#services.add(reporter);
     this.#node = node;
     this.#nodes = createNodeList(config, log, { voters, node, raft: this.#raft, links: this.#links });
     this.#commits = commits;
@@ -422,7 +423,7 @@ export class Proxy {
     const messages = new DdlMessages(cluster.secret);
     return createListener({
       listen: { host: listen.host, port: listen.port },
-      server: { host: postgres.host, port: postgres.port },
+      server: sessionServer({ postgres }, log),
       databases: this.#databases,
       doorkeeper: this.#doorkeeper,
       closed: () => this.#maintenance.refusal,
