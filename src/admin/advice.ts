@@ -69,7 +69,7 @@ function adviseOthers(status: ClusterStatus): string[] {
   return [
     ...(silent.length === 0
       ? []
-      : [`Start pgmm on ${named(silent)}, or mend the network there. What was missed is caught up with by itself.`]),
+      : [`Start pgmm on ${named(silent)}, or mend the network there. A node that returns catches up by itself.`]),
     ...(isLast ? ['Do not stop another node: if one more fails, all writes stop.'] : []),
     ...idle.map(
       ({ id }) => `Node ${id} answers and is no member yet. If it does not get nearer, open its own status page.`,

@@ -105,6 +105,12 @@ function doubt({ inDoubt, inDoubtCounts }) {
   ];
 }
 
+/** A witness has no clients, and so no list. */
+function conflicts(s) {
+  return (s.conflicts || []).slice(0, MOST).map(({ table, count, last }) =>
+    [table, 'clients of this node lost ' + plural(count, 'conflict') + ', the last at ' + time(last)]);
+}
+
 const EVENTS = {
   admitted: (node) => 'Node ' + node + ' became a member',
   excluded: (node) => 'Node ' + node + ' was excluded',
@@ -137,6 +143,7 @@ function show(s) {
   setNodes(s.nodes.map((n) => nodeRow(s, n)));
   setList('work', or(work(s), 'Nothing.'));
   setList('doubt', or(doubt(s), 'None for more than a second.'));
+  setList('conflicts', or(conflicts(s), 'None since this proxy started.'));
   setList('events', or(s.events.map((e) => [EVENTS[e.kind](e.node) + (e.reason ? ': ' + e.reason : ''), time(e.at)]), 'None.'));
   setList('facts', facts(s));
 }
