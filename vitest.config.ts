@@ -43,6 +43,7 @@ const othersTurn = process.env['PGMM_TEST_ALL'] === undefined ? BY_TURNS.filter(
 const DRIVEN = [
   ['psql', ['test/faults/return.test.ts', 'test/faults/vanish.test.ts', 'test/postgres/cluster-pgbench.test.ts']],
   ['pgbench', ['test/postgres/cluster-pgbench.test.ts']],
+  ['chromium', ['test/faults/status-page.test.ts']],
   ['redis-server', ['test/faults/referee.test.ts', 'test/faults/referee-redis.test.ts']],
 ] as const;
 const isInstalled = (program: string): boolean =>
