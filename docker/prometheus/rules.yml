@@ -44,8 +44,11 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations: { summary: 'Node {{ $labels.node }} is {{ $value }} entries behind and gets no nearer.' }
+      # The series of a database begins with its first such write, at 1, which is no increase to Prometheus.
       - alert: PgmmBypassed
-        expr: increase(pgmm_bypassing_transactions_total[10m]) > 0
+        expr: >-
+          increase(pgmm_bypassing_transactions_total[10m]) > 0
+          or (pgmm_bypassing_transactions_total unless pgmm_bypassing_transactions_total offset 10m)
         labels: { severity: warning }
         annotations:
           {

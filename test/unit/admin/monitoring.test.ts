@@ -32,6 +32,21 @@ describe('dashboard and alerts', () => {
     if (names.length === 0) expect(expr).toMatch(/^up\{/);
   });
 
+  it.each(queries)('%s asks for labels and values that there are', async (_title, expr) => {
+    const { registry } = new Metrics();
+    const own = (expr.match(/\bpgmm_\w+/g) ?? []).flatMap((name) => {
+      const metric = registry.getSingleMetric(name.replace(/_(bucket|sum|count)$/, ''));
+      return [
+        ...(metric as unknown as { labelNames: string[] }).labelNames,
+        ...(name.endsWith('_bucket') ? ['le'] : []),
+      ];
+    });
+    const grouped = [...expr.matchAll(/\bby \((.*?)\)/g)].flatMap(([, labels]) => labels.split(', '));
+    expect(grouped.filter((label) => !['job', 'instance', ...own].includes(label))).toEqual([]);
+    for (const [, name, label, value] of expr.matchAll(/(pgmm_\w+)\{(\w+)!?="(.*?)"/g))
+      expect(await registry.metrics()).toMatch(new RegExp(`^${name}\\{.*\\b${label}="${value}"`, 'm'));
+  });
+
   it('documents every alert', () => {
     const page = read('docs/monitoring.md');
     for (const { alert } of groups.flatMap(({ rules }) => rules)) expect(page).toContain(`\`${alert}\``);
