@@ -1,0 +1,127 @@
+import { spawnSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { Command } from 'commander';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { parse } from 'yaml';
+import { checkPeerTls } from '../../../src/cli/check/peer-tls.ts';
+import { parseConfig } from '../../../src/config/load.ts';
+import { configSchema } from '../../../src/config/schema.ts';
+import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
+import { blocksOf, filesIn, PAGES, read, ROOT } from './pages.ts';
+import { configurationReference } from './reference.ts';
+
+// The program as main.ts puts it together, caught before it runs anything.
+const run = vi.spyOn(Command.prototype, 'parseAsync').mockReturnThis();
+await import('../../../src/main.ts');
+const program = run.mock.contexts[0] as Command;
+
+/** Behind `pgmm`, these name a connection in pg_stat_activity and no command. */
+const APPLICATION_NAMES = ['advisory locks'];
+
+/** What follows `pgmm` in a page's shell blocks and code spans. */
+function commandsIn(page: string): string[] {
+  const lines = blocksOf(page, 'sh').flatMap((block) => block.replaceAll('\\\n', ' ').split('\n'));
+  const spans = [
+    ...read(page)
+      .replaceAll(/```.*?```/gs, '')
+      .matchAll(/`([^`]+)`/g),
+  ].map(([, span]) => span);
+  const call = /(?:^|&&|;|\$\()\s*(?:npx |sudo (?:-u \w+ )?|\w+=\S+ )*pgmm\s+([^#&;>)]+)/g;
+  return [...lines, ...spans].flatMap((line) =>
+    [...line.matchAll(call)].map(([, rest]) => rest.split(' | ')[0].trim()),
+  );
+}
+
+/** The commands and options in a call that the program does not know. */
+function unknownWords(words: readonly string[], command = program): string[] {
+  if (command.commands.length > 0 && /^[a-z]/.test(words.at(0) ?? '')) {
+    const inner = command.commands.find((one) => one.name() === words[0]);
+    return inner === undefined ? [words[0]] : unknownWords(words.slice(1), inner);
+  }
+  const known = ['--help', ...command.options.map(({ long }) => long)];
+  return words.filter((word) => word.startsWith('--') && !known.includes(word.split('=')[0]));
+}
+
+/** The names by which the SQL functions raise errors (Appendix A of PostgreSQL's manual). */
+const CONDITIONS: Readonly<Partial<Record<string, string>>> = {
+  cardinality_violation: '21000',
+  dependent_objects_still_exist: '2BP01',
+  duplicate_table: '42P07',
+  feature_not_supported: '0A000',
+  insufficient_privilege: '42501',
+  internal_error: 'XX000',
+  invalid_parameter_value: '22023',
+  invalid_table_definition: '42P16',
+  object_not_in_prerequisite_state: '55000',
+  program_limit_exceeded: '54000',
+  read_only_sql_transaction: '25006',
+  serialization_failure: '40001',
+  undefined_object: '42704',
+  wrong_object_type: '42809',
+};
+
+describe('the manual', () => {
+  it('has the configuration reference that "npm run docs:configuration" makes', async () => {
+    expect(read('docs/configuration.md')).toBe(await configurationReference());
+  });
+
+  it('shows commands and options that pgmm has', () => {
+    const calls = PAGES.flatMap((page) =>
+      commandsIn(page)
+        .filter((call) => !APPLICATION_NAMES.includes(call))
+        .map((call) => ({ page, call })),
+    );
+    expect(calls.length).toBeGreaterThan(80);
+    expect(unknownWords(['dev', 'up', '--nodes', '2', '--wrong'])).toEqual(['--wrong']);
+    expect(calls.filter(({ call }) => unknownWords(call.split(/\s+/)).length > 0)).toEqual([]);
+  });
+
+  it('shows settings that the schema takes', () => {
+    const examples = PAGES.flatMap((page) =>
+      blocksOf(page, 'yaml').map((block) => ({ page, value: parse(block) as object })),
+    ).filter(({ value }) => Object.keys(value).some((key) => key in configSchema.shape));
+    expect(examples.length).toBeGreaterThan(5);
+    for (const { page, value } of examples) expect(configSchema.partial().safeParse(value).error, page).toBeUndefined();
+  });
+
+  it('lists every SQLSTATE that the program raises', () => {
+    const raising =
+      /(?:PgError\((?:[^,']*\? )?|fatal\(|super\(|sqlstate: |ERRCODE = )\s*'([0-9A-Z]{5}|[a-z]+_[a-z_]+)'/g;
+    const raised = filesIn('src', '.ts').flatMap((file) => [...read(file).matchAll(raising)]);
+    const codes = [...new Set(raised.map(([, code]) => CONDITIONS[code] ?? code))];
+    const firstColumn = read('docs/sqlstates.md')
+      .match(/^\|[^|]+/gm)!
+      .join();
+    expect(codes.length).toBeGreaterThan(30);
+    expect(codes.filter((code) => !firstColumn.includes(code))).toEqual([]);
+  });
+
+  it.each(PAGES)('links from %s to files and headings that exist', (page) => {
+    const broken = [...read(page).matchAll(/\]\((?!https?:)([^)\s]+)\)/g)]
+      .map(([, link]) => link)
+      .filter((link) => {
+        const target = new URL(link, new URL(page, ROOT));
+        if (!existsSync(target)) return true;
+        if (target.hash === '') return false;
+        const headings =
+          read(target.href)
+            .toLowerCase()
+            .match(/(?<=^#+ ).*/gm) ?? [];
+        return !headings.some((title) => `#${title.replaceAll(/[^\w -]/g, '').replaceAll(' ', '-')}` === target.hash);
+      });
+    expect(broken).toEqual([]);
+  });
+
+  const hasOpenSsl = /^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout));
+
+  it.runIf(hasOpenSsl)('makes a certificate for a node that "pgmm check" accepts', async () => {
+    const cwd = makeTempDir('manual');
+    onTestFinished(() => removeTempDir(cwd));
+    const script = blocksOf('docs/security.md', 'sh').find((block) => block.startsWith('openssl'))!;
+    expect(spawnSync('sh', ['-ec', script], { cwd }).status).toBe(0);
+    const setting = blocksOf('docs/security.md', 'yaml').find((block) => block.startsWith('peer_tls'))!;
+    const config = parseConfig(read('config.example.yaml') + setting, join(cwd, 'pgmm.yaml'));
+    expect(await checkPeerTls(config)).toMatchObject([{ status: 'ok' }]);
+  });
+});

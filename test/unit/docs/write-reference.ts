@@ -1,0 +1,5 @@
+import { writeFileSync } from 'node:fs';
+import { ROOT } from './pages.ts';
+import { configurationReference } from './reference.ts';
+
+writeFileSync(new URL('docs/configuration.md', ROOT), await configurationReference());
