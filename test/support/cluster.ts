@@ -196,7 +196,7 @@ export async function startCluster(options: ClusterOptions = {}): Promise<TestCl
 }
 
 /** The built program if it is up to date, which starts quicker; else the sources through tsx. */
-function program(stub: boolean): string[] {
+export function program(stub: boolean): string[] {
   if (stub) return [...TSX, inRoot('test/support/pgmm-dev.ts')];
   const built = inRoot('dist/main.js');
   if (existsSync(built) && statSync(built).mtimeMs >= newest(inRoot('src'))) return [built];
