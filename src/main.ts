@@ -1,6 +1,7 @@
 #!/usr/bin/env node
 import { Command } from 'commander';
 import { adoptCommand } from './cli/adopt.ts';
+import { backupCommand } from './cli/backup.ts';
 import { checkCommand } from './cli/check.ts';
 import { devCommand } from './cli/dev.ts';
 import { initCommand } from './cli/init.ts';
@@ -9,6 +10,7 @@ import { leaveCommand } from './cli/leave.ts';
 import { maintenanceCommand } from './cli/maintenance.ts';
 import { recloneCommand } from './cli/reclone.ts';
 import { reloadCommand } from './cli/reload.ts';
+import { restoreCommand } from './cli/restore.ts';
 import { runCommand } from './cli/run.ts';
 import { statusCommand } from './cli/status.ts';
 import { verifyCommand } from './cli/verify.ts';
@@ -27,6 +29,8 @@ const program = new Command('pgmm')
   .addCommand(adoptCommand())
   .addCommand(recloneCommand())
   .addCommand(verifyCommand())
+  .addCommand(backupCommand())
+  .addCommand(restoreCommand())
   .addCommand(leaveCommand())
   .addCommand(devCommand());
 

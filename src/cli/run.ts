@@ -11,6 +11,7 @@ import { Proxy } from '../proxy/proxy.ts';
 import { Reloader } from '../proxy/reload.ts';
 import { Witness } from '../proxy/witness.ts';
 import { checkKeepalive } from './check/machine.ts';
+import { refuseUnfinishedRestore } from './restore/note.ts';
 
 /**
  * Milliseconds that a stop takes at the most. Whoever supervises a proxy kills it when it takes long, `pgmm dev` after ten seconds; and what is left then is found as after a
@@ -68,6 +69,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     process.on('SIGHUP', () => void reloader.onSignal());
     process.once('exit', lockDirectory(config.dataDir, { reloads: true }));
     process.on('SIGTERM', stop).on('SIGINT', stop);
+    refuseUnfinishedRestore(config.dataDir);
     if (!isWitness(config)) await examineAccess(config, log);
     for (;;) {
       await installCopy(config, log).catch((error: unknown) => {

@@ -87,7 +87,7 @@ async function adopt(config: Config, log: Logger): Promise<void> {
 /** PostgreSQL recovers. */
 const IS_STARTING = ['57P03'];
 /** The same, or it does not listen yet. */
-const NOT_READY = [...IS_STARTING, 'ECONNREFUSED', 'ENOENT', '08001', '08006'];
+export const NOT_READY = [...IS_STARTING, 'ECONNREFUSED', 'ENOENT', '08001', '08006'];
 
 /** Tries until PostgreSQL accepts connections. */
 async function whenReady(work: () => Promise<void>, retried = NOT_READY): Promise<void> {

@@ -65,7 +65,7 @@ export function createCloneServer(config: Config, replica: LocalReplica, databas
   });
 }
 
-function ownServer(config: Config): ConnectionOptions {
+export function ownServer(config: Config): ConnectionOptions {
   return { ...serverOptions(config), database: config.databases[0], applicationName: 'pgmm copy' };
 }
 
@@ -93,7 +93,8 @@ function libpqEnvironment({ postgres }: Config): LibpqEnvironment {
   };
 }
 
-async function place(config: Config, donors: readonly Tablespace[]): Promise<readonly Tablespace[]> {
+/** Where this node puts the tablespaces of a copy. */
+export async function place(config: Config, donors: readonly Tablespace[]): Promise<readonly Tablespace[]> {
   return placeTablespaces(donors, { set: config.reclone.tablespaces, present: await presentTablespaces(config) });
 }
 

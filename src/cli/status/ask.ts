@@ -21,3 +21,11 @@ export async function askStatus(url: string): Promise<ClusterStatus> {
   if (!response.ok) throw new Error(`answers ${response.status}`);
   return (await response.json()) as ClusterStatus;
 }
+
+/** The status of the proxy of this configuration. Rejects with a whole sentence. */
+export async function askOwnStatus(config: Config): Promise<ClusterStatus> {
+  const url = adminAddress(config);
+  return askStatus(url).catch((error: unknown) => {
+    throw new Error(`the proxy of node ${config.node} at ${url} ${(error as Error).message}`, { cause: error });
+  });
+}

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import type { Manifest } from '../../replication/base-backup/manifest.ts';
 import type { Tablespace } from '../../replication/base-backup/tablespaces.ts';
-import { exists, filesBelow, hashOf, sync } from './files.ts';
+import { checkFile, exists, filesBelow, forEachFile, sync } from './files.ts';
 import { discardStaged, removeFormer, stagedFiles, stageTablespaces, swapTablespaces } from './tablespace-files.ts';
 
 /** What PostgreSQL itself keeps at the top of a data directory; everything else there is the operator's. */
@@ -61,21 +61,18 @@ export class DataDirectory {
   /**
    * Holds the copy against its manifest, file by file as they are on disk, and gives it what is this node's own: configuration, certificates, and the
    * owner. Everything is durable afterwards. Throws when something is missing or differs.
+   * `amend` may change the copy once it has been found whole.
    */
-  async completeCopy(manifest: Manifest): Promise<void> {
+  async completeCopy(manifest: Manifest, amend?: () => Promise<void>): Promise<void> {
     const expected = new Set(manifest.map(({ path }) => path));
     const staged = await stagedFiles(this.copy);
     const own = (await filesBelow(this.copy)).files.map((file) => relative(this.copy, file));
-    for (const { path, size, sha256 } of manifest) {
-      const file = staged.files.get(path) ?? join(this.copy, path);
-      const { size: actual } = await stat(file);
-      if (actual !== size) throw new Error(`the copy of ${path} has ${actual} bytes instead of ${size}`);
-      if ((await hashOf(file)) !== sha256) throw new Error(`the copy of ${path} is damaged`);
-    }
+    await forEachFile(manifest, (file) => checkFile(staged.files.get(file.path) ?? join(this.copy, file.path), file));
     const unknown = [...own, ...staged.files.keys()].filter((path) => !expected.has(path));
     const strange = unknown.find((path) => !path.startsWith('pg_wal/'));
     if (strange !== undefined) throw new Error(`the copy has a file that its manifest does not know: ${strange}`);
     await this.#takeOwnFiles();
+    await amend?.();
     await this.#makeDurable();
     const marker = await open(this.#complete, 'w');
     await marker.sync();
@@ -101,10 +98,10 @@ export class DataDirectory {
     const isOther = process.getuid?.() === 0 && uid !== 0;
     const { files, directories } = await filesBelow(this.copy);
     const staged = await stagedFiles(this.copy);
-    for (const path of [...files, ...directories, ...staged.files.values(), ...staged.directories]) {
+    await forEachFile([...files, ...directories, ...staged.files.values(), ...staged.directories], async (path) => {
       if (isOther) await chown(path, uid, gid);
       await sync(path);
-    }
+    });
   }
 
   /**
@@ -148,6 +145,11 @@ export class DataDirectory {
   async settle(): Promise<void> {
     await rm(this.#complete);
     await sync(dirname(this.path));
+  }
+
+  /** Whether a PostgreSQL runs in the directory. */
+  async isServed(): Promise<boolean> {
+    return (await this.#postmaster()) !== undefined;
   }
 
   async #stop(command: string): Promise<void> {

@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { createReadStream, type Dirent } from 'node:fs';
 import { open, readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { ManifestFile } from '../../replication/base-backup/manifest.ts';
 
 export async function exists(path: string): Promise<boolean> {
   try {
@@ -24,10 +25,17 @@ export async function filesBelow(directory: string): Promise<{ files: string[]; 
 }
 
 /** SHA-256 of a file, in hexadecimal. */
-export async function hashOf(path: string): Promise<string> {
+async function hashOf(path: string): Promise<string> {
   const hash = createHash('sha256');
   for await (const chunk of createReadStream(path)) hash.update(chunk as Buffer);
   return hash.digest('hex');
+}
+
+/** Throws unless `file` is what the manifest of its backup says. */
+export async function checkFile(file: string, { path, size, sha256 }: ManifestFile): Promise<void> {
+  const { size: actual } = await stat(file);
+  if (actual !== size) throw new Error(`the copy of ${path} has ${actual} bytes instead of ${size}`);
+  if ((await hashOf(file)) !== sha256) throw new Error(`the copy of ${path} is damaged`);
 }
 
 /** Makes a file durable, or what a directory lists. */
@@ -38,4 +46,14 @@ export async function sync(path: string): Promise<void> {
   } finally {
     await handle.close();
   }
+}
+
+/** Files that are worked on at a time: a database has thousands of small ones, and their syncs share the disk's. */
+const AT_A_TIME = 16;
+
+/** Nothing is under way any more when it rejects, so the files can be removed then. */
+export async function forEachFile<File>(files: readonly File[], work: (file: File) => Promise<void>): Promise<void> {
+  for (let at = 0; at < files.length; at += AT_A_TIME)
+    for (const result of await Promise.allSettled(files.slice(at, at + AT_A_TIME).map(work)))
+      if (result.status === 'rejected') throw result.reason;
 }

@@ -1,0 +1,39 @@
+import { join } from 'node:path';
+import { z } from 'zod';
+import { replaceDurably } from '../runtime/durable-file.ts';
+import { count, readNoted } from '../runtime/noted.ts';
+
+/** Written last, so a directory with this file holds a complete backup. */
+const FILE = 'backup.json';
+
+const DESCRIPTION = z.object({
+  format: z.literal(1),
+  cluster: z.string(),
+  node: count,
+  systemIdentifier: z.string(),
+  takenAt: z.string(),
+  /** The highest log entry that was committed before the backup began, and after it had ended. */
+  entries: z.object({ before: count, after: count }),
+  tablespaces: z.array(z.object({ oid: z.string().regex(/^\d+$/), name: z.string(), location: z.string() })).readonly(),
+  files: z.array(z.object({ path: z.string(), size: count, sha256: z.string() })).readonly(),
+});
+
+export type BackupDescription = z.infer<typeof DESCRIPTION>;
+
+/** Where a backup has PostgreSQL's data directory, and a tablespace. */
+export const dataOf = (backup: string): string => join(backup, 'data');
+export const tablespaceOf = (backup: string, oid: string): string => join(backup, 'tablespaces', oid);
+
+/** Where a backup has a file that its manifest names. */
+export function fileOf(backup: string, path: string): string {
+  const inTablespace = /^pg_tblspc\/(\d+)\/(.+)$/.exec(path);
+  if (inTablespace === null) return join(dataOf(backup), path);
+  return join(tablespaceOf(backup, inTablespace[1]), inTablespace[2]);
+}
+
+/** Undefined where the directory holds no complete backup. */
+export const readDescription = (backup: string): BackupDescription | undefined =>
+  readNoted(join(backup, FILE), DESCRIPTION);
+
+export const writeDescription = (backup: string, description: BackupDescription): Promise<void> =>
+  replaceDurably(join(backup, FILE), `${JSON.stringify(description)}\n`);

@@ -1,0 +1,66 @@
+import { lsn, type Lsn } from '../runtime/ids.ts';
+import type { BackupDescription } from './description.ts';
+import type { WalCommit, WalEvent } from './wal-events.ts';
+
+/** How a backup comes to hold exactly the entries of the log up to one. */
+export interface RecoveryPlan {
+  readonly index: number;
+  /** PostgreSQL's recovery ends with the first record that begins here or later. */
+  readonly target: Lsn;
+  /** Transactions that are still prepared then, and belong to `index` or an earlier entry. */
+  readonly toCommit: readonly string[];
+}
+
+/** With `commit.order: relaxed` commits overtake each other, by fewer entries than this (docs/commit-order.md). */
+const OVERTAKING = 128;
+
+/** Without `wanted`, for all that the WAL has. Throws where backup and WAL do not cover that entry. */
+export function planRecovery(
+  events: Iterable<WalEvent>,
+  { before, after }: BackupDescription['entries'],
+  wanted: number | undefined,
+): RecoveryPlan {
+  const last = wanted ?? Infinity;
+  const recent: WalCommit[] = [];
+  const stops: Lsn[] = [];
+  let reached = before;
+  let consistent: Lsn | undefined;
+  for (const event of events) {
+    if (event.kind === 'consistent') consistent = event.previous;
+    else if (event.kind === 'end') {
+      stops.push(lsn(event.previous + 1n));
+      if (wanted !== undefined) stops.push(...event.unfinished.map(({ previous }) => previous));
+    } else reached = Math.max(reached, event.index);
+    if (event.kind !== 'entry') continue;
+    if (event.index > last) stops.push(...event.commits.map(({ previous }) => previous));
+    else if (event.index > last - OVERTAKING) recent.push(...event.commits);
+    if (event.index > last + OVERTAKING) break;
+  }
+  if (wanted !== undefined && reached < wanted)
+    throw new Error(`the WAL ends at entry ${reached}, before entry ${wanted}: --wal has to name an archive with more`);
+  const target = stops.reduce((a, b) => (a < b ? a : b));
+  if (wanted === undefined && consistent === undefined) throw new Error('the backup lacks the end of its own WAL');
+  if (last < before || consistent === undefined || target <= consistent)
+    throw new Error(`the backup holds commits behind entry ${last}: take an older one, or an entry after ${after}`);
+  const toCommit = recent.filter(({ previous }) => previous >= target).map(({ gid }) => gid);
+  return { index: wanted ?? reached, target, toCommit };
+}
+
+/** Of several points with one name the first counts, as in PostgreSQL. */
+export function indexOfPoint(events: Iterable<WalEvent>, name: string): number {
+  for (const event of events) if (event.kind === 'point' && event.name === name) return event.index;
+  throw new Error(`the WAL behind this backup has no restore point "${name}": --list shows those that it has`);
+}
+
+/** The entry before the first one that was decided later than `time`. */
+export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
+  let found = Infinity;
+  for (const event of events) {
+    if (event.kind !== 'entry' && event.kind !== 'point') continue;
+    if (event.time > time) found = Math.min(found, event.kind === 'entry' ? event.index - 1 : event.index);
+    if (event.index > found + OVERTAKING) break;
+  }
+  if (found === Infinity)
+    throw new Error(`the WAL has nothing later than ${time.toISOString()}: leave out --to-time to restore all of it`);
+  return found;
+}

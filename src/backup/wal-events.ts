@@ -1,0 +1,119 @@
+import type { DdlStatement } from '../catalog/ddl-message.ts';
+import { verified } from '../catalog/signature.ts';
+import { readNames } from '../commit/gid.ts';
+import { DDL_PREFIX } from '../replication/apply/transaction-replay.ts';
+import { GROUP_PREFIX } from '../replication/commit-connection.ts';
+import { readWalRecord } from '../replication/row-locks/wal-record.ts';
+import { lsn, type Lsn } from '../runtime/ids.ts';
+import type { ArchivedWal } from './archived-wal.ts';
+
+/** One COMMIT PREPARED. `previous` is where the record before it begins: a recovery up to there leaves it prepared. */
+export interface WalCommit {
+  readonly gid: string;
+  readonly previous: Lsn;
+}
+
+/** What a node's WAL tells of the decision log. */
+export type WalEvent =
+  | {
+      readonly kind: 'entry';
+      readonly index: number;
+      readonly time: Date;
+      /** Several on the node where the members of a group were written (docs/groups.md). */
+      readonly commits: readonly WalCommit[];
+      readonly statements: readonly DdlStatement[];
+    }
+  | { readonly kind: 'point'; readonly index: number; readonly time: Date; readonly name: string }
+  /** The backup's files are consistent from the record behind `previous` on. */
+  | { readonly kind: 'consistent'; readonly previous: Lsn }
+  /** `unfinished` are members of a group whose last commit the WAL lacks. */
+  | { readonly kind: 'end'; readonly previous: Lsn; readonly unfinished: readonly WalCommit[] };
+
+/** Resource manager and operation of a record (access/rmgrlist.h, catalog/pg_control.h, access/xact.h). */
+const RECORD = { backupEnd: 0x0050, restorePoint: 0x0070, commitPrepared: 0x01b0, message: 0x1500 } as const;
+/** XACT_XINFO_HAS_ORIGIN: the commit record ends with the origin's position and time, eight bytes each. */
+const HAS_ORIGIN = 0x20;
+const POSTGRES_EPOCH = Date.UTC(2000, 0, 1);
+
+/** What a restore point is called in the WAL. PostgreSQL takes 63 bytes. */
+export const pointLabel = (name: string, index: number): string => `pgmm ${index} ${name}`;
+
+/** The committer stores the log index with each commit, as its origin's position: so every node's WAL has all. */
+export function* walEvents(wal: ArchivedWal, cluster: string, secret: string): Generator<WalEvent> {
+  const entries = new EntryCollector(cluster, secret);
+  let previous = wal.start;
+  for (const record of wal.records()) {
+    previous = lsn(record.readBigUInt64LE(8));
+    switch ((record[17] << 8) | (record[16] & 0xf0)) {
+      case RECORD.backupEnd:
+        if (readWalRecord(record).data.readBigUInt64LE() === wal.start) yield { kind: 'consistent', previous };
+        break;
+      case RECORD.restorePoint: {
+        const { data } = readWalRecord(record);
+        const found = /^pgmm (\d+) (.+)$/.exec(textAt(data, 8));
+        if (found !== null) yield { kind: 'point', index: Number(found[1]), name: found[2], time: timeAt(data, 0) };
+        break;
+      }
+      case RECORD.message:
+        entries.message(readWalRecord(record).data);
+        break;
+      case RECORD.commitPrepared:
+        yield* entries.commit(readWalRecord(record).data, previous);
+        break;
+      default:
+    }
+  }
+  yield { kind: 'end', previous, unfinished: entries.unfinished };
+}
+
+/** Puts the records together that belong to one entry of the log. */
+class EntryCollector {
+  readonly #gidPrefix: string;
+  readonly #secret: string;
+  /** By gid: committed members of groups, the names in their groups, and schema statements. */
+  readonly #members = new Map<string, WalCommit>();
+  readonly #groups = new Map<string, readonly string[]>();
+  readonly #statements = new Map<string, DdlStatement[]>();
+
+  constructor(cluster: string, secret: string) {
+    this.#gidPrefix = `pgmm:${cluster}:`;
+    this.#secret = secret;
+  }
+
+  get unfinished(): readonly WalCommit[] {
+    return [...this.#members.values()];
+  }
+
+  /** `data` is an xl_logical_message (replication/message.h). */
+  message(data: Buffer): void {
+    const prefix = textAt(data, 24);
+    const content = data.subarray(24 + Number(data.readBigUInt64LE(8)));
+    if (prefix === GROUP_PREFIX) {
+      const { members: names = [] } = readNames(content.toString());
+      for (const name of names) this.#groups.set(name, names);
+    } else if (prefix === DDL_PREFIX) {
+      const body = verified(this.#secret, 'ddl', content);
+      if (body === undefined) return;
+      const ddl = JSON.parse(body) as DdlStatement & { readonly gid: string };
+      this.#statements.set(ddl.gid, [...(this.#statements.get(ddl.gid) ?? []), ddl]);
+    }
+  }
+
+  /** The record is read from its end, as what stands before the gid differs between versions of PostgreSQL. */
+  *commit(data: Buffer, previous: Lsn): Generator<WalEvent> {
+    const gidAt = data.lastIndexOf(this.#gidPrefix);
+    if (gidAt === -1 || (data.readUInt32LE(8) & HAS_ORIGIN) === 0) return;
+    const gid = textAt(data, gidAt);
+    const index = Number(data.readBigUInt64LE(data.length - 16));
+    this.#members.set(gid, { gid, previous });
+    if (index === 0) return;
+    const names = this.#groups.get(gid) ?? [gid];
+    const commits = names.flatMap((name) => this.#members.get(name) ?? []);
+    const statements = this.#statements.get(gid) ?? [];
+    for (const name of names) for (const kept of [this.#members, this.#groups, this.#statements]) kept.delete(name);
+    yield { kind: 'entry', index, time: timeAt(data, data.length - 8), commits, statements };
+  }
+}
+
+const textAt = (data: Buffer, at: number): string => data.toString('utf8', at, data.indexOf(0, at));
+const timeAt = (data: Buffer, at: number): Date => new Date(POSTGRES_EPOCH + Number(data.readBigInt64LE(at) / 1000n));

@@ -1,0 +1,36 @@
+import { resolve } from 'node:path';
+import { Command, InvalidArgumentError } from 'commander';
+import { loadConfig } from '../config/load.ts';
+import { isWitness } from '../config/schema.ts';
+import { takeBackup } from './backup/base.ts';
+import { makePoint } from './backup/point.ts';
+import type { Print } from './progress.ts';
+
+interface Options {
+  readonly config: string;
+  readonly to?: string;
+  readonly point?: string;
+  readonly dryRun?: true;
+}
+
+/** `pgmm backup` */
+export function backupCommand(print: Print = console.log): Command {
+  return new Command('backup')
+    .description('take a base backup of the cluster from this node, or name a restore point (docs/backup.md)')
+    .requiredOption('--config <file>', 'the configuration file')
+    .option('--to <directory>', 'where the base backup goes: a new or empty directory')
+    .option('--point <name>', 'name the present entry of the log, and wait until the WAL archive has it', pointName)
+    .option('--dry-run', 'only say what would happen')
+    .action(async ({ config: file, to, point, dryRun }: Options) => {
+      if (to === undefined && point === undefined) throw new Error('give --to DIRECTORY, --point NAME, or both');
+      const config = loadConfig(file);
+      if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no data to back up`);
+      if (to !== undefined) await takeBackup(config, resolve(to), dryRun === true, print);
+      if (point !== undefined) await makePoint(config, point, dryRun === true, print);
+    });
+}
+
+function pointName(text: string): string {
+  if (/^[\w.:-]{1,40}$/.test(text)) return text;
+  throw new InvalidArgumentError('expected up to 40 letters, digits and _ . : -');
+}

@@ -1,0 +1,82 @@
+import { existsSync, readdirSync } from 'node:fs';
+import { mkdir, rm, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { dataOf, fileOf, readDescription, tablespaceOf, writeDescription } from '../../backup/description.ts';
+import type { BackupDescription } from '../../backup/description.ts';
+import { checkFile, filesBelow, forEachFile, sync } from '../../cluster/reclone/files.ts';
+import { checkRoom } from '../../cluster/reclone/room.ts';
+import type { Config } from '../../config/schema.ts';
+import { ownServer } from '../../proxy/reclone-parts.ts';
+import { BackupReceiver } from '../../replication/base-backup/backup-receiver.ts';
+import { BaseBackup } from '../../replication/base-backup/base-backup.ts';
+import type { Tablespace } from '../../replication/base-backup/tablespaces.ts';
+import { lockDirectory } from '../../runtime/directory-lock.ts';
+import { ByteProgress, megabytes, type Print } from '../progress.ts';
+import { examineSource } from './source.ts';
+
+/** Marks a directory as one that this command has begun to fill, and may therefore clear. */
+const UNFINISHED = 'backup-unfinished';
+const PIECE = 1024 * 1024;
+
+/** Copies this node's PostgreSQL into `directory` while writes go on. A complete backup there stays as it is. */
+export async function takeBackup(config: Config, directory: string, dryRun: boolean, print: Print): Promise<void> {
+  const present = readDescription(directory);
+  if (present !== undefined)
+    throw new Error(`${directory} holds the backup of ${present.takenAt}, which stays: give --to a new directory`);
+  if (existsSync(directory) && readdirSync(directory).length > 0 && !existsSync(join(directory, UNFINISHED)))
+    throw new Error(`${directory} is not empty: give --to a new directory`);
+  const { node, cluster } = config;
+  const { committed: before, systemIdentifier, archives, bytes } = await examineSource(config);
+  if (!archives) print(`archive_mode is off on node ${node}: the backup can be restored to its own end only`);
+  if (dryRun) return print(`would copy about ${megabytes(bytes)} MB from node ${node} to ${directory}`);
+  await mkdir(directory, { recursive: true, mode: 0o700 });
+  await writeFile(join(directory, UNFINISHED), '');
+  const release = lockDirectory(directory);
+  try {
+    for (const left of [dataOf(directory), tablespaceOf(directory, '')])
+      await rm(left, { recursive: true, force: true });
+    await checkRoom(bytes, [directory]);
+    const contents = await receive(config, directory, print);
+    const { committed: after } = await examineSource(config);
+    const takenAt = new Date().toISOString();
+    print('comparing the files with their checksums');
+    await forEachFile(contents.files, (file) => checkFile(fileOf(directory, file.path), file));
+    const { files, directories } = await filesBelow(directory);
+    await forEachFile([...files, ...directories, dirname(directory)], sync);
+    const source = { cluster: cluster.name, node, systemIdentifier };
+    await writeDescription(directory, { format: 1, ...source, takenAt, entries: { before, after }, ...contents });
+    await rm(join(directory, UNFINISHED));
+    print(`the backup in ${directory} is complete`);
+    if (archives) print(`with the WAL archive of node ${node} it restores the cluster to any entry after ${after}`);
+  } finally {
+    release();
+  }
+}
+
+type Contents = Pick<BackupDescription, 'files' | 'tablespaces'>;
+
+async function receive(config: Config, directory: string, print: Print): Promise<Contents> {
+  let tablespaces: readonly Tablespace[] = [];
+  await mkdir(dataOf(directory), { mode: 0o700 });
+  const receiver = new BackupReceiver(dataOf(directory), async (found) => {
+    tablespaces = found;
+    const places = new Map(found.map(({ oid }) => [oid, tablespaceOf(directory, oid)]));
+    for (const place of places.values()) await mkdir(place, { recursive: true, mode: 0o700 });
+    return places;
+  });
+  const source = await BaseBackup.begin(ownServer(config), config.reclone.maxRate);
+  const progress = new ByteProgress('backup', print);
+  try {
+    for (let done = 0; ;) {
+      const { bytes, total, end } = await source.take(PIECE);
+      await receiver.push(bytes);
+      done += bytes.length;
+      progress.update(done, total);
+      if (end) return { files: await receiver.finish(), tablespaces };
+    }
+  } catch (error) {
+    source.stop();
+    receiver.abandon();
+    throw error;
+  }
+}

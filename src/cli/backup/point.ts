@@ -1,0 +1,40 @@
+import { pointLabel } from '../../backup/wal-events.ts';
+import type { Config } from '../../config/schema.ts';
+import { inDatabase } from '../../proxy/own-connection.ts';
+import { poll } from '../dev/poll.ts';
+import type { Print } from '../progress.ts';
+import { askOwnStatus } from '../status/ask.ts';
+import { examineSource } from './source.ts';
+
+const PATIENCE = { timeoutMs: 120_000, everyMs: 100 };
+
+const MAKE_POINT = 'SELECT pg_catalog.pg_walfile_name(pg_catalog.pg_create_restore_point($1)) AS segment';
+/** PostgreSQL keeps a file `SEGMENT.ready` for as long as its archiver has yet to copy the segment. */
+const WAITING = `SELECT FROM pg_catalog.pg_ls_archive_statusdir()
+  WHERE name LIKE '%.ready' AND pg_catalog.left(name, 24) COLLATE "C" <= $1`;
+
+/** Gives the newest commit a name in this node's WAL. No write waits: its index means the same on all nodes. */
+export async function makePoint(config: Config, name: string, dryRun: boolean, print: Print): Promise<void> {
+  const { node } = config;
+  const { leader, log } = await askOwnStatus(config);
+  if (leader === null) throw new Error(`node ${node} knows no leader, so it may lack the newest commits`);
+  await untilCommitted(config, log.committed);
+  const { committed: index, archives } = await examineSource(config);
+  if (!archives) throw new Error(`a restore point needs a WAL archive, and archive_mode is off on node ${node}`);
+  if (dryRun) return print(`would name entry ${index} "${name}"`);
+  // With commit.order relaxed, earlier entries may still be under way.
+  await untilCommitted(config, index);
+  await inDatabase(config, config.postgres.database, async (client) => {
+    const [{ segment }] = (await client.ask<{ segment: string }>(MAKE_POINT, [pointLabel(name, index)])).rows;
+    await client.ask('SELECT pg_catalog.pg_switch_wal()');
+    const isArchived = async (): Promise<boolean> => (await client.ask(WAITING, [segment])).rowCount === 0;
+    await poll(`archive_command of node ${node} copies WAL segment ${segment}`, isArchived, PATIENCE);
+  });
+  print(`restore point "${name}" is entry ${index} on all nodes, and is in the WAL archive of node ${node}`);
+}
+
+async function untilCommitted(config: Config, index: number): Promise<void> {
+  const isThere = async (): Promise<boolean> =>
+    (await askOwnStatus(config)).nodes.some(({ id, committed }) => id === config.node && (committed ?? -1) >= index);
+  await poll(`node ${config.node} commits entry ${index}`, isThere, PATIENCE);
+}

@@ -1,0 +1,24 @@
+import type { FoundPostgres } from '../../cluster/identity.ts';
+import { homeDatabase } from '../../config/databases.ts';
+import type { Config } from '../../config/schema.ts';
+import { inDatabase } from '../../proxy/own-connection.ts';
+import { readPostgresIdentity } from '../../replication/postgres-identity.ts';
+
+interface Extent {
+  readonly archives: boolean;
+  readonly bytes: number;
+}
+
+const EXTENT = `SELECT pg_catalog.current_setting('archive_mode') <> 'off' AS archives,
+  pg_catalog.sum(pg_catalog.pg_database_size(oid))::pg_catalog.float8 AS bytes FROM pg_catalog.pg_database`;
+
+/** What a backup has to know of this node's PostgreSQL. Throws unless that holds the cluster's data. */
+export function examineSource(config: Config): Promise<FoundPostgres & Extent> {
+  const { node, cluster, postgres } = config;
+  return inDatabase(config, homeDatabase(config), async (client) => {
+    const found = await readPostgresIdentity(client);
+    if (found.mark?.cluster !== cluster.name || found.mark.node !== node)
+      throw new Error(`PostgreSQL at ${postgres.host}:${postgres.port} is not node ${node} of "${cluster.name}"`);
+    return { ...found, ...(await client.ask<Extent>(EXTENT)).rows[0] };
+  });
+}

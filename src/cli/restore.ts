@@ -1,0 +1,113 @@
+import { resolve } from 'node:path';
+import { Command, InvalidArgumentError, Option } from 'commander';
+import { ArchivedWal } from '../backup/archived-wal.ts';
+import { readDescription } from '../backup/description.ts';
+import { indexAtTime, indexOfPoint, planRecovery } from '../backup/recovery-plan.ts';
+import { walEvents, type WalEvent } from '../backup/wal-events.ts';
+import { loadConfig } from '../config/load.ts';
+import { isWitness, type Config } from '../config/schema.ts';
+import { lockDirectory } from '../runtime/directory-lock.ts';
+import { editedConfig, rewriteConfig } from './config-file.ts';
+import type { Print } from './progress.ts';
+import { listEvents } from './restore/list.ts';
+import { beginAnew } from './restore/new-cluster.ts';
+import { familyOf, RestoreNote } from './restore/note.ts';
+import { examineServer, recover, stageBackup, type Restoration, type ServerControl } from './restore/recovery.ts';
+
+interface Options extends Partial<ServerControl> {
+  readonly config: string;
+  readonly from: string;
+  readonly wal?: string;
+  readonly list?: true;
+  readonly toIndex?: number;
+  readonly toPoint?: string;
+  readonly toTime?: Date;
+  readonly dryRun?: true;
+}
+
+/** `pgmm restore`: run on every node with the same backup and target, it leaves all of them with the same data. */
+export function restoreCommand(print: Print = console.log): Command {
+  return new Command('restore')
+    .description('take the whole cluster back to one entry of the log; on each node, with all proxies stopped')
+    .requiredOption('--config <file>', 'the configuration file, which gets a new cluster.name')
+    .requiredOption('--from <directory>', 'what "pgmm backup --to" has written')
+    .option('--wal <directory>', 'the WAL archive of the node that the backup was taken from')
+    .option('--list', 'only show restore points and schema statements with their entries')
+    .addOption(new Option('--to-index <entry>', 'the last entry to keep (all that the WAL has)').argParser(entry))
+    .addOption(new Option('--to-point <name>', 'up to this restore point').conflicts('toIndex'))
+    .addOption(new Option('--to-time <time>', 'up to this time').argParser(time).conflicts(['toIndex', 'toPoint']))
+    .option('--data-directory <directory>', "PostgreSQL's data directory (reclone.data_directory)")
+    .option('--stop <command>', 'stops PostgreSQL (reclone.stop)')
+    .option('--start <command>', 'starts PostgreSQL (reclone.start)')
+    .option('--dry-run', 'only say what would happen')
+    .action(async (options: Options) => {
+      const config = loadConfig(options.config);
+      if (isWitness(config))
+        throw new Error(`node ${config.node} is a witness: give it the new cluster.name and an empty data_dir`);
+      const directory = resolve(options.from);
+      const archive = options.wal === undefined ? undefined : resolve(options.wal);
+      const backup = readDescription(directory);
+      if (backup === undefined) throw new Error(`${directory} holds no complete backup of "pgmm backup"`);
+      if (familyOf(backup.cluster) !== familyOf(config.cluster.name))
+        throw new Error(`${directory} is a backup of cluster "${backup.cluster}", not of "${config.cluster.name}"`);
+      const wal = new ArchivedWal(directory, backup.systemIdentifier, archive);
+      const events = (): Iterable<WalEvent> => walEvents(wal, backup.cluster, config.cluster.secret);
+      if (options.list) return listEvents(backup, events(), print);
+      const server = serverControl(config, options);
+      const plan = planRecovery(events(), backup.entries, wantedIndex(options, backup.takenAt, events()));
+      await restore(config, { directory, archive, backup, server, plan, start: wal.start }, options, print);
+    });
+}
+
+async function restore(config: Config, restoration: Restoration, options: Options, print: Print): Promise<void> {
+  const { node, dataDir } = config;
+  const { plan, server } = restoration;
+  const note = new RestoreNote(config, restoration);
+  const outcome = `to entry ${plan.index}, as cluster "${note.cluster}"`;
+  if (note.isDone) return print(`node ${node} is restored already ${outcome}`);
+  const renamed = editedConfig(options.config, (document) => document.setIn(['cluster', 'name'], note.cluster));
+  await examineServer(config, restoration);
+  if (options.dryRun) return print(`would put ${server.dataDirectory} aside, and restore node ${node} ${outcome}`);
+  const release = lockDirectory(dataDir);
+  try {
+    await stageBackup(config, restoration, () => note.begin(), print);
+    await recover(config, restoration, print);
+    await beginAnew(config, restoration, print);
+    print(`the former decision log is in ${await note.putLogAside()}`);
+    await rewriteConfig(options.config, renamed);
+    await note.finish();
+  } finally {
+    release();
+  }
+  print(`node ${node} is restored ${outcome}`);
+  print('Next: restore each other node in the same way, start all proxies, and take a new backup');
+  for (const { id } of config.nodes.filter(({ witness }) => witness))
+    print(`witness ${id} needs cluster.name "${note.cluster}" and an empty data_dir`);
+}
+
+function wantedIndex(options: Options, takenAt: string, events: Iterable<WalEvent>): number | undefined {
+  const { toIndex, toPoint, toTime } = options;
+  if (toPoint !== undefined) return indexOfPoint(events, toPoint);
+  if (toTime === undefined) return toIndex;
+  if (toTime < new Date(takenAt)) throw new Error(`--to-time is before the end of this backup, ${takenAt}`);
+  return indexAtTime(events, toTime);
+}
+
+function serverControl({ reclone }: Config, options: Options): ServerControl {
+  const { dataDirectory = reclone.dataDirectory, stop = reclone.stop, start = reclone.start } = options;
+  if (dataDirectory === undefined || stop === undefined || start === undefined)
+    throw new Error(`give --data-directory, --stop and --start, or set them under reclone in ${options.config}`);
+  return { dataDirectory: resolve(dataDirectory), stop, start };
+}
+
+function entry(text: string): number {
+  if (/^\d{1,15}$/.test(text)) return Number(text);
+  throw new InvalidArgumentError('expected the index of an entry of the log.');
+}
+
+/** Without a zone, the same words could mean another moment on each node. */
+function time(text: string): Date {
+  const value = new Date(text);
+  if (/:\d\d(\.\d+)?(Z|[+-]\d\d(:?\d\d)?)$/.test(text) && !Number.isNaN(value.getTime())) return value;
+  throw new InvalidArgumentError('expected a time with its zone, such as 2030-01-31T12:00:00Z.');
+}

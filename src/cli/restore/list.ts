@@ -1,0 +1,31 @@
+import type { BackupDescription } from '../../backup/description.ts';
+import type { WalEvent } from '../../backup/wal-events.ts';
+import type { DdlStatement } from '../../catalog/ddl-message.ts';
+import type { Print } from '../progress.ts';
+
+/** Characters shown of a statement. */
+const WIDTH = 160;
+
+/** The entries that an operator may want to go back to, or before. */
+export function listEvents(backup: BackupDescription, events: Iterable<WalEvent>, print: Print): void {
+  const line = (index: number, time: Date, what: string): void =>
+    print(
+      `${String(index).padStart(10)}  ${time.toISOString()}  ${what.replaceAll(/[\s\p{Cc}]+/gu, ' ').slice(0, WIDTH)}`,
+    );
+  line(backup.entries.after, new Date(backup.takenAt), `end of the backup of node ${backup.node}`);
+  let last: { readonly index: number; readonly time: Date } | undefined;
+  for (const event of events) {
+    if (event.kind === 'point') line(event.index, event.time, `restore point ${event.name}`);
+    if (event.kind !== 'entry') continue;
+    for (const text of event.statements.flatMap(shown)) line(event.index, event.time, text);
+    if (event.index > (last?.index ?? 0)) last = event;
+  }
+  if (last !== undefined) line(last.index, last.time, 'last commit in the WAL');
+}
+
+/** Of what the proxy writes about a job, such as DROP DATABASE, only the order tells an operator something. */
+function shown({ own, statement }: DdlStatement): string[] {
+  if (own !== true) return [statement];
+  if (!statement.includes('multimaster.order_job(')) return [];
+  return [/"statement":"(.*)","role":/.exec(statement)?.[1] ?? statement];
+}

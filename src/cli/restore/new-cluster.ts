@@ -1,0 +1,60 @@
+import { homeDatabase } from '../../config/databases.ts';
+import type { Config } from '../../config/schema.ts';
+import { readDatabases } from '../../proxy/adopt.ts';
+import { inDatabase } from '../../proxy/own-connection.ts';
+import { dataNodes } from '../../proxy/parts.ts';
+import { endPrepared, findPrepared } from '../../proxy/prepared.ts';
+import type { Print } from '../progress.ts';
+import type { Restoration } from './recovery.ts';
+
+const LOCAL = 'SET session_replication_role = replica; SET synchronous_commit = on; SET search_path = pg_catalog;';
+
+/** Origins with positions in the former log go. Those that name databases (known-databases.ts) stay. */
+const FORGET_LOG = `
+SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname ~ '^pgmm_(commit|apply|lanes)_';
+DELETE FROM multimaster.membership`;
+
+/**
+ * A backup does not tell how far the other nodes had come in their blocks of a sequence. So all blocks go to node 0,
+ * which hands out nothing, and each node gets a new one. Every node computes the same from the same data.
+ */
+const shareSequences = (nodes: readonly number[]): string => `
+DO $do$
+DECLARE
+  relation regclass;
+  id integer;
+BEGIN
+  IF to_regclass('multimaster.sequence_block') IS NULL THEN RETURN; END IF;
+  FOR relation IN
+    SELECT b.sequence FROM multimaster.sequence_block b JOIN pg_class c ON c.oid = b.sequence
+    WHERE b.node = 0 AND NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = b.sequence)
+  LOOP
+    CONTINUE WHEN multimaster.free_values(relation, 1) IS NULL;
+    UPDATE multimaster.sequence_block
+    SET held = (SELECT range_agg(b.held) FROM multimaster.sequence_block b WHERE b.sequence = relation)
+    WHERE sequence = relation AND node = 0;
+    DELETE FROM multimaster.sequence_block WHERE sequence = relation AND node <> 0;
+    FOREACH id IN ARRAY ARRAY[${nodes.join(', ')}] LOOP
+      INSERT INTO multimaster.sequence_block VALUES (relation, id,
+        coalesce(nummultirange(multimaster.free_values(relation, multimaster.block_length(relation, 0))), '{}'), false);
+    END LOOP;
+    PERFORM multimaster.adopt_sequence(relation);
+  END LOOP;
+END $do$`;
+
+/** Makes a recovered PostgreSQL one that a new decision log can begin with. */
+export async function beginAnew(config: Config, { backup, plan }: Restoration, print: Print): Promise<void> {
+  const { toCommit, index } = plan;
+  const prepared = await findPrepared(config, backup.cluster);
+  const lacking = toCommit.find((gid) => !prepared.some((one) => one.gid === gid));
+  if (lacking !== undefined)
+    throw new Error(`node ${backup.node} was beyond entry ${index} before it had ${lacking}: choose an earlier entry`);
+  await endPrepared(config, prepared, toCommit);
+  print(`prepared transactions: ${toCommit.length} committed, ${prepared.length - toCommit.length} rolled back`);
+  const nodes = dataNodes(config)
+    .map(({ id }) => id)
+    .sort((a, b) => a - b);
+  for (const { name } of await readDatabases(config))
+    await inDatabase(config, name, (client) => client.ask(LOCAL + shareSequences(nodes)));
+  await inDatabase(config, homeDatabase(config), (client) => client.ask(LOCAL + FORGET_LOG));
+}

@@ -1,0 +1,146 @@
+import { existsSync, readFileSync, statSync } from 'node:fs';
+import { appendFile, cp, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { dataOf, tablespaceOf, type BackupDescription } from '../../backup/description.ts';
+import type { RecoveryPlan } from '../../backup/recovery-plan.ts';
+import { DataDirectory, type Commands } from '../../cluster/reclone/data-directory.ts';
+import { checkRoom } from '../../cluster/reclone/room.ts';
+import type { Config } from '../../config/schema.ts';
+import { NOT_READY } from '../../proxy/install-copy.ts';
+import { inDatabase } from '../../proxy/own-connection.ts';
+import { place } from '../../proxy/reclone-parts.ts';
+import { formatLsn, parseLsn, type Lsn } from '../../runtime/ids.ts';
+import { poll } from '../dev/poll.ts';
+import { ByteProgress, type Print } from '../progress.ts';
+
+export interface ServerControl extends Commands {
+  readonly dataDirectory: string;
+}
+
+export interface Restoration {
+  /** Where the backup is, and the WAL behind it. */
+  readonly directory: string;
+  readonly archive: string | undefined;
+  readonly backup: BackupDescription;
+  /** Where the backup's WAL begins. */
+  readonly start: Lsn;
+  readonly plan: RecoveryPlan;
+  readonly server: ServerControl;
+}
+
+interface ServerState {
+  readonly recovers: boolean;
+  readonly replayed: string | null;
+  readonly directory: string;
+}
+
+const STATE = `SELECT pg_catalog.pg_is_in_recovery() AS recovers,
+  pg_catalog.pg_last_wal_replay_lsn()::pg_catalog.text AS replayed,
+  pg_catalog.current_setting('data_directory') AS directory`;
+/** PostgreSQL ends while it is asked, as when its recovery fails. */
+const ENDING = ['ECONNRESET', '57P01', '57P02'];
+const LOOK_EVERY = 200;
+
+/** Throws where the backup can't take the place of that data directory. Changes nothing. */
+export async function examineServer(config: Config, { directory, server }: Restoration): Promise<void> {
+  const { dataDirectory } = server;
+  if (!existsSync(join(dataDirectory, 'PG_VERSION')))
+    throw new Error(`${dataDirectory} is no data directory: the restored server needs the settings of one, even empty`);
+  const [own, needed] = [dataDirectory, dataOf(directory)].map((one) =>
+    readFileSync(join(one, 'PG_VERSION'), 'utf8').trim(),
+  );
+  if (own !== needed) throw new Error(`${dataDirectory} is of PostgreSQL ${own}, and the backup needs ${needed}`);
+  await stateOf(config, dataDirectory);
+}
+
+/** Copies the backup beside the data directory. `intact` is called once its files have proven to be whole. */
+export async function stageBackup(
+  config: Config,
+  restoration: Restoration,
+  intact: () => Promise<void>,
+  print: Print,
+): Promise<void> {
+  const { directory, backup, server } = restoration;
+  const data = new DataDirectory(server.dataDirectory);
+  const total = backup.files.reduce((sum, { size }) => sum + size, 0);
+  const progress = new ByteProgress('copying the backup', print);
+  let done = 0;
+  const filter = (path: string): boolean => {
+    progress.update(done, total);
+    done += statSync(path).size;
+    return true;
+  };
+  await data.beginCopy();
+  try {
+    const places = await data.beginTablespaces(await place(config, backup.tablespaces));
+    await checkRoom(total, [data.copy, ...places.values()]);
+    await cp(dataOf(directory), data.copy, { recursive: true, filter });
+    for (const [oid, to] of places) await cp(tablespaceOf(directory, oid), to, { recursive: true, filter });
+    print('comparing the files with their checksums');
+    await data.completeCopy(backup.files, async () => {
+      const lines = Object.entries(recoverySettings(restoration)).map(
+        ([name, value]) => `${name} = '${value.replaceAll(/['\\]/g, '$&$&')}'\n`,
+      );
+      await appendFile(join(data.copy, 'postgresql.auto.conf'), `\n${lines.join('')}`);
+      await writeFile(join(data.copy, 'recovery.signal'), '');
+      await intact();
+    });
+  } catch (error) {
+    await data.discardCopy();
+    throw error;
+  }
+}
+
+function recoverySettings({ archive, plan }: Restoration): Record<string, string> {
+  const quoted = archive?.replaceAll("'", "'\\''").replaceAll('%', '%%');
+  return {
+    restore_command: quoted === undefined ? 'false' : `cp '${quoted}/%f' '%p'`,
+    recovery_target_lsn: formatLsn(plan.target),
+    recovery_target_inclusive: 'on',
+    // A node that was restored before this one may have put a new timeline into the archive.
+    recovery_target_timeline: 'current',
+    recovery_target_action: 'promote',
+  };
+}
+
+/** Puts the staged backup in place, and waits until PostgreSQL has replayed the WAL up to the target. */
+export async function recover(config: Config, restoration: Restoration, print: Print): Promise<void> {
+  const { server, plan, start } = restoration;
+  const data = new DataDirectory(server.dataDirectory);
+  const old = await data.install(server, true, new Date());
+  await data.settle();
+  if (old !== undefined) print(`the former data are in ${old}`);
+  const progress = new ByteProgress('replaying WAL', print);
+  for (;;) {
+    const state = await stateOf(config, data.path);
+    if (state?.recovers === false) break;
+    if (state === undefined)
+      await poll(`PostgreSQL runs in ${data.path}`, () => data.isServed(), {
+        timeoutMs: 5000,
+        describe: () => 'its log says why its recovery has failed',
+      });
+    else if (state.replayed !== null)
+      progress.update(Number(parseLsn(state.replayed) - start), Number(plan.target - start));
+    await sleep(LOOK_EVERY);
+  }
+  await inDatabase(config, config.postgres.database, async (client) => {
+    for (const name of Object.keys(recoverySettings(restoration))) await client.ask(`ALTER SYSTEM RESET ${name}`);
+  });
+}
+
+/** Undefined while PostgreSQL takes no connections. Throws where the configuration leads to another server. */
+async function stateOf(config: Config, dataDirectory: string): Promise<ServerState | undefined> {
+  const { database, host, port } = config.postgres;
+  let state: ServerState;
+  try {
+    [state] = (await inDatabase(config, database, (client) => client.ask<ServerState>(STATE))).rows;
+  } catch (error) {
+    if ([...NOT_READY, ...ENDING].includes((error as { code?: string }).code ?? '')) return undefined;
+    throw error;
+  }
+  const [served, meant] = [state.directory, dataDirectory].map((path) => statSync(path, { throwIfNoEntry: false }));
+  if (served?.ino !== meant?.ino || served?.dev !== meant?.dev)
+    throw new Error(`PostgreSQL at ${host}:${port} has its data in ${state.directory}, not in ${dataDirectory}`);
+  return state;
+}

@@ -1,0 +1,47 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Machine } from './machine.ts';
+import { waitFor } from './wait-for.ts';
+
+/** Milliseconds between the inserts of one client: the processors are needed for what is tested beside them. */
+const PACE = 20;
+
+/** One client for each machine given, inserting into `t (id serial)`. They try again after 40001 and nothing else. */
+export class Inserters {
+  /** The ids whose commit was acknowledged. */
+  readonly ids: number[] = [];
+  readonly #failures: unknown[] = [];
+  readonly #running: readonly Promise<unknown>[];
+  #isOver = false;
+
+  constructor(machines: readonly Machine[]) {
+    this.#running = machines.map((one) => this.#insert(one).catch((error: unknown) => this.#failures.push(error)));
+  }
+
+  async #insert(machine: Machine): Promise<void> {
+    const client = await machine.connect();
+    client.on('error', (error) => this.#failures.push(error));
+    while (!this.#isOver) {
+      try {
+        this.ids.push((await client.query<{ id: number }>('INSERT INTO t DEFAULT VALUES RETURNING id')).rows[0].id);
+      } catch (error) {
+        if ((error as { code?: string }).code !== '40001') throw error;
+      }
+      await sleep(PACE);
+    }
+    await client.end();
+  }
+
+  /** Until so many more rows are in. */
+  async advance(rows = 30): Promise<void> {
+    const goal = this.ids.length + rows;
+    await waitFor('writes go on', () => this.ids.length >= goal || this.#failures.length > 0, { timeoutMs: 60_000 });
+    if (this.#failures.length > 0) await this.stop();
+  }
+
+  /** Rejects with the first error that a client has seen. */
+  async stop(): Promise<void> {
+    this.#isOver = true;
+    await Promise.all(this.#running);
+    if (this.#failures.length > 0) throw this.#failures[0];
+  }
+}

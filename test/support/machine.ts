@@ -1,0 +1,179 @@
+import { execFile, spawn, type ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+import { appendFileSync, chownSync, mkdirSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { promisify } from 'node:util';
+import pg from 'pg';
+import { findBinaries, serverEnvironment } from '../../src/cli/dev/binaries.ts';
+import { portProblem } from '../../src/cli/dev/ports.ts';
+import { nodeSettings } from '../../src/cli/dev/postgres-server.ts';
+import { runUser } from '../../src/cli/dev/run-user.ts';
+import { DataDirectory } from '../../src/cluster/reclone/data-directory.ts';
+import { program } from './cluster.ts';
+import { freePort } from './free-ports.ts';
+import { testedBin } from './postgres.ts';
+import { makeTempDir, removeTempDir } from './temp-dir.ts';
+import { waitFor } from './wait-for.ts';
+
+const run = promisify(execFile);
+const HOST = '127.0.0.1';
+const user = runUser();
+/** The first ports of machines, which may not listen yet. */
+const taken: number[] = [];
+
+/** A server as an operator has it: a PostgreSQL under pg_ctl, and the program `pgmm`. No playground looks after it. */
+export class Machine {
+  readonly dir: string = makeTempDir('machine');
+  readonly config: string = join(this.dir, 'pgmm.yaml');
+  readonly dataDir: string = join(this.dir, 'pgmm');
+  /** For clients; those for peers, status and PostgreSQL follow. */
+  readonly port: number;
+  /** All that its proxies have logged. */
+  log = '';
+  #bin = '';
+  #installations = 0;
+  #proxy: ChildProcess | undefined;
+
+  private constructor(port: number) {
+    this.port = port;
+    if (user !== undefined) chownSync(this.dir, user.uid, user.gid);
+  }
+
+  static async create(): Promise<Machine> {
+    for (;;) {
+      const port = await freePort();
+      const problems = await Promise.all([1, 2, 3].map((next) => portProblem(port + next)));
+      if (problems.some((one) => one !== undefined) || taken.some((one) => Math.abs(one - port) < 4)) continue;
+      taken.push(port);
+      return new Machine(port);
+    }
+  }
+
+  get admin(): string {
+    return `http://${HOST}:${this.port + 2}`;
+  }
+
+  get postgresData(): string {
+    return join(this.dir, `data${this.#installations}`);
+  }
+
+  /** What `init`, `join` and `replace` are told of this machine. */
+  get options(): string[] {
+    const postgres = ['--postgres-host', HOST, '--postgres-port', String(this.port + 3)];
+    return ['--address', HOST, '--port', String(this.port), '--data-dir', this.dataDir, ...postgres];
+  }
+
+  /** A directory that PostgreSQL may write. */
+  directory(name: string): string {
+    const path = join(this.dir, name);
+    mkdirSync(path, { recursive: true });
+    if (user !== undefined) chownSync(path, user.uid, user.gid);
+    return path;
+  }
+
+  /** Starts an empty PostgreSQL, in the place of the one before. */
+  async install(bin: string = testedBin, settings: Readonly<Record<string, string>> = {}): Promise<void> {
+    await this.#stopPostgres();
+    const { initdb, major } = await findBinaries({ bin, user, say: console.log });
+    this.#bin = dirname(initdb);
+    this.#installations += 1;
+    await shell(this.#command('initdb', '-U postgres --auth=trust -E UTF8 --locale=C --no-sync'));
+    const own = { port: this.port + 3, listen_addresses: HOST, unix_socket_directories: '' };
+    for (const [name, value] of Object.entries({ ...nodeSettings(major), ...own, ...settings }))
+      appendFileSync(join(this.postgresData, 'postgresql.conf'), `${name} = '${value}'\n`);
+    await shell(this.control.start);
+  }
+
+  /** As under `reclone` in a configuration. */
+  get control(): { readonly data_directory: string; readonly stop: string; readonly start: string } {
+    const start = this.#command('pg_ctl', `-l ${this.dir}/postgres.log start`);
+    return { data_directory: this.postgresData, stop: this.#command('pg_ctl', 'stop'), start };
+  }
+
+  #command(name: string, words: string): string {
+    const as = user === undefined ? '' : `setpriv --reuid ${user.uid} --regid ${user.gid} --clear-groups `;
+    return `cd / && ${as}'${this.#bin}/${name}' -D ${this.postgresData} ${words}`;
+  }
+
+  /** Writes the configuration of one of these machines, which are nodes 1, 2 and so on. */
+  configure(all: readonly Machine[], settings: object = {}): void {
+    const at = ({ port }: Machine, offset: number): object => ({ host: HOST, port: port + offset });
+    const config = {
+      ...{ node: all.indexOf(this) + 1, cluster: { name: 'test', secret: SECRET }, data_dir: this.dataDir },
+      ...{ listen: at(this, 0), peer_listen: at(this, 1), admin: at(this, 2), postgres: at(this, 3) },
+      nodes: all.map((one, index) => ({ id: index + 1, peer: at(one, 1), postgres: at(one, 3) })),
+    };
+    writeFileSync(this.config, `# The operator's own words.\n${JSON.stringify({ ...config, ...settings })}\n`);
+  }
+
+  /** Runs a command with this machine's configuration. Gives what it prints, or rejects with it. */
+  async pgmm(...words: string[]): Promise<string> {
+    try {
+      return (await run(process.execPath, [...program(false), ...words, '--config', this.config])).stdout;
+    } catch (error) {
+      const { stdout, stderr } = error as { stdout: string; stderr: string };
+      throw new Error(`pgmm ${words[0]}: ${stdout}${stderr}`, { cause: error });
+    }
+  }
+
+  async startProxy(): Promise<void> {
+    this.#proxy = spawn(process.execPath, [...program(false), 'run', '--config', this.config]);
+    for (const stream of [this.#proxy.stdout, this.#proxy.stderr])
+      stream?.on('data', (bytes: Buffer) => (this.log += bytes.toString()));
+    await this.#answers('/healthz');
+  }
+
+  /** Until it takes writes. */
+  ready(): Promise<void> {
+    return this.#answers('/readyz');
+  }
+
+  async #answers(path: string): Promise<void> {
+    const patience = { timeoutMs: 60_000, describe: (): string => this.log.slice(-3000) };
+    await waitFor(`${this.admin}${path} says yes`, async () => (await fetch(this.admin + path)).ok, patience);
+  }
+
+  async stopProxy(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
+    if (this.#proxy?.kill(signal) === true) await once(this.#proxy, 'exit');
+    this.#proxy = undefined;
+  }
+
+  /** Through the proxy, or past it. */
+  async connect({ direct = false, database = 'postgres' } = {}): Promise<pg.Client> {
+    const client = new pg.Client({ host: HOST, port: this.port + (direct ? 3 : 0), user: 'postgres', database });
+    await client.connect();
+    return client;
+  }
+
+  /** The first column of what a statement answers. */
+  async values(sql: string, where?: Parameters<Machine['connect']>[0]): Promise<unknown[]> {
+    const client = await this.connect(where);
+    try {
+      return (await client.query<unknown[]>({ text: sql, rowMode: 'array' })).rows.map(([value]) => value);
+    } finally {
+      await client.end();
+    }
+  }
+
+  async #stopPostgres(): Promise<void> {
+    if (await new DataDirectory(this.postgresData).isServed()) await shell(`${this.control.stop} -m immediate`);
+  }
+
+  async remove(): Promise<void> {
+    await this.stopProxy('SIGKILL');
+    await this.#stopPostgres();
+    removeTempDir(this.dir);
+  }
+}
+
+export const SECRET = 'the secret of these machines';
+
+async function shell(command: string): Promise<void> {
+  await run('/bin/sh', ['-c', command], { env: serverEnvironment() });
+}
+
+/** Starts the proxies, and waits until all take writes. */
+export async function startAll(machines: readonly Machine[]): Promise<void> {
+  await Promise.all(machines.map((one) => one.startProxy()));
+  for (const one of machines) await one.ready();
+}
