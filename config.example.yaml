@@ -45,10 +45,12 @@ peer_listen:
 # The files are read anew when they change.
 #peer_tls: { mode: require, ca_file: ca.crt, cert_file: node1.crt, key_file: node1.key }
 
-# Status page, metrics and health checks over HTTP. They ask for no password: keep them off public addresses.
+# Status page, metrics and health checks over HTTP. Nothing is encrypted: keep them off public addresses.
 admin:
   host: 127.0.0.1
   port: 6434
+  # open: anybody may ask. token: other machines need what "pgmm token" prints, except for the health checks.
+  access: open
 
 # The PostgreSQL server beside this proxy.
 postgres:

@@ -105,7 +105,10 @@ export const configSchema = group({
   listen: group({ ...listenAt(DEFAULTS.listen), tls: tls.optional() }).prefault({}),
   peer_listen: group(listenAt(DEFAULTS.peer_listen)).prefault({}),
   peer_tls: peerTls.optional(),
-  admin: group(listenAt(DEFAULTS.admin)).prefault({}),
+  admin: group({
+    ...listenAt(DEFAULTS.admin),
+    access: choice(['open', 'token']).default(DEFAULTS.admin.access),
+  }).prefault({}),
   postgres: postgres.prefault({}),
   databases: list(text('the name of a database, or a pattern with *'), 'a list of at least one database').default([
     ...DEFAULTS.databases,
