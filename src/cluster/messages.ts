@@ -173,6 +173,8 @@ export interface Beat {
   readonly version?: number;
   /** The numbers of all nodes in the sender's configuration, as `nodeNames` writes them. Not said by earlier versions. */
   readonly nodes?: string;
+  /** Those of `nodes` whose votes the sender counts. Not said by versions that can't remove a node. */
+  readonly voters?: string;
 }
 
 /** The same text for the same nodes, in whatever order. */

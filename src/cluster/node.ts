@@ -46,6 +46,8 @@ export interface ClusterNodeOptions {
   readonly keepVoice: (founders: Founders | null) => Promise<void>;
   /** Whether a voter may be let in that asks for it; it asks again. Without: always. */
   readonly mayLetIn?: (node: NodeId) => boolean;
+  /** Whose votes the decision log counts here. Without: those of all nodes. */
+  readonly countedVoters?: () => readonly NodeId[];
   readonly log: Logger;
   readonly observer: ClusterObserver;
   readonly raft: DecisionLog;
@@ -124,6 +126,7 @@ export class ClusterNode {
       decided: raft.decided,
       version: PROTOCOL_VERSION,
       nodes: nodeNames(this.#options.settings.voters),
+      voters: nodeNames(this.#options.countedVoters?.() ?? this.#options.settings.voters),
     };
     if (this.#beats.isDue(state, now)) links.broadcast({ t: 'beat', clock: this.clock.next(), ...state });
     this.step({ type: 'tick', now, wall: Date.now() });
@@ -281,6 +284,11 @@ export class ClusterNode {
   /** The last heartbeat of a peer. */
   heardOf(node: NodeId): Beat | undefined {
     return this.#heard.get(node);
+  }
+
+  /** The node has left the cluster for good. */
+  forget(node: NodeId): void {
+    this.#heard.delete(node);
   }
 
   onLinkDown(peer: NodeId): void {

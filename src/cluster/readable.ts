@@ -168,6 +168,7 @@ const MESSAGES: Kinds<PeerMessage, 't'> = {
     ...{ clock: number, committed: whole, epoch: whole, postgres: flag, bypassed: optional(flag) },
     ...{ votes: optional(flag), needed: optional(whole), decided: optional(whole), version: optional(whole) },
     nodes: optional(text),
+    voters: optional(text),
   }),
   announce: record<Peer<'announce'>>({
     ...{ gid: text, members: optional(list(text)), database: text, dependsOn: whole, data: optional(bytes) },

@@ -23,7 +23,9 @@ import type { Databases } from './databases.ts';
 import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 
 export interface NodeParts
-  extends Pick<ClusterNodeOptions, 'keepVoice' | 'mayLetIn'>, Pick<LocalDataOptions, 'bypassed' | 'needed'> {
+  extends
+    Pick<ClusterNodeOptions, 'keepVoice' | 'mayLetIn' | 'countedVoters'>,
+    Pick<LocalDataOptions, 'bypassed' | 'needed'> {
   /** The last entry of the log on this node's own disk. */
   readonly lastIndex: LogIndex;
   readonly raft: RaftNode;
@@ -65,6 +67,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
   const node = new ClusterNode({
     settings: nodeSettings(config, (id) => created.node.core.guard.lastEpoch(id) > 0),
     mayLetIn: parts.mayLetIn,
+    countedVoters: parts.countedVoters,
     lastIndex: parts.lastIndex,
     heartbeatInterval: config.heartbeat.interval,
     keepVoice: parts.keepVoice,
