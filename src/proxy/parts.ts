@@ -290,6 +290,8 @@ export function createNodeList(
     heardOf: (id) => node.heardOf(id),
     isUp: (id) => links.isUp(id),
     hasArrived: (id) => node.core.guard.lastEpoch(id) > 0 || !dataNodes(config).some((one) => one.id === id),
+    isExcluded: (id) => !node.core.guard.members.has(id) && dataNodes(config).some((one) => one.id === id),
+    decided: () => raft.status.deliveredIndex,
     connect: (id) => {
       const entry = config.nodes.find((one) => one.id === id);
       if (entry !== undefined && !links.peers.includes(id)) links.add(id, entry.peer);
