@@ -5,14 +5,16 @@ import { backupCommand } from './cli/backup.ts';
 import { checkCommand } from './cli/check.ts';
 import { devCommand } from './cli/dev.ts';
 import { initCommand } from './cli/init.ts';
-import { joinCommand } from './cli/join.ts';
+import { joinCommand, replaceCommand } from './cli/join.ts';
 import { leaveCommand } from './cli/leave.ts';
 import { maintenanceCommand } from './cli/maintenance.ts';
+import { nodesCommand } from './cli/nodes.ts';
 import { recloneCommand } from './cli/reclone.ts';
 import { reloadCommand } from './cli/reload.ts';
 import { restoreCommand } from './cli/restore.ts';
 import { runCommand } from './cli/run.ts';
 import { statusCommand } from './cli/status.ts';
+import { tokenCommand } from './cli/token.ts';
 import { verifyCommand } from './cli/verify.ts';
 
 /** The program `pgmm`: one command per file of cli/. */
@@ -21,11 +23,14 @@ const program = new Command('pgmm')
   .version('0.1.0')
   .addCommand(initCommand())
   .addCommand(joinCommand())
+  .addCommand(replaceCommand())
+  .addCommand(nodesCommand())
   .addCommand(runCommand())
   .addCommand(checkCommand())
   .addCommand(reloadCommand())
   .addCommand(maintenanceCommand())
   .addCommand(statusCommand())
+  .addCommand(tokenCommand())
   .addCommand(adoptCommand())
   .addCommand(recloneCommand())
   .addCommand(verifyCommand())

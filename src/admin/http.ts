@@ -6,6 +6,7 @@ import type { EventLog } from './events.ts';
 import type { Metrics } from './metrics.ts';
 import { PAGE_POLICY, STATUS_PAGE } from './page.ts';
 import type { StatusAnswer, StatusSource } from './status.ts';
+import { isAuthorized } from './token.ts';
 
 export interface AdminOptions {
   readonly host: string;
@@ -16,11 +17,15 @@ export interface AdminOptions {
   readonly events: EventLog;
   /** What a new node is told that shows in its query that it knows the cluster's secret; undefined for others. */
   readonly invite?: (query: string) => object | undefined;
+  /** What requests from other machines must show now; undefined while anybody may ask. */
+  readonly token?: () => string | undefined;
 }
 
+/** Load balancers ask these without a token, and an invitation has a proof of its own. */
+const ALWAYS_OPEN = ['/healthz', '/readyz', '/lag', '/invitation'];
+
 /**
- * Status and metrics over HTTP, for people, monitoring and load balancers. Read-only, and without authentication: it
- * belongs on an address that only those can reach.
+ * Status and metrics over HTTP, for people, monitoring and load balancers. Read-only, and not encrypted.
  *
  *   /         a page that shows /status
  *   /status   everything this node knows, as JSON; with ?brief without long lists, for whoever asks every second
@@ -70,6 +75,12 @@ export class AdminServer {
         return;
       }
       const [path, ...query] = (request.url ?? '/').split('?');
+      const token = ALWAYS_OPEN.includes(path) ? undefined : this.#options.token?.();
+      if (token !== undefined && !isAuthorized(request, token)) {
+        const cure = 'admin.access is "token": give what "pgmm token" prints, as password or bearer token\n';
+        send(response, 401, 'text/plain', cure, { 'www-authenticate': 'Basic realm="pgmm"' });
+        return;
+      }
       await this.#route(path, query.join('?'), response);
     } catch (error) {
       if (!response.headersSent)

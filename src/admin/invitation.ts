@@ -8,6 +8,10 @@ export interface Invitation {
   readonly databases: readonly string[];
   readonly advisoryLocks: Config['advisoryLocks'];
   readonly stride: number;
+  /** Earlier versions say none of the following. */
+  readonly peerTls?: NonNullable<Config['peerTls']>['mode'] | undefined;
+  readonly adminAccess?: Config['admin']['access'];
+  readonly hasReferee?: boolean;
 }
 
 /** What the answer looks like: the text that is signed, as it is. */
@@ -30,14 +34,17 @@ export const askToJoin = (secret: string, nonce: string): string =>
 
 /** Undefined for whoever does not know the secret: then nothing is answered that could be used to guess it. */
 export function invite(
-  { cluster, nodes, databases, advisoryLocks, sequences }: Config,
+  { cluster, nodes, databases, advisoryLocks, sequences, peerTls, admin, referee }: Config,
   query: string,
 ): SignedInvitation | undefined {
   const asked = new URLSearchParams(query);
   const nonce = asked.get('nonce') ?? '';
   if (nonce.length < 16 || !isSame(asked.get('proof') ?? '', proofOf(cluster.secret, 'new node', nonce)))
     return undefined;
-  const content: Invitation = { cluster: cluster.name, nodes, databases, advisoryLocks, stride: sequences.stride };
+  const content: Invitation = {
+    ...{ cluster: cluster.name, nodes, databases, advisoryLocks, stride: sequences.stride },
+    ...{ peerTls: peerTls?.mode, adminAccess: admin.access, hasReferee: referee !== undefined },
+  };
   const invitation = JSON.stringify(content);
   return { invitation, proof: proofOf(cluster.secret, 'member', nonce, invitation) };
 }

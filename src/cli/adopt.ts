@@ -5,6 +5,7 @@ import { adopt } from '../proxy/adopt.ts';
 interface Options {
   readonly config: string;
   readonly lostLog?: true;
+  readonly dryRun?: true;
 }
 
 /** `pgmm adopt` */
@@ -15,7 +16,8 @@ export function adoptCommand(print: (line: string) => void = console.log): Comma
     )
     .requiredOption('--config <file>', 'the configuration file')
     .option('--lost-log', 'the decision log is lost: begin with an empty one (read docs/identity.md first)')
-    .action(async ({ config, lostLog }: Options) => {
-      for (const line of await adopt(loadConfig(config), lostLog === true)) print(line);
+    .option('--dry-run', 'only say whether it can be done')
+    .action(async ({ config, lostLog, dryRun }: Options) => {
+      for (const line of await adopt(loadConfig(config), lostLog === true, dryRun === true)) print(line);
     });
 }

@@ -2,7 +2,14 @@ import { randomBytes } from 'node:crypto';
 import { Command } from 'commander';
 import { addressesOf, ownAddress } from './init/addresses.ts';
 import { configText } from './init/config-text.ts';
-import { absolute, addMachineOptions, ownDatabases, postgresOf, type MachineOptions } from './init/options.ts';
+import {
+  absolute,
+  addMachineOptions,
+  ownDatabases,
+  peerTlsOf,
+  postgresOf,
+  type MachineOptions,
+} from './init/options.ts';
 import { prepareServer, writeConfig } from './init/write.ts';
 
 interface Options extends MachineOptions {
@@ -45,6 +52,16 @@ async function firstConfig(options: Options): Promise<string> {
     databases: options.database ?? (await ownDatabases(postgres)),
     postgres: { host: postgres.host, port, user },
     passwordFile: absolute(options.postgresPasswordFile),
-    nodes: [{ id: 1, peer: own.peer, postgres: { host, port }, client: own.client }],
+    peerTls: peerTlsOf(options, 'require'),
+    adminAccess: 'token',
+    nodes: [
+      {
+        id: 1,
+        peer: own.peer,
+        postgres: { host, port },
+        client: own.client,
+        certificate_name: options.certificateName,
+      },
+    ],
   });
 }

@@ -1,21 +1,48 @@
-import { writeFileSync } from 'node:fs';
+import { chmodSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command } from 'commander';
 import { REQUEST_FILE } from '../cluster/reclone/recloner.ts';
 import { loadConfig } from '../config/load.ts';
+import { isWitness } from '../config/schema.ts';
+import { otherNodes } from '../proxy/parts.ts';
+import { watchCopy } from './join/watch.ts';
+
+interface Options {
+  readonly config: string;
+  readonly from?: string;
+  readonly wait?: true;
+  readonly dryRun?: true;
+}
 
 /** `pgmm reclone`: an operator's word that this node's data are to be replaced by a copy of another node's. */
 export function recloneCommand(print: (line: string) => void = console.log): Command {
   return new Command('reclone')
     .description("let the running proxy replace this node's data by a copy of another node's (docs/reclone.md)")
     .requiredOption('--config <file>', 'the configuration file')
-    .action(({ config: file }: { config: string }) => {
-      const { dataDir, node, reclone } = loadConfig(file);
+    .option('--from <node>', 'the id of the node to copy (any member)')
+    .option('--wait', 'show how far the copy is, until the node is a member with it')
+    .option('--dry-run', 'only say what would happen')
+    .action(async ({ config: file, from, wait, dryRun }: Options) => {
+      const config = loadConfig(file);
+      const { dataDir, node, reclone } = config;
+      if (isWitness(config)) throw new Error(`node ${node} is a witness: it has no data to replace`);
       if (reclone.method === 'physical' && reclone.dataDirectory === undefined)
         throw new Error(`${file} does not say how: set reclone.data_directory, stop and start`);
-      writeFileSync(join(dataDir, REQUEST_FILE), '');
+      const others = otherNodes(config).map(String);
+      if (from !== undefined && !others.includes(from))
+        throw new Error(`--from: expected another node with data (${others.join(', ')}), got ${from}`);
+      if (dryRun) {
+        const old = `${reclone.keepOld ? 'keep' : 'delete'} its own (reclone.keep_old)`;
+        return print(`node ${node} would copy the data of node ${from ?? others.join(' or ')}, and ${old}`);
+      }
+      // The proxy, which may run as somebody else, must never see the request without its donor.
+      const request = join(dataDir, REQUEST_FILE);
+      writeFileSync(`${request}.new`, from ?? '');
+      chmodSync(`${request}.new`, 0o644);
+      renameSync(`${request}.new`, request);
       print(
         `asked for: the proxy of node ${node} copies another node's data and puts them in place; see "pgmm status"`,
       );
+      if (wait) await watchCopy(config, print);
     });
 }

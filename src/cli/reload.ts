@@ -19,7 +19,7 @@ export function reloadCommand(print: (line: string) => void = console.log): Comm
     .action(async ({ config: file, dryRun = false }: { config: string; dryRun?: boolean }) => {
       // What is wrong with the file is said here, before the proxy is asked.
       const { dataDir } = loadConfig(file);
-      const { applied, afterRestart, problems } = await ask(dataDir, dryRun);
+      const { applied, afterRestart, problems } = await askToReload(dataDir, { dryRun });
       if (problems.length > 0) throw new Error(`nothing was changed:\n${problems.join('\n')}`);
       for (const setting of applied) print(`${dryRun ? 'would be applied' : 'applied'}: ${setting}`);
       for (const setting of afterRestart) print(`takes a restart of the proxy: ${setting}`);
@@ -27,14 +27,15 @@ export function reloadCommand(print: (line: string) => void = console.log): Comm
     });
 }
 
-async function ask(dataDir: string, dryRun: boolean): Promise<ReloadAnswer> {
+/** Asks the proxy that runs with this `data_dir`. */
+export async function askToReload(dataDir: string, wanted: Omit<ReloadRequest, 'id'>): Promise<ReloadAnswer> {
   const holder = lockHolder(dataDir);
   if (holder === undefined) throw new Error(`no proxy runs with data_dir ${dataDir}, so there is nothing to reload`);
   if (holder.reloads !== true)
     throw new Error(
       `process ${holder.pid}, which uses ${dataDir}, can't reload: it is no proxy, or one of an earlier version`,
     );
-  const request: ReloadRequest = { id: randomUUID(), dryRun };
+  const request: ReloadRequest = { id: randomUUID(), ...wanted };
   const path = join(dataDir, RELOAD_REQUEST);
   writeFileSync(path, JSON.stringify(request));
   // Root may ask a proxy that runs as somebody else.

@@ -64,10 +64,16 @@ async function restore(config: Config, restoration: Restoration, options: Option
   const { plan, server } = restoration;
   const note = new RestoreNote(config, restoration);
   const outcome = `to entry ${plan.index}, as cluster "${note.cluster}"`;
-  if (note.isDone) return print(`node ${node} is restored already ${outcome}`);
+  if (note.isDone) {
+    print(`node ${node} is restored already ${outcome}`);
+    return;
+  }
   const renamed = editedConfig(options.config, (document) => document.setIn(['cluster', 'name'], note.cluster));
   await examineServer(config, restoration);
-  if (options.dryRun) return print(`would put ${server.dataDirectory} aside, and restore node ${node} ${outcome}`);
+  if (options.dryRun) {
+    print(`would put ${server.dataDirectory} aside, and restore node ${node} ${outcome}`);
+    return;
+  }
   const release = lockDirectory(dataDir);
   try {
     await stageBackup(config, restoration, () => note.begin(), print);

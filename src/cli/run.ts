@@ -61,10 +61,13 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
   };
   const keepalive = checkKeepalive();
   if (keepalive.status !== 'ok') log.warn(`keepalive: ${keepalive.found}. ${keepalive.cure}`);
+  const { host, access } = config.admin;
+  if (access === 'open' && !/^(127\.|::1$|localhost$)/.test(host))
+    log.warn(`whoever reaches admin.host ${host} can read status and metrics: set admin.access to token`);
   try {
     const reloader = new Reloader({
       ...{ file, config, log, reloaded: () => proxy?.reloaded() },
-      objection: (node) => (proxy === undefined ? 'the proxy has yet to start' : proxy.objection(node)),
+      objection: (node, leaves) => (proxy === undefined ? 'the proxy has yet to start' : proxy.objection(node, leaves)),
     });
     process.on('SIGHUP', () => void reloader.onSignal());
     process.once('exit', lockDirectory(config.dataDir, { reloads: true }));

@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Command, InvalidArgumentError } from 'commander';
 import { parseDuration, parseSize } from '../config/values.ts';
+import { curesFor } from './verify/cures.ts';
 import { compareDatabases } from './verify/databases.ts';
 import { compareOrder } from './verify/order.ts';
 import { formatReport } from './verify/report.ts';
@@ -113,6 +114,7 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
     databases: compared,
     differences,
     notes,
+    cures: all.isCluster ? curesFor(differences) : [],
   };
 }
 

@@ -12,6 +12,10 @@ export interface NodeListOptions {
   readonly isUp: (node: NodeId) => boolean;
   /** Whether it has its data, if it holds any: until then it is stopped now and then. */
   readonly hasArrived: (node: NodeId) => boolean;
+  /** Whether it holds data and is no member, so that it may lack commits. */
+  readonly isExcluded: (node: NodeId) => boolean;
+  /** The last entry of the log that this node has on disk and knows to be decided. */
+  readonly decided: () => number;
   readonly raft: { changeVoters(voters: readonly NodeId[], observers: readonly NodeId[]): void };
   /** Dials a node that is new in the configuration, and lets it connect. */
   readonly connect: (node: NodeId) => void;
@@ -27,14 +31,26 @@ export interface NodeListOptions {
  * 3. When it says so, has got its data and become a member, and all voters still name the same nodes, it becomes a voter here.
  *
  * A node that is started anew takes all of its configuration for voters at once, which is one step ahead of the others at the most.
+ *
+ * A node leaves in the same way, one at a time and with its proxy stopped. All that stay must be there and have what
+ * was decided under earlier lists: two steps later, a majority need not include anybody who helped to decide it.
  */
 export class NodeList {
   readonly #options: NodeListOptions;
   #voters: readonly NodeId[];
+  /** The voters that each node was last seen to count, and how far the log was decided when that was first seen. */
+  #seen = { lists: '', decided: 0 };
+  /** The nodes of the configuration that Raft knows of. */
+  #applied: string;
 
   constructor(options: NodeListOptions) {
     this.#options = options;
     this.#voters = options.voters;
+    this.#applied = nodeNames(options.configured());
+  }
+
+  get voters(): readonly NodeId[] {
+    return this.#voters;
   }
 
   /** The node that is known and no voter here yet. */
@@ -42,8 +58,9 @@ export class NodeList {
     return this.#options.configured().find((node) => !this.#voters.includes(node));
   }
 
-  /** Why this node can't be added now; undefined if it can. */
-  objection(node: NodeId): string | undefined {
+  /** Why this node can't be added now, or leave; undefined if it can. */
+  objection(node: NodeId, leaves = false): string | undefined {
+    if (leaves) return this.#objectionToLeaving(node);
     const { configured } = this.#options;
     const { newcomer } = this;
     if (newcomer !== undefined) return `node ${newcomer} has yet to become a voter, and only one may be new at a time`;
@@ -56,12 +73,51 @@ export class NodeList {
       : `node ${other} has other nodes in its configuration (${this.#namedBy(other)})`;
   }
 
-  /** The configuration was read anew, and may have a new node. */
+  #objectionToLeaving(node: NodeId): string | undefined {
+    const { self, configured, heardOf, isUp, isExcluded } = this.#options;
+    if (node === self || isUp(node)) return `the proxy of node ${node} still runs, and has to be stopped first`;
+    const { newcomer = node } = this;
+    if (newcomer !== node) return `node ${newcomer} has yet to become a voter, and one node changes at a time`;
+    const staying = configured().filter((one) => one !== node);
+    const lists = [nodeNames(configured()), nodeNames(staying)];
+    for (const other of staying.filter((one) => one !== self)) {
+      if (!isUp(other)) return `node ${other} can't be reached, and has to agree on which nodes there are`;
+      const { nodes = '', voters, votes } = heardOf(other) ?? {};
+      if (voters === undefined) return `node ${other} is of an earlier version, and has to be upgraded first`;
+      if (!lists.includes(nodes) || !lists.includes(voters))
+        return `node ${other} is in the middle of another change (nodes ${nodes}, voters ${voters})`;
+      if (votes === false) return `the vote of node ${other} does not count yet`;
+    }
+    const excluded = staying.find(isExcluded);
+    if (excluded !== undefined) return `node ${excluded} is no member, and may lack what node ${node} has committed`;
+    this.#noteLists();
+    const behind = staying.find((one) => this.#decidedAt(one) < this.#seen.decided);
+    return behind === undefined ? undefined : `node ${behind} has yet to get entry ${this.#seen.decided} of the log`;
+  }
+
+  #noteLists(): void {
+    const { heardOf, isUp, self } = this.#options;
+    const lists = [nodeNames(this.#voters), ...this.#others().map((one) => heardOf(one)?.voters)].join();
+    if (lists === this.#seen.lists) return;
+    const present = [self, ...this.#others().filter(isUp)];
+    this.#seen = { lists, decided: Math.max(...present.map((one) => this.#decidedAt(one))) };
+  }
+
+  #decidedAt(node: NodeId): number {
+    const { self, decided, heardOf } = this.#options;
+    return node === self ? decided() : (heardOf(node)?.decided ?? 0);
+  }
+
+  /** The configuration was read anew, and may have one node more or less. */
   reloaded(): void {
+    const { configured, connect, raft } = this.#options;
+    this.#voters = this.#voters.filter((node) => configured().includes(node));
     const { newcomer } = this;
-    if (newcomer === undefined) return;
-    this.#options.connect(newcomer);
-    this.#options.raft.changeVoters(this.#voters, [newcomer]);
+    if (newcomer !== undefined) connect(newcomer);
+    // Raft is told of changes only: it gives up an election for each, and a referee is among its voters but not these.
+    if (this.#applied === nodeNames(configured())) return;
+    this.#applied = nodeNames(configured());
+    raft.changeVoters(this.#voters, newcomer === undefined ? [] : [newcomer]);
   }
 
   /**
@@ -75,6 +131,7 @@ export class NodeList {
 
   /** To be called often. */
   look(): void {
+    this.#noteLists();
     const { configured, heardOf, hasArrived, raft, log } = this.#options;
     const { newcomer } = this;
     if (newcomer === undefined || heardOf(newcomer)?.votes !== true || !hasArrived(newcomer)) return;

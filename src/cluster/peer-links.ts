@@ -276,6 +276,21 @@ export class PeerLinks {
     for (const link of this.#link(peer)) link.dial();
   }
 
+  /** Dials peers at the addresses that they have now, and shuts out those that are not listed. Gives the latter. */
+  follow(nodes: readonly { readonly id: NodeId; readonly peer: Address }[]): NodeId[] {
+    const gone = this.peers.filter((peer) => !nodes.some(({ id }) => id === peer));
+    for (const peer of gone) {
+      for (const links of [this.#control, this.#bulk]) {
+        links.get(peer)?.stop();
+        links.delete(peer);
+      }
+      this.#options.peers.delete(peer);
+      this.#current.get(peer)?.socket.destroy();
+    }
+    for (const { id, peer } of nodes) this.#options.peers.set(id, peer);
+    return gone;
+  }
+
   get peers(): readonly NodeId[] {
     return [...this.#control.keys()];
   }

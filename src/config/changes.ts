@@ -26,6 +26,7 @@ export const DUE: Readonly<Record<string, Due>> = {
   'peer_tls.key_file': 'restart',
   'admin.host': 'restart',
   'admin.port': 'restart',
+  'admin.access': 'reload',
   'postgres.host': 'restart',
   'postgres.port': 'restart',
   'postgres.user': 'restart',
@@ -36,8 +37,8 @@ export const DUE: Readonly<Record<string, Due>> = {
   'postgres.ssl_ca_file': 'restart',
   databases: 'restart',
   'nodes[].id': 'restart',
-  'nodes[].peer.host': 'restart',
-  'nodes[].peer.port': 'restart',
+  'nodes[].peer.host': 'reload',
+  'nodes[].peer.port': 'reload',
   'nodes[].witness': 'restart',
   'nodes[].certificate_name': 'reload',
   'nodes[].postgres.host': 'reload',
@@ -105,6 +106,8 @@ export interface Change {
   readonly apply: () => void;
   /** This node is new in the list, which may not take a restart (cluster/node-list.ts). */
   readonly adds?: NodeId;
+  /** The same for a node that is gone from the list. */
+  readonly removes?: NodeId;
 }
 
 /** What `next` has otherwise than `running`, in the order of the names. */
@@ -133,12 +136,22 @@ function* nodeDifferences(running: Config, next: Config): Generator<Change> {
   for (const after of next.nodes) {
     const { id } = after;
     const before = running.nodes.find((one) => one.id === id);
-    if (before !== undefined) yield* differences(before, after, `nodes[${id}]`);
+    if (before !== undefined)
+      for (const change of differences(before, after, `nodes[${id}]`)) {
+        // Only a node's own client address is built into something at the start: the guard's hint.
+        const isOnlyShown = id !== running.node && change.setting.startsWith(`nodes[${id}].client`);
+        yield isOnlyShown ? { ...change, due: 'reload' } : change;
+      }
     else yield { setting: `nodes[${id}]`, due, apply: () => replace([...running.nodes, after]), adds: id };
   }
   for (const { id } of running.nodes)
     if (!next.nodes.some((one) => one.id === id))
-      yield { setting: `nodes[${id}]`, due, apply: () => replace(running.nodes.filter((one) => one.id !== id)) };
+      yield {
+        setting: `nodes[${id}]`,
+        due,
+        apply: () => replace(running.nodes.filter((one) => one.id !== id)),
+        removes: id,
+      };
 }
 
 const isGroup = (value: unknown): value is Group =>

@@ -16,17 +16,17 @@ import { OwnSequences } from './own-sequences.ts';
  * An operator's word that this PostgreSQL, or an empty decision log, is from now on this node's; with the proxy stopped. Gives what was done,
  * as lines.
  */
-export async function adopt(config: Config, lostLog: boolean): Promise<string[]> {
+export async function adopt(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
   const release = lockDirectory(config.dataDir);
   try {
-    return await takeIn(config, lostLog);
+    return await takeIn(config, lostLog, dryRun);
   } finally {
     release();
   }
 }
 
 /** The same for a process that has `data_dir` for itself already. */
-export async function takeIn(config: Config, lostLog: boolean): Promise<string[]> {
+export async function takeIn(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
   const file = new IdentityFile(config.dataDir);
   const before = file.current;
   if (before === undefined && !lostLog)
@@ -45,6 +45,8 @@ export async function takeIn(config: Config, lostLog: boolean): Promise<string[]
     if (found.mark === undefined)
       throw new Error('this PostgreSQL has never been part of a cluster: there is nothing in it to go on from');
     if (found.mark.cluster !== name) throw new Error(`this PostgreSQL belongs to cluster "${found.mark.cluster}"`);
+    const from = found.mark.node === config.node ? 'its own earlier data' : `a copy of node ${found.mark.node}`;
+    if (dryRun) return [`node ${config.node} would go on with ${from}, which has committed entry ${found.committed}`];
     if (found.mark.node !== config.node) {
       await dropPrepared(config, found.mark.node);
       await sequences.goBeyond();
@@ -57,7 +59,6 @@ export async function takeIn(config: Config, lostLog: boolean): Promise<string[]
     await file.save(identity);
     await client.ask('COMMIT');
     await sequences.forget();
-    const from = found.mark.node === config.node ? 'its own earlier data' : `a copy of node ${found.mark.node}`;
     return [
       `node ${config.node} goes on with ${from}, which has committed entry ${found.committed}; start the proxy now`,
     ];

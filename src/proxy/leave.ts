@@ -3,19 +3,48 @@ import { uninstallCatalog } from '../catalog/install.ts';
 import { clientConfig } from '../config/client-config.ts';
 import type { Config } from '../config/schema.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
+import { endPrepared, findPrepared } from './prepared.ts';
 
 /** Slots and origins of the proxy's begin with this. */
 const OWN = 'pgmm_';
+
+/** An ordinary server counts on without a look at blocks, so it has to begin behind those that other nodes used. */
+const PASS_USED_BLOCKS = `
+DO $do$ BEGIN
+  SET LOCAL session_replication_role = replica;
+  SET LOCAL search_path = pg_catalog;
+  IF to_regclass('multimaster.sequence_block') IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.put_sequence_to(u.sequence, multimaster.next_in_class(u.behind, now.next, now.step), true)
+  FROM (
+    SELECT b.sequence, max(upper(b.held)) AS behind
+    FROM multimaster.sequence_block b JOIN pg_class c ON c.oid = b.sequence WHERE b.used GROUP BY b.sequence
+  ) u, multimaster.sequence_now(u.sequence) now
+  WHERE EXISTS (SELECT FROM multimaster.sequence_block b
+    WHERE b.sequence = u.sequence AND b.used AND b.node <> multimaster.own_node() AND upper(b.held) > now.next);
+END $do$`;
+
+export interface LeaveOptions {
+  /** The cluster goes on elsewhere, so nothing depends on what is prepared here. */
+  readonly removed?: boolean;
+  readonly dryRun?: boolean;
+}
 
 /**
  * Takes out of this node's PostgreSQL what the proxy has put there, in every database: it is an ordinary server then, with all its data. With the
  * proxy stopped. Gives what was done, as lines.
  */
-export async function leave(config: Config): Promise<string[]> {
+export async function leave(config: Config, { removed = false, dryRun = false }: LeaveOptions = {}): Promise<string[]> {
   const release = lockDirectory(config.dataDir);
   try {
+    const prepared = await findPrepared(config, config.cluster.name);
+    if (!removed) refuseInDoubt(prepared.length);
+    if (dryRun)
+      return [
+        `would roll back ${prepared.length} prepared transactions`,
+        `would take pgmm's slots, triggers and schema out of ${config.postgres.host}:${config.postgres.port}`,
+      ];
+    await endPrepared(config, prepared);
     const names = await withClient(config, config.postgres.database, async (client) => {
-      await refuseInDoubt(client, config.cluster.name);
       await dropSlots(client);
       const { rows } = await client.query<{ datname: string }>(
         'SELECT datname FROM pg_catalog.pg_database WHERE datallowconn ORDER BY datname',
@@ -46,14 +75,11 @@ async function withClient<Result>(config: Config, database: string, act: (client
 }
 
 /** Nobody but the cluster knows whether these are committed elsewhere. */
-async function refuseInDoubt(client: pg.Client, cluster: string): Promise<void> {
-  const { rows } = await client.query<{ gid: string }>(
-    'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE pg_catalog.starts_with(gid, $1)',
-    [`pgmm:${cluster}:`],
-  );
-  if (rows.length === 0) return;
+function refuseInDoubt(prepared: number): void {
+  if (prepared === 0) return;
   throw new Error(
-    `${rows.length} transactions are prepared here, and may be committed on the other nodes: start the proxy once more, and stop it when pgmm status shows none in doubt`,
+    `${prepared} transactions are prepared here, and may be committed on the other nodes: start the proxy once more, ` +
+      'and stop it when pgmm status shows none in doubt; or give --removed, if the cluster goes on without this node',
   );
 }
 
@@ -78,6 +104,8 @@ async function uninstall(client: pg.Client): Promise<boolean> {
   const { rows } = await client.query<{ found: boolean }>(
     `SELECT pg_catalog.to_regnamespace('multimaster') IS NOT NULL AS found`,
   );
-  if (rows[0].found) await uninstallCatalog(client);
-  return rows[0].found;
+  if (!rows[0].found) return false;
+  await client.query(PASS_USED_BLOCKS);
+  await uninstallCatalog(client);
+  return true;
 }

@@ -4,6 +4,7 @@ import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
 import { invite } from '../admin/invitation.ts';
 import { Metrics } from '../admin/metrics.ts';
+import { demandedToken } from '../admin/token.ts';
 import { DdlMessages } from '../catalog/ddl-message.ts';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
 import { BypassRecord } from '../cluster/bypass-record.ts';
@@ -189,6 +190,7 @@ export class Proxy {
       overview: () => this.#status.overview(),
       keepVoice: (founders) => this.#identity.counts(founders),
       mayLetIn: (id) => this.#nodes.mayLetIn(id),
+      countedVoters: () => this.#nodes.voters,
       bypassed: () => !this.#bypasses.isEmpty,
       needed: () => this.#recloner.standsAt,
     });
@@ -243,6 +245,7 @@ export class Proxy {
       ...{ ...config.admin, metrics: this.#metrics, source: this.#status },
       events: this.#events,
       invite: (query) => invite(config, query),
+      token: () => demandedToken(config),
     });
     this.#departure = createDeparture(config, log, { node: this.#node, raft: this.#raft, links: this.#links });
     this.#declareServices();
@@ -472,12 +475,16 @@ export class Proxy {
     this.#listener.renewTls(readTls(this.#config));
     this.#commits.turns.patience = this.#config.conflicts.retryPatience;
     this.#nodes.reloaded();
+    for (const gone of this.#links.follow(this.#config.nodes)) {
+      this.#node.forget(gone);
+      this.#metrics.forgetNode(gone);
+    }
   }
 
-  /** Why this node can't be added to the configuration while the proxy runs; undefined if it can. */
-  objection(node: NodeId): string | undefined {
+  /** Why this node can't be added to the configuration, or leave it, while the proxy runs; undefined if it can. */
+  objection(node: NodeId, leaves: boolean): string | undefined {
     return this.#referee === undefined
-      ? this.#nodes.objection(node)
+      ? this.#nodes.objection(node, leaves)
       : 'there is a referee, whose vote is for two nodes';
   }
 

@@ -18,6 +18,8 @@ export interface ReloadRequest {
   readonly id: string;
   /** Only say what would change. */
   readonly dryRun: boolean;
+  /** Only say whether this node could come or leave now. The file is not read. */
+  readonly about?: { readonly node: NodeId; readonly leaves: boolean };
 }
 
 /** Names of settings, never values: some are secret. */
@@ -28,6 +30,8 @@ export interface ReloadAnswer {
   readonly afterRestart: readonly string[];
   /** Why nothing was changed; empty if the file was right. */
   readonly problems: readonly string[];
+  /** The answer to `about`: null if nothing stands in the way. Not said by earlier versions. */
+  readonly objection?: string | null;
 }
 
 export interface ReloaderOptions {
@@ -35,8 +39,8 @@ export interface ReloaderOptions {
   /** What the proxy runs with. Settings that take no restart change in this very object, which all its parts ask. */
   readonly config: Config;
   readonly log: Logger;
-  /** Why this node can't be added to those that run now; undefined if it can. */
-  readonly objection: (node: NodeId) => string | undefined;
+  /** Why this node can't be added to those that run now, or leave them; undefined if it can. */
+  readonly objection: (node: NodeId, leaves: boolean) => string | undefined;
   /** The configuration has changed. */
   readonly reloaded: () => void;
 }
@@ -74,11 +78,15 @@ export class Reloader {
     }
   }
 
-  #reload({ id, dryRun }: ReloadRequest = { id: '', dryRun: false }): ReloadAnswer {
+  #reload({ id, dryRun, about }: ReloadRequest = { id: '', dryRun: false }): ReloadAnswer {
     const { config, log, file } = this.#options;
+    if (about !== undefined) {
+      const objection = this.#options.objection(about.node, about.leaves) ?? null;
+      return { id, applied: [], afterRestart: [], problems: [], objection };
+    }
     let changes: Change[];
     try {
-      changes = this.#withNewNode(readChanges(config, file));
+      changes = this.#withNodeChange(readChanges(config, file));
     } catch (error) {
       const problems = (error as Error).message.split('\n');
       for (const problem of problems) log.error(`the configuration stays as it was: ${problem}`);
@@ -96,14 +104,18 @@ export class Reloader {
     return answer;
   }
 
-  /** A new node takes no restart. What stands in its way now would be no better after one, so the whole file has to wait. */
-  #withNewNode(changes: Change[]): Change[] {
-    const added = changes.filter(({ adds }) => adds !== undefined);
-    for (const { setting, adds } of added) {
-      const reason = added.length > 1 ? 'only one node may be new at a time' : this.#options.objection(adds!);
-      if (reason !== undefined) throw new Error(`${this.#options.file}: ${setting}: can't be added now: ${reason}`);
+  /** A node comes or leaves without a restart. What stands in its way would be no better after one, so all waits. */
+  #withNodeChange(changes: Change[]): Change[] {
+    const { file, objection } = this.#options;
+    const ofNodes = changes.filter(({ adds, removes }) => (adds ?? removes) !== undefined);
+    for (const { setting, adds, removes } of ofNodes) {
+      const leaves = adds === undefined;
+      const reason =
+        ofNodes.length > 1 ? 'only one node may be new at a time, or leave' : objection((adds ?? removes)!, leaves);
+      if (reason !== undefined)
+        throw new Error(`${file}: ${setting}: can't be ${leaves ? 'removed' : 'added'} now: ${reason}`);
     }
-    return changes.map((one) => (one.adds === undefined ? one : { ...one, due: 'reload' }));
+    return changes.map((one) => (ofNodes.includes(one) ? { ...one, due: 'reload' } : one));
   }
 }
 

@@ -3,6 +3,7 @@ import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
 import { invite } from '../admin/invitation.ts';
 import { Metrics } from '../admin/metrics.ts';
+import { demandedToken } from '../admin/token.ts';
 import type { ClusterStatus, Readiness } from '../admin/status.ts';
 import { CloneServer } from '../cluster/reclone/clone-server.ts';
 import { Donor, type DonorOptions } from '../cluster/donor.ts';
@@ -126,6 +127,7 @@ export class Witness {
       metrics: this.#metrics,
       events: this.#events,
       invite: (query) => invite(config, query),
+      token: () => demandedToken(config),
       source: {
         status: () => this.#status(),
         readiness: () => this.#readiness(),
@@ -140,6 +142,7 @@ export class Witness {
     return new ClusterNode({
       settings: nodeSettings(config, (id) => this.#node.core.guard.lastEpoch(id) > 0),
       mayLetIn: (id) => this.#nodes.mayLetIn(id),
+      countedVoters: () => this.#nodes.voters,
       lastIndex,
       heartbeatInterval: config.heartbeat.interval,
       keepVoice: (founders) => this.#keep({ voice: { counts: true, founders } }),
@@ -201,11 +204,15 @@ export class Witness {
   /** As Proxy.reloaded. */
   reloaded(): void {
     this.#nodes.reloaded();
+    for (const gone of this.#links.follow(this.#config.nodes)) {
+      this.#node.forget(gone);
+      this.#metrics.forgetNode(gone);
+    }
   }
 
   /** As Proxy.objection. */
-  objection(node: NodeId): string | undefined {
-    return this.#nodes.objection(node);
+  objection(node: NodeId, leaves: boolean): string | undefined {
+    return this.#nodes.objection(node, leaves);
   }
 
   async #housekeeping(): Promise<void> {

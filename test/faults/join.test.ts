@@ -103,8 +103,8 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
 
     writeFileSync(secretFile, read(configOf(1)).cluster.secret);
     const told = await joins(...member, ...own, ...postgres);
-    const line = /^ +- (\{.+\})$/m.exec(told)?.[1];
-    expect(told).toContain('on node 1, then on node 2, then on node 3: add this line under nodes:');
+    const line = /'(\{.+\})'$/m.exec(told)?.[1];
+    expect(told).toContain('on node 1, then on node 2, then on node 3:');
 
     for (const node of [1, 2, 3]) {
       const config = read(configOf(node));

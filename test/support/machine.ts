@@ -3,11 +3,18 @@ import { once } from 'node:events';
 import { appendFileSync, chownSync, mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
+import type { Command } from 'commander';
 import pg from 'pg';
+import { backupCommand } from '../../src/cli/backup.ts';
 import { findBinaries, serverEnvironment } from '../../src/cli/dev/binaries.ts';
 import { portProblem } from '../../src/cli/dev/ports.ts';
 import { nodeSettings } from '../../src/cli/dev/postgres-server.ts';
 import { runUser } from '../../src/cli/dev/run-user.ts';
+import { initCommand } from '../../src/cli/init.ts';
+import { joinCommand, replaceCommand } from '../../src/cli/join.ts';
+import { nodesCommand } from '../../src/cli/nodes.ts';
+import type { Print } from '../../src/cli/progress.ts';
+import { restoreCommand } from '../../src/cli/restore.ts';
 import { DataDirectory } from '../../src/cluster/reclone/data-directory.ts';
 import { program } from './cluster.ts';
 import { freePort } from './free-ports.ts';
@@ -18,6 +25,11 @@ import { waitFor } from './wait-for.ts';
 const run = promisify(execFile);
 const HOST = '127.0.0.1';
 const user = runUser();
+/** Commands that tests call often run within the test, which saves the start of a process. */
+const WITHIN: Partial<Record<string, (print: Print) => Command>> = {
+  ...{ init: initCommand, join: joinCommand, replace: replaceCommand, nodes: nodesCommand },
+  ...{ backup: backupCommand, restore: restoreCommand },
+};
 /** The first ports of machines, which may not listen yet. */
 const taken: number[] = [];
 
@@ -78,7 +90,7 @@ export class Machine {
     this.#bin = dirname(initdb);
     this.#installations += 1;
     await shell(this.#command('initdb', '-U postgres --auth=trust -E UTF8 --locale=C --no-sync'));
-    const own = { port: this.port + 3, listen_addresses: HOST, unix_socket_directories: '' };
+    const own = { port: this.port + 3, listen_addresses: HOST, unix_socket_directories: '', fsync: 'off' };
     for (const [name, value] of Object.entries({ ...nodeSettings(major), ...own, ...settings }))
       appendFileSync(join(this.postgresData, 'postgresql.conf'), `${name} = '${value}'\n`);
     await shell(this.control.start);
@@ -108,6 +120,12 @@ export class Machine {
 
   /** Runs a command with this machine's configuration. Gives what it prints, or rejects with it. */
   async pgmm(...words: string[]): Promise<string> {
+    const lines: string[] = [];
+    const command = WITHIN[words[0]]?.((line) => lines.push(line));
+    if (command !== undefined) {
+      await command.parseAsync([...words.slice(1), '--config', this.config], { from: 'user' });
+      return lines.join('\n');
+    }
     try {
       return (await run(process.execPath, [...program(false), ...words, '--config', this.config])).stdout;
     } catch (error) {

@@ -28,7 +28,10 @@ export async function takeBackup(config: Config, directory: string, dryRun: bool
   const { node, cluster } = config;
   const { committed: before, systemIdentifier, archives, bytes } = await examineSource(config);
   if (!archives) print(`archive_mode is off on node ${node}: the backup can be restored to its own end only`);
-  if (dryRun) return print(`would copy about ${megabytes(bytes)} MB from node ${node} to ${directory}`);
+  if (dryRun) {
+    print(`would copy about ${megabytes(bytes)} MB from node ${node} to ${directory}`);
+    return;
+  }
   await mkdir(directory, { recursive: true, mode: 0o700 });
   await writeFile(join(directory, UNFINISHED), '');
   const release = lockDirectory(directory);

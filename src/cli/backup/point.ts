@@ -21,7 +21,10 @@ export async function makePoint(config: Config, name: string, dryRun: boolean, p
   await untilCommitted(config, log.committed);
   const { committed: index, archives } = await examineSource(config);
   if (!archives) throw new Error(`a restore point needs a WAL archive, and archive_mode is off on node ${node}`);
-  if (dryRun) return print(`would name entry ${index} "${name}"`);
+  if (dryRun) {
+    print(`would name entry ${index} "${name}"`);
+    return;
+  }
   // With commit.order relaxed, earlier entries may still be under way.
   await untilCommitted(config, index);
   await inDatabase(config, config.postgres.database, async (client) => {

@@ -1,4 +1,5 @@
 import { stringify } from 'yaml';
+import type { Config } from '../../config/schema.ts';
 import type { NodeAddresses } from './addresses.ts';
 
 /** What a configuration that is written by a command says; everything else keeps its default. */
@@ -12,6 +13,8 @@ export interface WrittenConfig {
   /** The server beside the proxy. */
   readonly postgres: { readonly host: string; readonly port: number; readonly user: string };
   readonly passwordFile: string | undefined;
+  readonly peerTls: object | undefined;
+  readonly adminAccess: Config['admin']['access'];
   /** Entries of `nodes`, this one among them. */
   readonly nodes: readonly object[];
   /** Other settings that must be the same on all nodes. */
@@ -21,6 +24,7 @@ export interface WrittenConfig {
 /** The text of a configuration file, with what an operator has to know of each part. */
 export function configText(config: WrittenConfig): string {
   const { node, cluster, secret, dataDir, databases, own, postgres, passwordFile, nodes, shared = {} } = config;
+  const { peerTls, adminAccess: access } = config;
   const parts: [comment: string, settings: object][] = [
     [
       `pgmm on node ${node} of cluster "${cluster}". config.example.yaml has every other setting, with its default.`,
@@ -35,11 +39,11 @@ export function configText(config: WrittenConfig): string {
     ['Where applications connect, instead of to PostgreSQL.', { listen: { host: '0.0.0.0', port: own.client.port } }],
     [
       'Where the other nodes connect. Keep it behind a firewall.',
-      { peer_listen: { host: '0.0.0.0', port: own.peer.port } },
+      { peer_listen: { host: '0.0.0.0', port: own.peer.port }, ...(peerTls !== undefined && { peer_tls: peerTls }) },
     ],
     [
-      'Status page, health checks and metrics, without a password: keep them behind a firewall, too.',
-      { admin: { host: '0.0.0.0', port: own.admin.port } },
+      'Status page, health checks and metrics. With access: token, other machines need what "pgmm token" prints.',
+      { admin: { host: '0.0.0.0', port: own.admin.port, access } },
     ],
     [
       'The PostgreSQL beside this proxy, and a superuser for its own connections.',
@@ -55,5 +59,4 @@ export function configText(config: WrittenConfig): string {
 const settingsText = (settings: object): string => (Object.keys(settings).length === 0 ? '' : stringify(settings));
 
 /** One entry of `nodes` as it stands in a file of another node. */
-export const nodeLine = (entry: object): string =>
-  stringify([entry], { collectionStyle: 'flow', lineWidth: 0 }).trim().replace(/^\[ ?/, '- ').replace(/ ?\]$/, '');
+export const nodeEntry = (entry: object): string => stringify(entry, { collectionStyle: 'flow', lineWidth: 0 }).trim();

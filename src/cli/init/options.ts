@@ -16,6 +16,10 @@ export interface MachineOptions {
   readonly postgresPort: number;
   readonly postgresUser: string;
   readonly postgresPasswordFile?: string;
+  readonly peerCaFile?: string;
+  readonly peerCertFile?: string;
+  readonly peerKeyFile?: string;
+  readonly certificateName?: string;
   readonly alterSystem?: true;
   readonly dryRun?: true;
 }
@@ -36,6 +40,10 @@ export function addMachineOptions(command: Command): Command {
     .option('--postgres-port <number>', 'and its port', port, postgres.port)
     .option('--postgres-user <role>', 'a superuser', postgres.user)
     .option('--postgres-password-file <file>', 'with its password, if pg_hba.conf asks for one')
+    .option('--peer-ca-file <file>', "for TLS between the nodes: the authority of all nodes' certificates")
+    .option('--peer-cert-file <file>', "this node's certificate")
+    .option('--peer-key-file <file>', 'and its key')
+    .option('--certificate-name <name>', 'the name in that certificate, where it is not --address')
     .option('--alter-system', 'set what PostgreSQL lacks by ALTER SYSTEM')
     .option('--dry-run', 'change nothing, and show what would be written');
 }
@@ -53,6 +61,14 @@ export function postgresOf(options: MachineOptions): PostgresConfig {
     ...{ host, port: postgresPort, user, database: DEFAULTS.postgres.database, ssl: 'disable' },
     ...(file !== undefined && { password: readFileSync(file, 'utf8').replace(/\r?\n$/, '') }),
   };
+}
+
+/** `peer_tls` as the configuration will have it; undefined where no certificate is given. */
+export function peerTlsOf(options: MachineOptions, mode: 'prefer' | 'require'): object | undefined {
+  const files = [options.peerCaFile, options.peerCertFile, options.peerKeyFile].map(absolute);
+  if (files.every((file) => file === undefined)) return undefined;
+  if (files.includes(undefined)) throw new Error('--peer-ca-file, --peer-cert-file and --peer-key-file go together');
+  return { mode, ca_file: files[0], cert_file: files[1], key_file: files[2] };
 }
 
 export const absolute = (path: string | undefined): string | undefined => (path === undefined ? path : resolve(path));

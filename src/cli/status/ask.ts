@@ -11,13 +11,16 @@ export function adminAddress({ admin }: Pick<Config, 'admin'>): string {
 
 /** Rejects with a reason that reads on after the address. */
 export async function askStatus(url: string): Promise<ClusterStatus> {
+  const token = process.env['PGMM_ADMIN_TOKEN'];
+  const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` };
   let response: Response;
   try {
-    response = await fetch(new URL('/status', url), { signal: AbortSignal.timeout(TIMEOUT) });
+    response = await fetch(new URL('/status', url), { headers, signal: AbortSignal.timeout(TIMEOUT) });
   } catch (error) {
     const { message, cause } = error as Error;
     throw new Error(`does not answer: ${cause instanceof Error ? cause.message : message}`, { cause: error });
   }
+  if (response.status === 401) throw new Error('asks for a token: set PGMM_ADMIN_TOKEN to what "pgmm token" prints');
   if (!response.ok) throw new Error(`answers ${response.status}`);
   return (await response.json()) as ClusterStatus;
 }

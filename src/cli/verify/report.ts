@@ -30,6 +30,8 @@ export interface VerifyReport {
   readonly differences: readonly Difference[];
   /** What was left out, and why. */
   readonly notes: readonly string[];
+  /** What to do about the differences, where the servers are known as nodes of a cluster. */
+  readonly cures: readonly string[];
 }
 
 /** For people: one line per difference, its nodes and rows below. */
@@ -49,6 +51,7 @@ export function formatReport(report: VerifyReport): string[] {
       lines.push(`  ${found.join(', ')}: ${row.length > 200 ? `${row.slice(0, 199)}…` : row}`);
     }
   }
+  lines.push(...report.cures.map((cure) => `cure: ${cure}`));
   const count = report.differences.length;
   lines.push(count === 0 ? `the same on ${report.nodes.join(', ')}` : `${count} difference${count === 1 ? '' : 's'}`);
   return lines;

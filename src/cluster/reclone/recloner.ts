@@ -1,5 +1,5 @@
 import { rm } from 'node:fs/promises';
-import { existsSync } from 'node:fs';
+import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -7,7 +7,7 @@ import type { Hopeless } from '../catch-up-troubles.ts';
 import { UnlikeDonor, type CloneClient } from './clone-client.ts';
 import { chooseCopy, type Choice, type CopyMethod, type CopyReceiver, type CopyTarget } from './copy-target.ts';
 
-/** Written by `pgmm reclone` into `data_dir`. */
+/** Written by `pgmm reclone` into `data_dir`: empty, or with the id of the only node that may be the donor. */
 export const REQUEST_FILE = 'reclone-request';
 
 export interface RecloneStatus {
@@ -35,6 +35,8 @@ export interface Donor {
 interface Need {
   readonly asked: boolean;
   readonly reason: string;
+  /** The donor that the operator has chosen. */
+  readonly from?: number;
 }
 
 export interface RecloneOptions {
@@ -166,7 +168,12 @@ export class Recloner {
   /** Why a copy is needed; undefined when it is not. */
   #need(now: number): Need | undefined {
     const { hopeless, others, wait, isMember, directory } = this.#options;
-    if (existsSync(join(directory, REQUEST_FILE))) return { asked: true, reason: ASKED };
+    const request = join(directory, REQUEST_FILE);
+    const size = statSync(request, { throwIfNoEntry: false })?.size;
+    if (size !== undefined) {
+      const from = size === 0 ? 0 : Number(readFileSync(request, 'utf8'));
+      return { asked: true, reason: ASKED, ...(from > 0 && { from }) };
+    }
     const lost = hopeless();
     if (lost === undefined || isMember()) return undefined;
     const nobodyLeft = others.every((node) => lost.gone.has(node));
@@ -186,8 +193,12 @@ export class Recloner {
    * Those that have failed come last; those whose data have writes that no other node has, only where somebody has asked for a copy and there is
    * no other. Then a kind of copy for which it is not too different.
    */
-  #choice({ asked, reason }: Need): Choice | undefined {
-    const donors = this.#options.donors();
+  #choice({ asked, reason, from }: Need): Choice | undefined {
+    const donors = this.#options.donors().filter(({ node }) => from === undefined || node === from);
+    if (from !== undefined && donors.length === 0) {
+      this.#hold(`${reason} from node ${from}, which is no member that can be reached`);
+      return undefined;
+    }
     const clean = donors.filter(({ bypassed }) => !bypassed);
     const usable = clean.length > 0 || !asked ? clean : donors;
     if (usable.length === 0) {

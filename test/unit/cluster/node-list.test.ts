@@ -2,30 +2,34 @@ import { pino } from 'pino';
 import { beforeEach, describe, expect, it } from 'vitest';
 import type { Beat } from '../../../src/cluster/messages.ts';
 import { NodeList } from '../../../src/cluster/node-list.ts';
-import { nodeId, type NodeId } from '../../../src/runtime/ids.ts';
+import { logIndex, nodeId, type NodeId } from '../../../src/runtime/ids.ts';
 
 const [one, two, three, four, five] = [1, 2, 3, 4, 5].map(nodeId);
 
 describe('the list of nodes', () => {
   let configured: NodeId[];
   /** What others say in their heartbeats. */
-  let said: Map<NodeId, Pick<Beat, 'nodes' | 'votes'>>;
+  let said: Map<NodeId, Pick<Beat, 'nodes' | 'votes' | 'voters' | 'decided'>>;
   let voters: readonly NodeId[];
   let observers: readonly NodeId[];
   let list: NodeList;
   let hasData: boolean;
+  let excluded: NodeId[];
 
   beforeEach(() => {
     configured = [one, two, three];
     said = new Map([two, three].map((node) => [node, { nodes: '1 2 3', votes: true }]));
     [voters, observers] = [configured, []];
     hasData = true;
+    excluded = [];
     list = new NodeList({
       ...{ self: one, voters, log: pino({ level: 'silent' }), connect: () => undefined },
       configured: () => configured,
       heardOf: (node) => said.get(node) as Beat | undefined,
       isUp: (node) => said.has(node),
       hasArrived: () => hasData,
+      isExcluded: (node) => excluded.includes(node),
+      decided: () => 10,
       raft: { changeVoters: (now, next) => ([voters, observers] = [now, next]) },
     });
   });
@@ -34,6 +38,42 @@ describe('the list of nodes', () => {
     configured = [...configured, node];
     list.reloaded();
   }
+
+  const agreeing = { nodes: '1 2 3', voters: '1 2 3', votes: true, decided: logIndex(10) };
+
+  it('lets a stopped node go, and the next one only when all have done so', () => {
+    said.set(two, agreeing);
+    expect(list.objection(three, true)).toContain('node 3 still runs');
+    said.delete(three);
+    excluded = [two];
+    expect(list.objection(three, true)).toContain('node 2 is no member');
+    excluded = [three];
+    expect(list.objection(three, true)).toBeUndefined();
+    configured = [one, two];
+    list.reloaded();
+    expect([voters, observers]).toEqual([[one, two], []]);
+    expect(list.objection(four)).toContain('node 2 has other nodes');
+  });
+
+  it.each([
+    ["can't be reached", undefined],
+    ['is of an earlier version', { nodes: '1 2 3' }],
+    ['is in the middle of another change', { ...agreeing, voters: '2 3' }],
+    ['does not count yet', { ...agreeing, votes: false }],
+    ['has yet to get entry 10', { ...agreeing, decided: logIndex(9) }],
+  ])('keeps a node while another one %s', (reason, beat) => {
+    said = new Map(beat === undefined ? [] : [[two, beat]]);
+    expect(list.objection(three, true)).toContain(`node 2 ${reason}`);
+  });
+
+  it('lets a new node go that never came', () => {
+    add(four);
+    for (const node of [two, three]) said.set(node, agreeing);
+    expect(list.objection(four, true)).toBeUndefined();
+    configured = [one, two, three];
+    list.reloaded();
+    expect([voters, observers]).toEqual([[one, two, three], []]);
+  });
 
   it('takes a new node for a voter when all know it, its own voice counts and it has its data', () => {
     expect(list.objection(four)).toBeUndefined();

@@ -42,7 +42,7 @@ describe('changes of the configuration', () => {
   it('tell nodes apart by id, not by their places in the list', () => {
     expect(told(configured(), configured({ nodes: NODES.toReversed() }))).toEqual({});
     const moved = [NODES[0], { id: 2, peer: { host: 'c', port: 1 } }];
-    expect(told(configured(), configured({ nodes: moved }))).toEqual({ 'nodes[2].peer.host': 'restart' });
+    expect(told(configured(), configured({ nodes: moved }))).toEqual({ 'nodes[2].peer.host': 'reload' });
     const more = [...NODES, { id: 3, peer: { host: 'c', port: 1 } }];
     expect(told(configured(), configured({ nodes: more }))).toEqual({ 'nodes[3]': 'restart' });
     expect(changesBetween(configured(), configured({ nodes: more }))).toMatchObject([{ adds: 3 }]);

@@ -1,0 +1,30 @@
+import { createHash, createHmac, timingSafeEqual } from 'node:crypto';
+import type { IncomingMessage } from 'node:http';
+import type { Config } from '../config/schema.ts';
+
+/** Follows from the cluster's secret, so it is the same on all nodes and needs no file. It opens nothing else. */
+export const adminToken = (secret: string): string =>
+  createHmac('sha256', secret).update('pgmm admin token').digest('hex');
+
+/** What this node asks of other machines; undefined where its admin port is open. */
+export const demandedToken = ({ admin, cluster }: Config): string | undefined =>
+  admin.access === 'token' ? adminToken(cluster.secret) : undefined;
+
+const LOOPBACK = ['127.0.0.1', '::ffff:127.0.0.1', '::1'];
+const digest = (text: string): Buffer => createHash('sha256').update(text).digest();
+
+/** Whether a request comes from this machine, or has the token: as a bearer token, or as a browser's password. */
+export function isAuthorized({ socket, headers }: IncomingMessage, token: string): boolean {
+  const { remoteAddress, localAddress } = socket;
+  if (remoteAddress !== undefined && [localAddress, ...LOOPBACK].includes(remoteAddress)) return true;
+  const found = /^(bearer|basic) +(\S+)$/i.exec(headers.authorization ?? '');
+  if (found === null) return false;
+  const [, scheme, value] = found;
+  const isBearer = scheme.toLowerCase() === 'bearer';
+  const given = isBearer
+    ? value
+    : Buffer.from(value, 'base64')
+        .toString()
+        .replace(/^[^:]*:/, '');
+  return timingSafeEqual(digest(given), digest(token));
+}

@@ -1,0 +1,82 @@
+import { randomBytes } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { acceptInvitation, askToJoin, type Invitation, type SignedInvitation } from '../../admin/invitation.ts';
+import { DEFAULTS } from '../../config/defaults.ts';
+import type { NodeConfig } from '../../config/schema.ts';
+import { nodeId } from '../../runtime/ids.ts';
+import { addressesOf, ownAddress } from '../init/addresses.ts';
+import { configText } from '../init/config-text.ts';
+import { absolute, peerTlsOf, postgresOf, type MachineOptions } from '../init/options.ts';
+
+export interface JoinOptions extends MachineOptions {
+  readonly member?: string;
+  readonly secretFile?: string;
+  readonly node?: string;
+}
+
+const TIMEOUT = 5000;
+
+/** The configuration of this machine, from what a member knows. `replaces`: it takes the id of one of the nodes. */
+export async function joiningConfig(options: JoinOptions, replaces: boolean): Promise<string> {
+  const { member, secretFile, certificateName } = options;
+  if (member === undefined || secretFile === undefined)
+    throw new Error(`${options.config} is not there yet: --member and --secret-file are needed to write it`);
+  const secret = readFileSync(secretFile, 'utf8').trim();
+  const invitation = await fetchInvitation(member, secret);
+  const { cluster, nodes, databases, advisoryLocks, stride, adminAccess = 'open' } = invitation;
+  const id = nodeId(replaces ? formerId(invitation, options) : newId(invitation, options));
+  const peerTls = peerTlsOf(options, invitation.peerTls ?? 'prefer');
+  if (peerTls === undefined && invitation.peerTls === 'require')
+    throw new Error(
+      `cluster "${cluster}" requires peer_tls: give --peer-ca-file, --peer-cert-file and --peer-key-file`,
+    );
+  const host = options.address ?? ownAddress();
+  const own = addressesOf(host, options.port);
+  const { host: server, port, user } = postgresOf(options);
+  const self = { id, peer: own.peer, postgres: { host, port }, client: own.client, witness: false, certificateName };
+  return configText({
+    ...{ node: id, cluster, secret, dataDir: options.dataDir, own, databases, peerTls, adminAccess },
+    postgres: { host: server, port, user },
+    passwordFile: absolute(options.postgresPasswordFile),
+    nodes: [...nodes.filter((one) => one.id !== id), self].map(entryInFile),
+    shared: {
+      ...(advisoryLocks !== DEFAULTS.advisory_locks && { advisory_locks: advisoryLocks }),
+      ...(stride !== DEFAULTS.sequences.stride && { sequences: { stride } }),
+    },
+  });
+}
+
+/** A node as it stands under `nodes`. */
+export const entryInFile = ({ witness, certificateName, ...one }: NodeConfig): object => ({
+  ...{ ...one, ...(witness && { witness }) },
+  ...(certificateName !== undefined && { certificate_name: certificateName }),
+});
+
+function newId({ nodes, cluster }: Invitation, { node }: JoinOptions): number {
+  const id = node === undefined ? Math.max(...nodes.map((one) => one.id)) + 1 : Number(node);
+  if (nodes.some((one) => one.id === id)) throw new Error(`there is a node ${id} in cluster "${cluster}" already`);
+  return id;
+}
+
+function formerId({ nodes, hasReferee }: Invitation, { node, config }: JoinOptions): number {
+  const ids: number[] = nodes.filter(({ witness }) => !witness).map(({ id }) => id);
+  if (!ids.includes(Number(node))) throw new Error(`--node: expected the node to replace, one of ${ids.join(', ')}`);
+  if (hasReferee === true)
+    throw new Error(`the settings under referee are not handed out: write ${config} after that of the other node`);
+  if (nodes.length < 3)
+    throw new Error('the other nodes are no majority that could let it in: use "pgmm nodes remove" and "pgmm join"');
+  return Number(node);
+}
+
+async function fetchInvitation(member: string, secret: string): Promise<Invitation> {
+  const nonce = randomBytes(16).toString('hex');
+  const url = new URL(`/invitation?${askToJoin(secret, nonce)}`, member);
+  const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT) }).catch((error: unknown) => {
+    const { message, cause } = error as Error;
+    throw new Error(`${member} does not answer: ${cause instanceof Error ? cause.message : message}`, { cause: error });
+  });
+  if (response.status === 403) throw new Error(`${member} belongs to a cluster with another secret`);
+  if (response.status === 404) throw new Error(`${member} is of an earlier version, which can't be asked`);
+  if (!response.ok) throw new Error(`${member} answers ${response.status}`);
+  return acceptInvitation(secret, nonce, (await response.json()) as SignedInvitation);
+}

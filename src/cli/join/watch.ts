@@ -1,0 +1,50 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { ClusterStatus } from '../../admin/status.ts';
+import { REQUEST_FILE } from '../../cluster/reclone/recloner.ts';
+import type { Config } from '../../config/schema.ts';
+import { lockHolder } from '../../runtime/directory-lock.ts';
+import { ByteProgress, timeLeft, type Print } from '../progress.ts';
+import { askOwnStatus } from '../status/ask.ts';
+
+/** Milliseconds between looks at how far the copy is. */
+const LOOK_EVERY = 1000;
+
+/** Until the node is a member with the copy that was asked for. Its proxy is silent while it puts that in place. */
+export async function watchCopy(config: Config, print: Print): Promise<void> {
+  const progress = new ByteProgress('copy of the data', print);
+  let told = '';
+  for (;;) {
+    const isAsked = existsSync(join(config.dataDir, REQUEST_FILE));
+    const status = await askOwnStatus(config).catch((error: unknown) => {
+      if (lockHolder(config.dataDir) === undefined) throw error;
+      return undefined;
+    });
+    if (!isAsked && status?.reclone === null) {
+      const { node, writable, maintenance, reasons } = status;
+      if (writable) {
+        print(`node ${node} is a member, and takes writes`);
+        return;
+      }
+      if (typeof maintenance === 'string' && reasons.length === 1) {
+        print(`node ${node} is a member, and takes writes after "pgmm maintenance off"`);
+        return;
+      }
+    }
+    if (status?.reclone?.state === 'copying') progress.update(status.reclone.bytes, status.reclone.total);
+    else {
+      const now = status === undefined ? 'the proxy does not answer yet' : describe(status);
+      if (now !== told) print(now);
+      told = now;
+    }
+    await sleep(LOOK_EVERY);
+  }
+}
+
+function describe({ reasons, reclone, catchUp }: ClusterStatus): string {
+  if (reclone !== null)
+    return `copy of the data: ${reclone.state}${reclone.problem === null ? '' : `: ${reclone.problem}`}`;
+  if (catchUp === null) return reasons.join('; ') || 'the copy has yet to begin';
+  return `catching up: ${catchUp.remaining} entries of the log to go${timeLeft(catchUp.secondsLeft)}`;
+}

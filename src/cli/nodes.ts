@@ -1,0 +1,114 @@
+import { readFileSync } from 'node:fs';
+import { Command, InvalidArgumentError } from 'commander';
+import { isMap, parse, type Document, type YAMLSeq } from 'yaml';
+import { changesBetween } from '../config/changes.ts';
+import { loadConfig, parseConfig } from '../config/load.ts';
+import type { Config } from '../config/schema.ts';
+import { nodeId, type NodeId } from '../runtime/ids.ts';
+import { editedConfig, rewriteConfig } from './config-file.ts';
+import { FatalProbeError, poll } from './dev/poll.ts';
+import type { Print } from './progress.ts';
+import { askToReload } from './reload.ts';
+
+interface Options {
+  readonly config: string;
+  readonly wait: number;
+  readonly replace?: true;
+  readonly dryRun?: true;
+}
+
+/** An entry of `nodes` as in a file. The configuration's own rules judge all but its id. */
+interface Entry {
+  readonly id: NodeId;
+}
+
+/** `pgmm nodes add|remove`: changes `nodes` in this node's file and in its running proxy. */
+export function nodesCommand(print: Print = console.log): Command {
+  const add = new Command('add')
+    .description('let a new node in')
+    .argument('<entry>', 'its entry under nodes, as "pgmm join" shows it', parseEntry)
+    .option('--replace', 'the node is known already, and has other addresses now')
+    .action((entry: Entry, options: Options) => change(entry.id, entry, options, print));
+  const remove = new Command('remove')
+    .description('go on for good without a node whose proxy is stopped')
+    .argument('<id>', 'its id', (text) => nodeId(wholeNumber(text)))
+    .action((id: NodeId, options: Options) => change(id, undefined, options, print));
+  const nodes = new Command('nodes').description('change the list of nodes while writes go on; on each node in turn');
+  for (const command of [add, remove])
+    nodes.addCommand(
+      command
+        .requiredOption('--config <file>', 'the configuration file to change')
+        .option('--wait <seconds>', 'how long the other nodes may take to be ready for it', wholeNumber, 15)
+        .option('--dry-run', 'only say whether it can be done'),
+    );
+  return nodes;
+}
+
+async function change(id: NodeId, entry: Entry | undefined, options: Options, print: Print): Promise<void> {
+  const { config: file, replace, dryRun } = options;
+  const config = loadConfig(file);
+  if (id === config.node) throw new Error(`${file} is that of node ${id} itself: run this on each other node`);
+  const before = readFileSync(file, 'utf8');
+  const text = editedConfig(file, (document) => setEntry(document, id, entry));
+  const next = parseConfig(text, file);
+  const differs = changesBetween(config, next).length > 0;
+  const isMoved = differs && next.nodes.length === config.nodes.length;
+  if (isMoved && !replace) throw new Error(`${file} has another entry for node ${id}: --replace overwrites it`);
+  // Asked before the file changes, since a proxy that restarts goes by its file without asking.
+  if (differs && !isMoved) await untilAgreed(config, id, entry === undefined, options.wait, print);
+  const ids = next.nodes.map((one) => one.id).join(', ');
+  if (dryRun) {
+    print(`node ${config.node} would go on with nodes ${ids}`);
+    return;
+  }
+  if (differs) await rewriteConfig(file, text);
+  const { applied, afterRestart, problems } = await askToReload(config.dataDir, { dryRun: false });
+  if (problems.length > 0) {
+    await rewriteConfig(file, before);
+    throw new Error(`nothing was changed:\n${problems.join('\n')}`);
+  }
+  for (const setting of applied) print(`applied: ${setting}`);
+  for (const setting of afterRestart) print(`takes a restart of the proxy: ${setting}`);
+  print(`node ${config.node} goes on with nodes ${ids}`);
+  if (next.nodes.length === 2 && next.referee === undefined)
+    print('attention: two nodes write only while both are there');
+}
+
+async function untilAgreed(
+  config: Config,
+  node: NodeId,
+  leaves: boolean,
+  seconds: number,
+  print: Print,
+): Promise<void> {
+  let told: string | undefined;
+  const isAgreed = async (): Promise<boolean> => {
+    const { objection } = await askToReload(config.dataDir, { dryRun: true, about: { node, leaves } });
+    if (objection === undefined)
+      throw new FatalProbeError(`the proxy of node ${config.node} is of an earlier version: restart it`);
+    if (objection === null) return true;
+    if (objection !== told) print(`waiting: ${objection}`);
+    told = objection;
+    return false;
+  };
+  const patience = { timeoutMs: seconds * 1000, everyMs: 200, describe: (): string | undefined => told };
+  await poll(`${leaves ? 'removing' : 'adding'} node ${node}`, isAgreed, patience);
+}
+
+function setEntry(document: Document, id: NodeId, entry: Entry | undefined): void {
+  const { items } = document.get('nodes') as YAMLSeq;
+  const at = items.findIndex((item) => isMap(item) && item.get('id') === id);
+  const entries = entry === undefined ? [] : [document.createNode(entry, { flow: true })];
+  items.splice(at === -1 ? items.length : at, 1, ...entries);
+}
+
+function parseEntry(text: string): Entry {
+  const entry = parse(text) as Partial<Entry> | null;
+  if (Number.isInteger(entry?.id)) return entry as Entry;
+  throw new InvalidArgumentError('expected an entry such as { id: 4, peer: { host: 10.0.0.4, port: 6433 } }.');
+}
+
+function wholeNumber(text: string): number {
+  if (/^\d{1,6}$/.test(text)) return Number(text);
+  throw new InvalidArgumentError('expected a whole number.');
+}

@@ -1,0 +1,125 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import { get } from 'node:http';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { loadConfig } from '../../src/config/load.ts';
+import { TestAuthority } from '../support/certificates.ts';
+import { Inserters } from '../support/inserters.ts';
+import { Machine, startAll } from '../support/machine.ts';
+import { installedBin } from '../support/postgres.ts';
+import { waitFor } from '../support/wait-for.ts';
+
+const DIRECT = { direct: true };
+
+/** Copies are logical ones, for which the donor needs pg_dump: npm's PostgreSQL has none. */
+describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, while a client writes', () => {
+  let one: Machine, two: Machine, three: Machine, spare: Machine;
+  let authority: TestAuthority;
+  let member: string[];
+  let load: Inserters;
+
+  async function certificate({ port }: Machine): Promise<string[]> {
+    const name = `node${port}.test`;
+    const { cert, key } = await authority.issue(name);
+    return [
+      '--peer-ca-file',
+      authority.file,
+      '--peer-cert-file',
+      cert,
+      '--peer-key-file',
+      key,
+      '--certificate-name',
+      name,
+    ];
+  }
+
+  /** Does what the command says. */
+  async function enter(machine: Machine, others: readonly Machine[], ...words: string[]): Promise<void> {
+    const told = await machine.pgmm(...words, ...member, ...machine.options, ...(await certificate(machine)));
+    const [, command, entry] = /pgmm (nodes add.*) --config FILE '(.+)'/.exec(told) ?? [];
+    for (const other of others) expect(await other.pgmm(...command.split(' '), entry)).not.toContain('restart');
+    await startAll([machine]);
+    expect(await machine.pgmm(words[0])).toContain('is a member, and takes writes');
+    await load.advance(5);
+  }
+
+  beforeAll(async () => {
+    [one, two, three, spare] = await Promise.all([1, 2, 3, 4].map(() => Machine.create()));
+    await Promise.all([one, two, three, spare].map((machine) => machine.install(installedBin)));
+    authority = await TestAuthority.create(one.dir);
+    await one.values('CREATE TABLE t (id serial PRIMARY KEY)', DIRECT);
+    await one.pgmm('init', ...one.options, ...(await certificate(one)));
+    writeFileSync(join(one.dir, 'secret'), loadConfig(one.config).cluster.secret);
+    member = ['--member', one.admin, '--secret-file', join(one.dir, 'secret')];
+    await startAll([one]);
+    load = new Inserters([one]);
+  });
+  afterAll(() => Promise.all([one, two, three, spare].map((machine) => machine.remove())));
+
+  it('asks other machines for the token, but not for health checks', async () => {
+    const token = (await one.pgmm('token')).trim();
+    const answer = (path: string, authorization = ''): Promise<number | undefined> =>
+      new Promise((resolve, reject) => {
+        const options = { localAddress: '127.0.0.2', headers: { authorization }, agent: false };
+        get(one.admin + path, options, (response) => resolve(response.resume().statusCode)).on('error', reject);
+      });
+    for (const path of ['/', '/status', '/metrics']) {
+      const shown = ['', 'Bearer wrong', `Bearer ${token}`, `Basic ${btoa(`anyone:${token}`)}`];
+      expect(await Promise.all(shown.map((header) => answer(path, header)))).toEqual([401, 401, 200, 200]);
+    }
+    expect(await answer('/readyz')).toBe(200);
+  });
+
+  it('grows by join', async () => {
+    await expect(two.pgmm('join', ...member, ...two.options)).rejects.toThrow('requires peer_tls');
+    await enter(two, [one], 'join');
+    await enter(three, [one, two], 'join');
+  });
+
+  it('takes another machine in the place of one that died', async () => {
+    await three.values('INSERT INTO t DEFAULT VALUES');
+    await three.stopProxy('SIGKILL');
+    await enter(spare, [one, two], 'replace', '--node', '3');
+    await spare.values('INSERT INTO t DEFAULT VALUES');
+  });
+
+  it('takes the newest PostgreSQL in the place of the oldest', async () => {
+    await spare.stopProxy();
+    await spare.install();
+    await spare.pgmm('replace');
+    await startAll([spare]);
+    await spare.values('INSERT INTO t DEFAULT VALUES');
+    await load.stop();
+    expect(await one.pgmm('verify')).toContain('the same on');
+    expect(await spare.values('SELECT count(*)::int FROM t')).toEqual([load.ids.length + 3]);
+  });
+
+  it('goes on without its first node, which becomes an ordinary server', async () => {
+    load = new Inserters([two]);
+    await load.advance(5);
+    const before = readFileSync(two.config, 'utf8');
+    await expect(two.pgmm('nodes', 'remove', '1', '--wait', '0')).rejects.toThrow('node 1 still runs');
+    await one.stopProxy();
+    expect(await two.pgmm('nodes', 'remove', '1', '--dry-run')).toContain('would go on with nodes 2, 3');
+    expect(readFileSync(two.config, 'utf8')).toBe(before);
+    for (const machine of [two, two, spare])
+      expect(await machine.pgmm('nodes', 'remove', '1')).toContain('goes on with nodes 2, 3');
+    expect(await (await fetch(`${two.admin}/metrics`)).text()).not.toContain('node="1"');
+
+    await one.startProxy();
+    await waitFor('it is refused', () => one.log.includes('node 1 is not one of nodes'));
+    await one.stopProxy('SIGKILL');
+    await load.advance(5);
+    await load.stop();
+    await one.pgmm('leave', '--removed');
+    expect(await one.values("SELECT nextval('t_id_seq') > max(id) FROM t", DIRECT)).toEqual([true]);
+  });
+
+  it('counts the votes of those that stay only', async () => {
+    await two.stopProxy('SIGKILL');
+    await spare.pgmm('nodes', 'remove', '2');
+    await spare.ready();
+    expect(await spare.values('INSERT INTO t VALUES (0) RETURNING id')).toEqual([0]);
+    expect(await spare.values('SELECT id FROM t')).toEqual(expect.arrayContaining(load.ids));
+  });
+});
