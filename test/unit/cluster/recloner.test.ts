@@ -123,6 +123,16 @@ describe('when a copy is made', () => {
     expect(asked).toEqual([THREE]);
   });
 
+  it('is of the donor that was asked for, and of no other', async () => {
+    writeFileSync(join(root, REQUEST_FILE), '2');
+    const donors = [{ node: THREE, committed: STANDS_AT, bypassed: false }];
+    start({ donors: () => donors });
+    await held('from node 2, which is no member');
+    donors.push({ node: TWO, committed: STANDS_AT, bypassed: true });
+    await isAsked(TWO);
+    expect(asked).toEqual([TWO]);
+  });
+
   it('keeps what comes after it in the histories of the others, until it is in place or has failed', async () => {
     let answer: (() => void) | undefined;
     const client: CloneClient = new CloneClient((to, message) => {
