@@ -26,17 +26,18 @@ BEGIN
         WHERE c.oid = t.oid AND c.relkind IN ('r', 'p', 'f', 'm') OFFSET 0
       ) r
     )
-    SELECT jsonb_agg(jsonb_build_array(m.kind, t.nspname, t.relname, m.name)) FROM touched t, LATERAL (
-      SELECT 'index' AS kind, c.relname AS name FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+    SELECT jsonb_agg(jsonb_build_array(m.kind, t.nspname, t.relname, m.name, m.not_null)) FROM touched t, LATERAL (
+      SELECT 'index' AS kind, c.relname AS name, false AS not_null FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
       WHERE i.indrelid = t.oid AND ${madeByOwn('c.xmin')}
       UNION ALL
-      SELECT 'constraint', k.conname FROM pg_constraint k WHERE k.conrelid = t.oid AND ${madeByOwn('k.xmin')}
+      SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k
+      WHERE k.conrelid = t.oid AND ${madeByOwn('k.xmin')}
       UNION ALL
-      SELECT 'sequence', c.relname FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+      SELECT 'sequence', c.relname, false FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
       WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid AND d.refobjsubid > 0
         AND c.relkind = 'S' AND ${madeByOwn('c.xmin')}
       UNION ALL
-      SELECT 'statistics', s.stxname FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND ${madeByOwn('s.xmin')}
+      SELECT 'statistics', s.stxname, false FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND ${madeByOwn('s.xmin')}
       OFFSET 0
     ) m
   );
@@ -79,7 +80,11 @@ DECLARE
 BEGIN
   -- Indexes before constraints.
   FOR made IN
-    SELECT m ->> 0 AS kind, m ->> 1 AS schema, m ->> 2 AS relation, (m ->> 3)::name AS name FROM jsonb_array_elements(names) m ORDER BY m ->> 0 DESC
+    SELECT m ->> 0 AS kind, m ->> 1 AS schema, m ->> 2 AS relation, (m ->> 3)::name AS name
+    FROM jsonb_array_elements(names) m
+    -- NOT NULL has a name from PostgreSQL 18 on, and the origin may be newer than this server.
+    WHERE (m ->> 4)::boolean IS NOT TRUE OR current_setting('server_version_num')::integer >= 180000
+    ORDER BY m ->> 0 DESC
   LOOP
     owner := to_regclass(format('%I.%I', made.schema, made.relation));
     CONTINUE WHEN CASE made.kind
