@@ -4,6 +4,8 @@ import { isMap, parse, type Document, type YAMLSeq } from 'yaml';
 import { changesBetween } from '../config/changes.ts';
 import { loadConfig, parseConfig } from '../config/load.ts';
 import type { Config } from '../config/schema.ts';
+import type { ReloadAnswer } from '../proxy/reload.ts';
+import { lockHolder } from '../runtime/directory-lock.ts';
 import { nodeId, type NodeId } from '../runtime/ids.ts';
 import { editedConfig, rewriteConfig } from './config-file.ts';
 import { FatalProbeError, poll } from './dev/poll.ts';
@@ -21,6 +23,9 @@ interface Options {
 interface Entry {
   readonly id: NodeId;
 }
+
+/** Milliseconds between two questions to the proxy. */
+const ASK_EVERY = 200;
 
 /** `pgmm nodes add|remove`: changes `nodes` in this node's file and in its running proxy. */
 export function nodesCommand(print: Print = console.log): Command {
@@ -48,6 +53,8 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
   const { config: file, replace, dryRun } = options;
   const config = loadConfig(file);
   if (id === config.node) throw new Error(`${file} is that of node ${id} itself: run this on each other node`);
+  if (lockHolder(config.dataDir) === undefined)
+    throw new Error(`the proxy of node ${config.node} has to run: it knows whether the other nodes are ready`);
   const before = readFileSync(file, 'utf8');
   const text = editedConfig(file, (document) => setEntry(document, id, entry));
   const next = parseConfig(text, file);
@@ -61,17 +68,34 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
     print(`node ${config.node} would go on with nodes ${ids}`);
     return;
   }
-  if (differs) await rewriteConfig(file, text);
-  const { applied, afterRestart, problems } = await askToReload(config.dataDir, { dryRun: false });
-  if (problems.length > 0) {
-    await rewriteConfig(file, before);
-    throw new Error(`nothing was changed:\n${problems.join('\n')}`);
-  }
+  // Another node may have made the same change since this proxy agreed, which it has to catch up with first.
+  const { applied, afterRestart } = await poll(
+    `${file} is applied`,
+    () => apply(config, file, before, differs ? text : undefined),
+    {
+      timeoutMs: options.wait * 1000,
+      everyMs: ASK_EVERY,
+    },
+  );
   for (const setting of applied) print(`applied: ${setting}`);
   for (const setting of afterRestart) print(`takes a restart of the proxy: ${setting}`);
   print(`node ${config.node} goes on with nodes ${ids}`);
   if (next.nodes.length === 2 && next.referee === undefined)
     print('attention: two nodes write only while both are there');
+}
+
+/** Reloads the file, with a new text if there is one. Where the proxy refuses that, the former text is put back. */
+async function apply(
+  { dataDir }: Config,
+  file: string,
+  before: string,
+  text: string | undefined,
+): Promise<ReloadAnswer> {
+  if (text !== undefined) await rewriteConfig(file, text);
+  const answer = await askToReload(dataDir, { dryRun: false });
+  if (answer.problems.length === 0) return answer;
+  if (text !== undefined) await rewriteConfig(file, before);
+  throw new Error(answer.problems.join('; '));
 }
 
 async function untilAgreed(
@@ -91,7 +115,7 @@ async function untilAgreed(
     told = objection;
     return false;
   };
-  const patience = { timeoutMs: seconds * 1000, everyMs: 200, describe: (): string | undefined => told };
+  const patience = { timeoutMs: seconds * 1000, everyMs: ASK_EVERY, describe: (): string | undefined => told };
   await poll(`${leaves ? 'removing' : 'adding'} node ${node}`, isAgreed, patience);
 }
 
