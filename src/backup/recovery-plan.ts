@@ -55,12 +55,17 @@ export function indexOfPoint(events: Iterable<WalEvent>, name: string): number {
 /** The entry before the first one that was decided later than `time`. */
 export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
   let found = Infinity;
+  let highest = 0;
+  let isCovered = false;
   for (const event of events) {
     if (event.kind !== 'entry' && event.kind !== 'point') continue;
-    if (event.time > time) found = Math.min(found, event.kind === 'entry' ? event.index - 1 : event.index);
+    // A later restore point proves that the WAL reaches that time, also where nothing was written since.
+    isCovered ||= event.time > time;
+    highest = Math.max(highest, event.index);
+    if (event.kind === 'entry' && event.time > time) found = Math.min(found, event.index - 1);
     if (event.index > found + OVERTAKING) break;
   }
-  if (found === Infinity)
+  if (!isCovered)
     throw new Error(`the WAL has nothing later than ${time.toISOString()}: leave out --to-time to restore all of it`);
-  return found;
+  return Math.min(found, highest);
 }

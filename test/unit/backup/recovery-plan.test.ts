@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { planRecovery } from '../../../src/backup/recovery-plan.ts';
+import { indexAtTime, planRecovery } from '../../../src/backup/recovery-plan.ts';
 import type { WalCommit, WalEvent } from '../../../src/backup/wal-events.ts';
 import { lsn } from '../../../src/runtime/ids.ts';
 
@@ -38,5 +38,13 @@ describe('the plan of a recovery', () => {
     expect(() => planRecovery(events, BACKUP, 11)).toThrow('the WAL ends at entry 10');
     expect(() => planRecovery(events, BACKUP, 6)).toThrow('holds commits behind entry 6');
     expect(() => planRecovery(events.slice(1), BACKUP, 4)).toThrow('holds commits behind entry 4');
+  });
+});
+
+describe('the entry at a time', () => {
+  it('is the last one where only a restore point is later, and unknown where nothing is', () => {
+    const events: WalEvent[] = [entry(11, 200), { kind: 'point', name: 'p', index: 10, time: new Date(9) }, end()];
+    expect(indexAtTime(events, new Date(5))).toBe(11);
+    expect(() => indexAtTime(events, new Date(10))).toThrow('nothing later');
   });
 });
