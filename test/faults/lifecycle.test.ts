@@ -48,6 +48,10 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     await Promise.all([one, two, three, spare].map((machine) => machine.install(installedBin)));
     authority = await TestAuthority.create(one.dir);
     await one.values('CREATE TABLE t (id serial PRIMARY KEY)', DIRECT);
+    // Versions of PostgreSQL name the parts of such a foreign key differently, which verify must not take amiss.
+    await one.values('CREATE TABLE p (n int PRIMARY KEY) PARTITION BY LIST (n)', DIRECT);
+    await one.values('CREATE TABLE p1 PARTITION OF p DEFAULT', DIRECT);
+    await one.values('CREATE TABLE f (n int REFERENCES p)', DIRECT);
     await one.pgmm('init', ...one.options, ...(await certificate(one)));
     writeFileSync(join(one.dir, 'secret'), loadConfig(one.config).cluster.secret);
     member = ['--member', one.admin, '--secret-file', join(one.dir, 'secret')];
@@ -89,6 +93,8 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     await spare.pgmm('replace');
     await startAll([spare]);
     await spare.values('INSERT INTO t DEFAULT VALUES');
+    // The newest gives NOT NULL a name, which the others know nothing of.
+    await spare.values('CREATE TABLE u (n int NOT NULL)');
     await load.stop();
     expect(await one.pgmm('verify')).toContain('the same on');
     expect(await spare.values('SELECT count(*)::int FROM t')).toEqual([load.ids.length + 3]);
