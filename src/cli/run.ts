@@ -12,6 +12,7 @@ import { Proxy } from '../proxy/proxy.ts';
 import { Reloader } from '../proxy/reload.ts';
 import { Witness } from '../proxy/witness.ts';
 import { checkKeepalive } from './check/machine.ts';
+import { refuseUnfinishedRestore } from './restore/note.ts';
 
 /**
  * Milliseconds that a stop takes at the most. Whoever supervises a proxy kills it when it takes long, `pgmm dev` after ten seconds; and what is left then is found as after a
@@ -68,14 +69,18 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
   };
   const keepalive = checkKeepalive();
   if (keepalive.status !== 'ok') log.warn(`keepalive: ${keepalive.found}. ${keepalive.cure}`);
+  const { host, access } = config.admin;
+  if (access === 'open' && !/^(127\.|::1$|localhost$)/.test(host))
+    log.warn(`whoever reaches admin.host ${host} can read status and metrics: set admin.access to token`);
   try {
     const reloader = new Reloader({
       ...{ file, config, log, reloaded: () => proxy?.reloaded() },
-      objection: (node) => (proxy === undefined ? 'the proxy has yet to start' : proxy.objection(node)),
+      objection: (node, leaves) => (proxy === undefined ? 'the proxy has yet to start' : proxy.objection(node, leaves)),
     });
     process.on('SIGHUP', () => void reloader.onSignal());
     process.once('exit', lockDirectory(config.dataDir, { reloads: true }));
     process.on('SIGTERM', stop).on('SIGINT', stop);
+    refuseUnfinishedRestore(config.dataDir);
     if (!isWitness(config)) await examineAccess(config, log);
     for (;;) {
       await installCopy(config, log).catch((error: unknown) => {
