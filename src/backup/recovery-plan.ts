@@ -42,7 +42,12 @@ export function planRecovery(
   if (wanted === undefined && consistent === undefined) throw new Error('the backup lacks the end of its own WAL');
   if (last < before || consistent === undefined || target <= consistent)
     throw new Error(`the backup holds commits behind entry ${last}: take an older one, or an entry after ${after}`);
-  const toCommit = recent.filter(({ previous }) => previous >= target).map(({ gid }) => gid);
+  const overtaken = recent.filter(({ previous }) => previous >= target);
+  if (overtaken.some(({ held }) => held === true))
+    throw new Error(
+      `on this node a later entry has overtaken a held transaction up to entry ${last}: choose another entry`,
+    );
+  const toCommit = overtaken.map(({ gid }) => gid);
   return { index: wanted ?? reached, target, toCommit };
 }
 

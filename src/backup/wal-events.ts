@@ -1,4 +1,5 @@
 import type { DdlStatement } from '../catalog/ddl-message.ts';
+import { HELD_PREFIX } from '../catalog/held-message.ts';
 import { verified } from '../catalog/signature.ts';
 import { readNames } from '../commit/gid.ts';
 import { DDL_PREFIX } from '../replication/apply/transaction-replay.ts';
@@ -11,6 +12,8 @@ import type { ArchivedWal } from './archived-wal.ts';
 export interface WalCommit {
   readonly gid: string;
   readonly previous: Lsn;
+  /** The plain COMMIT of a held transaction (docs/held.md): such a recovery leaves nothing of it. */
+  readonly held?: boolean;
 }
 
 /** What a node's WAL tells of the decision log. */
@@ -30,9 +33,17 @@ export type WalEvent =
   | { readonly kind: 'end'; readonly previous: Lsn; readonly unfinished: readonly WalCommit[] };
 
 /** Resource manager and operation of a record (access/rmgrlist.h, catalog/pg_control.h, access/xact.h). */
-const RECORD = { backupEnd: 0x0050, restorePoint: 0x0070, commitPrepared: 0x01b0, message: 0x1500 } as const;
+const RECORD = {
+  backupEnd: 0x0050,
+  restorePoint: 0x0070,
+  commit: 0x0180,
+  commitPrepared: 0x01b0,
+  message: 0x1500,
+} as const;
 /** XACT_XINFO_HAS_ORIGIN: the commit record ends with the origin's position and time, eight bytes each. */
 const HAS_ORIGIN = 0x20;
+const HAS_DBINFO = 0x1;
+const HAS_SUBXACTS = 0x2;
 const POSTGRES_EPOCH = Date.UTC(2000, 0, 1);
 
 /** What a restore point is called in the WAL. PostgreSQL takes 63 bytes. */
@@ -55,10 +66,13 @@ export function* walEvents(wal: ArchivedWal, cluster: string, secret: string): G
         break;
       }
       case RECORD.message:
-        entries.message(readWalRecord(record).data);
+        entries.message(readWalRecord(record).data, record.readUInt32LE(4));
+        break;
+      case RECORD.commit:
+        yield* entries.commitHeld(readWalRecord(record).data, record.readUInt32LE(4), previous);
         break;
       case RECORD.commitPrepared:
-        yield* entries.commit(readWalRecord(record).data, previous);
+        yield* entries.commitPrepared(readWalRecord(record).data, previous);
         break;
       default:
     }
@@ -74,6 +88,8 @@ class EntryCollector {
   readonly #members = new Map<string, WalCommit>();
   readonly #groups = new Map<string, readonly string[]>();
   readonly #statements = new Map<string, DdlStatement[]>();
+  /** Names of held transactions, by the id of the transaction or subtransaction that said so. */
+  readonly #held = new Map<number, string>();
 
   constructor(cluster: string, secret: string) {
     this.#gidPrefix = `pgmm:${cluster}:`;
@@ -85,12 +101,14 @@ class EntryCollector {
   }
 
   /** `data` is an xl_logical_message (replication/message.h). */
-  message(data: Buffer): void {
+  message(data: Buffer, xid: number): void {
     const prefix = textAt(data, 24);
     const content = data.subarray(24 + Number(data.readBigUInt64LE(8)));
     if (prefix === GROUP_PREFIX) {
       const { members: names = [] } = readNames(content.toString());
       for (const name of names) this.#groups.set(name, names);
+    } else if (prefix === HELD_PREFIX) {
+      this.#held.set(xid, content.toString('latin1', content.indexOf(' ') + 1, content.indexOf(';')));
     } else if (prefix === DDL_PREFIX) {
       const body = verified(this.#secret, 'ddl', content);
       if (body === undefined) return;
@@ -100,12 +118,23 @@ class EntryCollector {
   }
 
   /** The record is read from its end, as what stands before the gid differs between versions of PostgreSQL. */
-  *commit(data: Buffer, previous: Lsn): Generator<WalEvent> {
+  *commitPrepared(data: Buffer, previous: Lsn): Generator<WalEvent> {
     const gidAt = data.lastIndexOf(this.#gidPrefix);
-    if (gidAt === -1 || (data.readUInt32LE(8) & HAS_ORIGIN) === 0) return;
-    const gid = textAt(data, gidAt);
+    if (gidAt !== -1) yield* this.#commit(data, { gid: textAt(data, gidAt), previous });
+  }
+
+  *commitHeld(data: Buffer, xid: number, previous: Lsn): Generator<WalEvent> {
+    const writer = [xid, ...subtransactions(data)].findLast((one) => this.#held.has(one)) ?? xid;
+    const gid = this.#held.get(writer);
+    this.#held.delete(writer);
+    if (gid !== undefined) yield* this.#commit(data, { gid, previous, held: true });
+  }
+
+  *#commit(data: Buffer, commit: WalCommit): Generator<WalEvent> {
+    if ((data.readUInt32LE(8) & HAS_ORIGIN) === 0) return;
+    const { gid } = commit;
     const index = Number(data.readBigUInt64LE(data.length - 16));
-    this.#members.set(gid, { gid, previous });
+    this.#members.set(gid, commit);
     if (index === 0) return;
     const names = this.#groups.get(gid) ?? [gid];
     const commits = names.flatMap((name) => this.#members.get(name) ?? []);
@@ -113,6 +142,14 @@ class EntryCollector {
     for (const name of names) for (const kept of [this.#members, this.#groups, this.#statements]) kept.delete(name);
     yield { kind: 'entry', index, time: timeAt(data, data.length - 8), commits, statements };
   }
+}
+
+/** Of a commit record (xl_xact_subxacts). */
+function subtransactions(data: Buffer): number[] {
+  const parts = data.readUInt32LE(8);
+  if ((parts & HAS_SUBXACTS) === 0) return [];
+  const at = (parts & HAS_DBINFO) === 0 ? 12 : 20;
+  return Array.from({ length: data.readUInt32LE(at) }, (_, i) => data.readUInt32LE(at + 4 + 4 * i));
 }
 
 const textAt = (data: Buffer, at: number): string => data.toString('utf8', at, data.indexOf(0, at));

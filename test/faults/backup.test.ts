@@ -42,7 +42,8 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     point = Number(/is entry (\d+)/.exec(await one.pgmm('backup', '--point', 'calm'))?.[1]);
     await two.values('INSERT INTO precious VALUES (7)');
     earlier = [...load.ids];
-    await two.values('DROP TABLE precious');
+    // Held by its session: in the WAL of the backup's node it has a plain COMMIT, and the message of a subtransaction.
+    await one.values('BEGIN; SAVEPOINT s; DO $$ BEGIN CREATE TEMP TABLE s (); END $$; DROP TABLE precious; COMMIT');
     later = await two.values('INSERT INTO t DEFAULT VALUES RETURNING id');
     await load.advance();
     await load.stop();

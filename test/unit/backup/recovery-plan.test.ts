@@ -33,6 +33,11 @@ describe('the plan of a recovery', () => {
     expect(planRecovery(events, BACKUP, 10)).toEqual({ index: 10, target: 300n, toCommit: ['g310'] });
   });
 
+  it('is refused where what was overtaken was never prepared', () => {
+    const held = { ...entry(10), commits: [{ gid: 'g', previous: lsn(310n), held: true }] };
+    expect(() => planRecovery([CONSISTENT, entry(11, 300), held, end()], BACKUP, 10)).toThrow('a held transaction');
+  });
+
   it('is refused for entries that backup and WAL do not cover', () => {
     const events = [entry(7, 50), CONSISTENT, entry(10, 200), end()];
     expect(() => planRecovery(events, BACKUP, 11)).toThrow('the WAL ends at entry 10');
