@@ -2,13 +2,13 @@ import type { TableConflicts } from './conflicts.ts';
 import type { ClusterEvent } from './events.ts';
 import type { Totals } from './metrics.ts';
 import type { LockStatus } from '../commit/core/advisory-locks.ts';
-import type { LinkProtection } from '../cluster/peer-links.ts';
+import type { LinkProtection } from '../cluster/links/peer-links.ts';
 import type { InDoubt } from '../cluster/in-doubt.ts';
 import type { RefereeStatus } from '../consensus/referee/referee.ts';
 import type { Bypasses } from '../cluster/bypass-record.ts';
 import type { RecloneStatus } from '../cluster/reclone/recloner.ts';
 import type { JobStatus } from '../jobs/job-center.ts';
-import type { Progress } from '../cluster/catch-up-progress.ts';
+import type { Progress } from '../cluster/catch-up/catch-up-progress.ts';
 
 /** What a node knows about itself and the cluster at one moment, as `/status` shows it. Plain data: it is sent as JSON. */
 export interface ClusterStatus {

@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command } from 'commander';
-import { IdentityFile } from '../cluster/identity.ts';
+import { IdentityFile } from '../cluster/identity/identity.ts';
 import { LOGICAL_COPY_NOTE } from '../cluster/reclone/logical-target.ts';
 import { REQUEST_FILE } from '../cluster/reclone/recloner.ts';
 import type { Config } from '../config/schema.ts';

@@ -17,7 +17,7 @@ import type {
   PendingCommit,
   ReadLevel,
 } from '../session/ports.ts';
-import type { CatchUp } from './catch-up.ts';
+import type { CatchUp } from './catch-up/catch-up.ts';
 import type { CommitCourse, CommitEnded } from './commit-course.ts';
 import type { NodeEffect } from './core/types.ts';
 import { InDoubtList, type InDoubt } from './in-doubt.ts';
@@ -27,7 +27,7 @@ import { OutcomeUnavailable, type Outcomes } from './outcomes.ts';
 import type { Replica } from './ports.ts';
 import { ReadBarrier } from './read-barrier.ts';
 import { HomeQueue, SerializableHome } from './serializable-home.ts';
-import { AdvisoryLocks } from './session-locks.ts';
+import { NodeLocks } from './node-locks.ts';
 
 /** What concerns reads may change at any time. */
 export interface ClientCommitsOptions {
@@ -95,7 +95,7 @@ const SENIORITY = 30_000 * STEPS;
 export class ClientCommits implements Commits {
   readonly turns: Turns;
   readonly reads: ReadBarrier;
-  readonly advisoryLocks: AdvisoryLocks | undefined;
+  readonly advisoryLocks: NodeLocks | undefined;
   readonly #options: ClientCommitsOptions;
   readonly #own = new Map<Gid, OwnCommit>();
   readonly #serializable: SerializableHome;
@@ -126,10 +126,10 @@ export class ClientCommits implements Commits {
     this.advisoryLocks = this.#createLocks(options);
   }
 
-  #createLocks(options: ClientCommitsOptions): AdvisoryLocks | undefined {
+  #createLocks(options: ClientCommitsOptions): NodeLocks | undefined {
     const { lockConnection, self, outcomes, replica, log } = options;
     if (lockConnection === undefined) return undefined;
-    return new AdvisoryLocks({
+    return new NodeLocks({
       step: (event) => this.#node.step(event),
       leaseEnd: () => this.#node.core.lockLeaseEnd,
       readIndex: () => outcomes.readIndex(),

@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Refusal } from '../cluster/identity.ts';
-import { IdentityError, type NodeIdentity } from '../cluster/node-identity.ts';
+import type { Refusal } from '../cluster/identity/identity.ts';
+import { IdentityError, type NodeIdentity } from '../cluster/identity/node-identity.ts';
 import { REQUEST_FILE } from '../cluster/reclone/recloner.ts';
 import type { Config } from '../config/schema.ts';
 import type { ControlClient } from '../replication/control-client.ts';
-import type { Admission } from '../replication/database-replica.ts';
+import type { ServerCheck } from '../replication/database-replica.ts';
 import { MissingDatabase } from '../replication/known-databases.ts';
 import { maintenanceDatabase } from '../replication/logical-copy/names.ts';
 import { isUntouched, markPostgres, readPostgresIdentity } from '../replication/postgres-identity.ts';
@@ -23,7 +23,7 @@ export interface AdmissionParts {
 }
 
 /** Which PostgreSQL may be used, and with it whether this node may vote. */
-export class ServerAdmission implements Admission {
+export class ServerAdmission implements ServerCheck {
   readonly #config: Config;
   readonly #parts: AdmissionParts;
   /** No proxy has ever used this server, as far as it was asked. */

@@ -1,6 +1,6 @@
 import { parseGid } from '../commit/gid.ts';
 import { forgetBypasses } from '../cluster/bypass-record.ts';
-import { IdentityFile, judgePostgres, newIdentity } from '../cluster/identity.ts';
+import { IdentityFile, judgePostgres, newIdentity } from '../cluster/identity/identity.ts';
 import { clientConfig } from '../config/client-config.ts';
 import type { Config } from '../config/schema.ts';
 import { ControlClient } from '../replication/control-client.ts';

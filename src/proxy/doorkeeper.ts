@@ -1,4 +1,4 @@
-import { IdentityFile } from '../cluster/identity.ts';
+import { IdentityFile } from '../cluster/identity/identity.ts';
 import { clientConfig } from '../config/client-config.ts';
 import { encryptsSessions, type Config } from '../config/schema.ts';
 import type { Logger } from '../runtime/log.ts';

@@ -1,10 +1,10 @@
 import { Departure } from '../cluster/departure.ts';
 import type { ClusterNode, DecisionLog } from '../cluster/node.ts';
 import type { NodeSettings } from '../cluster/core/types.ts';
-import { LINK_TLS, type LinkTlsOptions } from '../cluster/link-tls.ts';
+import { LINK_TLS, type LinkTlsOptions } from '../cluster/links/link-tls.ts';
 import { NodeList } from '../cluster/node-list.ts';
-import { PeerLinks } from '../cluster/peer-links.ts';
-import type { PeerLogs } from '../cluster/peer-logs.ts';
+import { PeerLinks } from '../cluster/links/peer-links.ts';
+import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { decodeCommand, decodeSnapshot } from '../commit/log-codec.ts';
 import type { Config, NodeConfig } from '../config/schema.ts';
 import { certificateName, peerTlsFiles } from '../config/tls.ts';

@@ -33,7 +33,7 @@ import type { TransactionSpool } from './spool.ts';
 import { refuseOwnStandby } from './standby-names.ts';
 
 /** Asked before anything is changed in a server, and told when it is this node's. */
-export interface Admission {
+export interface ServerCheck {
   examine(client: ControlClient): Promise<void>;
   adopt(client: ControlClient): Promise<void>;
 }
@@ -83,7 +83,7 @@ export interface DatabaseReplicaOptions {
   readonly isNew?: boolean;
   readonly isUnwanted?: (() => boolean) | undefined;
   /** For the first database: whether this server is the one that belongs to this node. Rejects if not. */
-  readonly admission?: Admission | undefined;
+  readonly admission?: ServerCheck | undefined;
   /** A connection is lost: everything has to be set up anew. */
   readonly closed: (error: Error) => void;
 }

@@ -1,4 +1,4 @@
-import type { FoundPostgres } from '../cluster/identity.ts';
+import type { FoundPostgres } from '../cluster/identity/identity.ts';
 import { logIndex, parseLsn } from '../runtime/ids.ts';
 import type { ControlClient } from './control-client.ts';
 

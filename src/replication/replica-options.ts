@@ -3,7 +3,7 @@ import type { ErrorReport } from '../commit/core/types.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim } from '../session/ports.ts';
-import type { Admission, DatabaseReplicaOptions } from './database-replica.ts';
+import type { ServerCheck, DatabaseReplicaOptions } from './database-replica.ts';
 import type { KnownDatabase } from './known-databases.ts';
 import type { Blocker } from './replay-watch.ts';
 import type { UnseenWal } from './slots.ts';
@@ -65,7 +65,7 @@ export interface LocalReplicaOptions {
   readonly mendingLimit: number;
   readonly log: Logger;
   readonly events: ReplicaEvents;
-  readonly admission: Admission;
+  readonly admission: ServerCheck;
   /** Whether a decoded transaction is one of this run's. */
   readonly isOwn: (gid: Gid) => boolean;
   /** Whether a prepared transaction is one of this node's that nobody waits for, and that the log can't commit any more. */

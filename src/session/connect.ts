@@ -24,7 +24,7 @@ export async function connectToServer(server: ServerAddress): Promise<Socket> {
  * A connection to the server that reads into one buffer again and again: a buffer a read is a quarter of what passing a
  * query on costs. Whoever takes the bytes must be done with them when the function returns, or say that they are in use.
  */
-export class ServerConnection {
+export class ServerSocket {
   readonly socket: Socket;
   /** Takes what has arrived. */
   onData: (chunk: Buffer) => void = () => undefined;
@@ -48,9 +48,9 @@ export class ServerConnection {
     this.socket = connect({ ...options(server), onread });
   }
 
-  static async open(server: ServerAddress): Promise<ServerConnection> {
-    if (server.tls !== undefined) return new ServerConnection(server, await connectToServer(server));
-    const connection = new ServerConnection(server);
+  static async open(server: ServerAddress): Promise<ServerSocket> {
+    if (server.tls !== undefined) return new ServerSocket(server, await connectToServer(server));
+    const connection = new ServerSocket(server);
     await connected(connection.socket);
     return connection;
   }

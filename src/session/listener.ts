@@ -17,7 +17,7 @@ import { INPUT_TOO_LARGE, TOO_MANY_CLIENTS, UserConnections } from './access/lim
 import { cancelOnServer } from './cancel.ts';
 import { certifiedName, ClientTls, type ListenerTls } from './client-tls.ts';
 import type { SessionEvent, Traffic } from './context.ts';
-import { ServerConnection, connectToServer } from './connect.ts';
+import { ServerSocket, connectToServer } from './connect.ts';
 import type { ServerAddress } from './connect.ts';
 import type { EngineOptions } from './engine.ts';
 import { InputRounds } from './input-rounds.ts';
@@ -202,7 +202,7 @@ class ClientListener implements Listener {
       new Relay({ client: socket, server, authentication: authenticate(server), instead: plan.instead }).start(rest);
       return;
     }
-    const server = await this.#connect(socket, () => ServerConnection.open(this.#options.server));
+    const server = await this.#connect(socket, () => ServerSocket.open(this.#options.server));
     if (server === undefined) return;
     // Maintenance may have begun meanwhile, or other clients may have taken the last places.
     if (this.#refuse(socket)) {
@@ -270,7 +270,7 @@ class ClientListener implements Listener {
   }
 
   /** Undefined when the server can't be reached, which the client is told, or the client has gone away meanwhile. */
-  async #connect<Connection extends Socket | ServerConnection>(
+  async #connect<Connection extends Socket | ServerSocket>(
     socket: Socket,
     open: () => Promise<Connection>,
   ): Promise<Connection | undefined> {
@@ -292,7 +292,7 @@ class ClientListener implements Listener {
 
   #createSession(
     socket: Socket,
-    server: ServerConnection,
+    server: ServerSocket,
     { database, readOnly, authentication }: Pick<EngineOptions, 'database' | 'readOnly' | 'authentication'>,
   ): Session {
     const { commits, ddl, locks, registry, log, metrics } = this.#options;
@@ -382,5 +382,5 @@ const STALLED = 1000;
 
 const keyOf = (pid: number, key: Buffer): string => `${pid} ${key.toString('latin1')}`;
 
-const socketOf = (connection: Socket | ServerConnection): Socket =>
-  connection instanceof ServerConnection ? connection.socket : connection;
+const socketOf = (connection: Socket | ServerSocket): Socket =>
+  connection instanceof ServerSocket ? connection.socket : connection;

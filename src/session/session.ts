@@ -3,7 +3,7 @@ import type { PgError } from '../runtime/errors.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
 import { Engine, SERVER_GONE } from './engine.ts';
 import type { EngineOptions } from './engine.ts';
-import type { ServerConnection } from './connect.ts';
+import type { ServerSocket } from './connect.ts';
 import type { Reader } from './input-rounds.ts';
 import type { Outbox } from './outbox.ts';
 
@@ -21,7 +21,7 @@ export class Session implements Reader {
   readonly engine: Engine;
   readonly #client: Socket;
   readonly #server: Socket;
-  readonly #connection: ServerConnection;
+  readonly #connection: ServerSocket;
   readonly #options: SessionOptions;
   #clientGone = false;
   #serverGone = false;
@@ -35,7 +35,7 @@ export class Session implements Reader {
   #lost: PgError | undefined;
 
   /** Both sockets are connected. */
-  constructor(client: Socket, server: ServerConnection, options: SessionOptions) {
+  constructor(client: Socket, server: ServerSocket, options: SessionOptions) {
     this.#client = client;
     this.#server = server.socket;
     this.#connection = server;

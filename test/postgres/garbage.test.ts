@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { Packr } from 'msgpackr';
 import pg from 'pg';
 import { afterAll, beforeAll, expect, it } from 'vitest';
-import { greet, type LinkKind } from '../../src/cluster/handshake.ts';
+import { greet, type LinkKind } from '../../src/cluster/links/handshake.ts';
 import { loadConfig } from '../../src/config/load.ts';
 import type { Config } from '../../src/config/schema.ts';
 import { logIndex } from '../../src/runtime/ids.ts';

@@ -1,4 +1,4 @@
-import type { FoundPostgres } from '../../cluster/identity.ts';
+import type { FoundPostgres } from '../../cluster/identity/identity.ts';
 import { homeDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/own-connection.ts';

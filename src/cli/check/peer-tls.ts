@@ -1,4 +1,4 @@
-import { LINK_TLS, ownProblem } from '../../cluster/link-tls.ts';
+import { LINK_TLS, ownProblem } from '../../cluster/links/link-tls.ts';
 import type { Config } from '../../config/schema.ts';
 import { certificateName, peerTlsFiles } from '../../config/tls.ts';
 import { readCredentials } from '../../runtime/tls-files.ts';

@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import { mkdtemp, readdir, rename } from 'node:fs/promises';
 import { join } from 'node:path';
 import { z } from 'zod';
-import { IdentityFile } from '../../cluster/identity.ts';
+import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { nodeNames } from '../../cluster/messages.ts';
 import { sync } from '../../cluster/reclone/files.ts';
 import type { Config } from '../../config/schema.ts';

@@ -2,13 +2,13 @@
 import type { LogIndex } from '../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
 import type { Append, AppendAccepted, AppendRejected, Commit, InstallSnapshot } from './messages.ts';
-import type { Replica } from './replica.ts';
+import type { LogReplica } from './replica.ts';
 
 const at = (n: number): LogIndex => n as LogIndex;
 
 export interface FollowerOptions {
   readonly term: number;
-  readonly replica: Replica;
+  readonly replica: LogReplica;
   /** The leader and this node are a majority by themselves: this one counts, and there are three voters at the most. */
   readonly isMajority: () => boolean;
   /** Tells the leader. */

@@ -13,7 +13,7 @@ import type { Heartbeat, Learner, Message, PreVote, PreVoteReply, Vote } from '.
 import type { Progress } from './progress.ts';
 import { majority, voteResult } from './quorum.ts';
 import { Prng } from './random.ts';
-import { Replica } from './replica.ts';
+import { LogReplica } from './replica.ts';
 import type {
   Effects,
   Entry,
@@ -32,7 +32,7 @@ import type {
 export class RaftCore {
   #config: RaftConfig;
   readonly #prng: Prng;
-  readonly #replica: Replica;
+  readonly #replica: LogReplica;
   readonly #log: RaftLog;
 
   /** Only rises. With #votedFor it is the hard state; a vote is given once per term. */
@@ -72,7 +72,7 @@ export class RaftCore {
     this.#config = config;
     this.#learner = config.learner ?? null;
     this.#prng = new Prng(config.seed ^ Math.imul(id, 0x9e3779b9));
-    this.#replica = new Replica(restored, config.retainEntries);
+    this.#replica = new LogReplica(restored, config.retainEntries);
     this.#log = this.#replica.log;
     this.#term = restored.hardState.term;
     this.#votedFor = restored.hardState.votedFor;

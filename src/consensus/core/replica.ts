@@ -10,7 +10,7 @@ import type { Entry, HardState, Outgoing, PersistBatch, Restored, Snapshot } fro
 
 const at = (n: number): LogIndex => n as LogIndex;
 
-export class Replica {
+export class LogReplica {
   readonly log: RaftLog;
   readonly #durability: Durability;
   readonly #retainEntries: number;

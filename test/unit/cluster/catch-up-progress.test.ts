@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { CatchUpProgress } from '../../../src/cluster/catch-up-progress.ts';
+import { CatchUpProgress } from '../../../src/cluster/catch-up/catch-up-progress.ts';
 
 const at = (seconds: number, decided: number, committed: number, isMember = false) => ({
   ...{ now: seconds * 1000, isMember, decided, committed, bytes: committed * 100 },

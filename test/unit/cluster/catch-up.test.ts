@@ -1,8 +1,8 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import pino from 'pino';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { CatchUp } from '../../../src/cluster/catch-up.ts';
-import { HistoryClient } from '../../../src/cluster/history-client.ts';
+import { CatchUp } from '../../../src/cluster/catch-up/catch-up.ts';
+import { HistoryClient } from '../../../src/cluster/catch-up/history-client.ts';
 import type { HistoryPiece, PeerMessage } from '../../../src/cluster/messages.ts';
 import type { ChangeSource } from '../../../src/cluster/ports.ts';
 import type { HistoryReaderOptions } from '../../../src/replication/history/history-reader.ts';

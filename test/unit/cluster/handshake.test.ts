@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { createServer, connect, type AddressInfo, type Socket } from 'node:net';
 import { afterEach, expect, test } from 'vitest';
-import { greet, objection, receive, type Greeting } from '../../../src/cluster/handshake.ts';
+import { greet, objection, receive, type Greeting } from '../../../src/cluster/links/handshake.ts';
 import { logIndex } from '../../../src/runtime/ids.ts';
 
 const SECRET = 'secret';

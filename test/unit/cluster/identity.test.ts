@@ -6,7 +6,7 @@ import {
   newIdentity,
   type FoundPostgres,
   type Identity,
-} from '../../../src/cluster/identity.ts';
+} from '../../../src/cluster/identity/identity.ts';
 import { EMPTY } from '../../../src/consensus/core/types.ts';
 import { logIndex, lsn, nodeId } from '../../../src/runtime/ids.ts';
 

@@ -1,7 +1,7 @@
 import { mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { NodeIdentity } from '../../../src/cluster/node-identity.ts';
+import { NodeIdentity } from '../../../src/cluster/identity/node-identity.ts';
 import { logIndex, lsn, nodeId } from '../../../src/runtime/ids.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 

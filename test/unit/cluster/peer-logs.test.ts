@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { PeerLogs } from '../../../src/cluster/peer-logs.ts';
+import { PeerLogs } from '../../../src/cluster/identity/peer-logs.ts';
 import { logIndex, nodeId } from '../../../src/runtime/ids.ts';
 
 const three = nodeId(3);

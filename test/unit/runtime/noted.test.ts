@@ -4,7 +4,7 @@ import fc from 'fast-check';
 import pino from 'pino';
 import { afterAll, describe, expect, it } from 'vitest';
 import { BypassRecord } from '../../../src/cluster/bypass-record.ts';
-import { IdentityFile } from '../../../src/cluster/identity.ts';
+import { IdentityFile } from '../../../src/cluster/identity/identity.ts';
 import { MemoryFile } from '../../../src/consensus/referee/memory-file.ts';
 import { lockDirectory } from '../../../src/runtime/directory-lock.ts';
 import { damaged, expectOwnWords, holds } from '../../support/fuzz.ts';

@@ -1,8 +1,8 @@
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Socket } from 'node:net';
 import type { TLSSocket } from 'node:tls';
-import type { LogIndex } from '../runtime/ids.ts';
-import type { ShownLog, WentBack } from './peer-logs.ts';
+import type { LogIndex } from '../../runtime/ids.ts';
+import type { ShownLog, WentBack } from '../identity/peer-logs.ts';
 
 /**
  * Mutual proof of the cluster's secret at the start of a peer connection, by challenge and response; the secret itself

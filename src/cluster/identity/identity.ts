@@ -1,12 +1,12 @@
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import { z } from 'zod';
-import type { Founders, Memory } from '../consensus/core/standing.ts';
-import type { Restored } from '../consensus/core/types.ts';
-import type { LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
-import { replaceDurably } from '../runtime/durable-file.ts';
-import { formatLsn, parseLsn } from '../runtime/ids.ts';
-import { count, readNoted } from '../runtime/noted.ts';
+import type { Founders, Memory } from '../../consensus/core/standing.ts';
+import type { Restored } from '../../consensus/core/types.ts';
+import type { LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';
+import { replaceDurably } from '../../runtime/durable-file.ts';
+import { formatLsn, parseLsn } from '../../runtime/ids.ts';
+import { count, readNoted } from '../../runtime/noted.ts';
 import type { PeerLogNotes } from './peer-logs.ts';
 
 /**

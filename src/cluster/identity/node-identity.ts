@@ -1,6 +1,6 @@
-import type { Founders, Memory } from '../consensus/core/standing.ts';
-import type { Restored } from '../consensus/core/types.ts';
-import type { LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
+import type { Founders, Memory } from '../../consensus/core/standing.ts';
+import type { Restored } from '../../consensus/core/types.ts';
+import type { LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';
 import {
   IdentityFile,
   judgeLog,

@@ -3,14 +3,14 @@ import net from 'node:net';
 import { once } from 'node:events';
 import { TLSSocket } from 'node:tls';
 import { Packr } from 'msgpackr';
-import type { Logger } from '../runtime/log.ts';
-import type { LogIndex, NodeId } from '../runtime/ids.ts';
-import { drained, tuneSocket, type KeepaliveSettings } from '../runtime/sockets.ts';
+import type { Logger } from '../../runtime/log.ts';
+import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import { drained, tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
 import { FrameReader, FrameWriter, Unreadable } from './frames.ts';
 import { greet, objection, receive, type DiallerTls, type Greeting, type Hello, type LinkKind } from './handshake.ts';
 import { LinkTls, type LinkTlsOptions } from './link-tls.ts';
-import type { BulkMessage, PeerMessage } from './messages.ts';
-import type { PeerLogs, ShownLog } from './peer-logs.ts';
+import type { BulkMessage, PeerMessage } from '../messages.ts';
+import type { PeerLogs, ShownLog } from '../identity/peer-logs.ts';
 import { assertReadable } from './readable.ts';
 
 export interface Address {

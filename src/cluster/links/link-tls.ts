@@ -1,8 +1,8 @@
 import type { Socket } from 'node:net';
 import { duplexPair, type Duplex } from 'node:stream';
 import { checkServerIdentity, connect, createServer, type Server, type TLSSocket } from 'node:tls';
-import type { NodeId } from '../runtime/ids.ts';
-import type { Credentials, TlsFiles } from '../runtime/tls-files.ts';
+import type { NodeId } from '../../runtime/ids.ts';
+import type { Credentials, TlsFiles } from '../../runtime/tls-files.ts';
 
 /** Every version of this program that has TLS between nodes has this version of it. */
 export const LINK_TLS = { minVersion: 'TLSv1.3' } as const;

@@ -1,17 +1,17 @@
 import pino from 'pino';
 import { describe, expect, it } from 'vitest';
 import type { NodeEvent } from '../../../src/cluster/core/types.ts';
-import { AdvisoryLocks } from '../../../src/cluster/session-locks.ts';
-import type { AdvisoryLocksOptions } from '../../../src/cluster/session-locks.ts';
+import { NodeLocks } from '../../../src/cluster/node-locks.ts';
+import type { NodeLocksOptions } from '../../../src/cluster/node-locks.ts';
 import { waitFor } from '../../support/wait-for.ts';
 import { logIndex } from '../../../src/runtime/ids.ts';
 import type { PgError } from '../../../src/runtime/errors.ts';
 
-function setUp(more: Partial<AdvisoryLocksOptions> = {}) {
+function setUp(more: Partial<NodeLocksOptions> = {}) {
   const events: NodeEvent[] = [];
   const lease = { end: Infinity };
   const waits = new Map<number, number[]>();
-  const locks = new AdvisoryLocks({
+  const locks = new NodeLocks({
     step: (event) => events.push(event),
     leaseEnd: () => lease.end,
     readIndex: () => Promise.resolve(logIndex(7)),

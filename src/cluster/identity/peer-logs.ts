@@ -1,4 +1,4 @@
-import type { LogIndex, NodeId } from '../runtime/ids.ts';
+import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 
 /** What a node shows of its decision log when it dials another one. */
 export interface ShownLog {

@@ -1,4 +1,4 @@
-import type { NodeId } from '../runtime/ids.ts';
+import type { NodeId } from '../../runtime/ids.ts';
 
 /** What this node needs of some database is in nobody's history any more, as far as they have said. */
 export interface Hopeless {

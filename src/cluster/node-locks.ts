@@ -20,7 +20,7 @@ import type { LockConnection } from './lock-stand-in.ts';
 /** By process id; 0 stands for a prepared transaction. */
 export type LockWaits = ReadonlyMap<number, readonly number[]>;
 
-export interface AdvisoryLocksOptions {
+export interface NodeLocksOptions {
   /** Takes an event of the node core's. */
   readonly step: (event: NodeEvent) => void;
   /** Milliseconds on the monotonic clock up to which sessions may go on with what they hold. */
@@ -46,8 +46,8 @@ const WAIT_CHECKS = [20, 50, 100, 250];
  * Joins the sessions of this node with the core's part for advisory locks (lock-agent.ts): numbers them, times their waits, asks for the
  * read index that their lease rests on, and looks whether a wait stands in a circle that goes through PostgreSQL.
  */
-export class AdvisoryLocks implements ClusterLocks {
-  readonly #options: AdvisoryLocksOptions;
+export class NodeLocks implements ClusterLocks {
+  readonly #options: NodeLocksOptions;
   readonly #sessions = new Map<number, Session>();
   /** By database. */
   readonly #standIns = new Map<string, LockStandIn>();
@@ -55,7 +55,7 @@ export class AdvisoryLocks implements ClusterLocks {
   #looking = false;
   #checks: NodeJS.Timeout | undefined;
 
-  constructor(options: AdvisoryLocksOptions) {
+  constructor(options: NodeLocksOptions) {
     this.#options = options;
   }
 

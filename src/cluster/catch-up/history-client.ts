@@ -1,5 +1,5 @@
-import type { LogIndex, NodeId } from '../runtime/ids.ts';
-import type { HistoryMessage, PeerMessage } from './messages.ts';
+import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { HistoryMessage, PeerMessage } from '../messages.ts';
 
 type HistoryPart = Pick<HistoryMessage, 'pieces' | 'end' | 'after' | 'databases'>;
 

@@ -1,11 +1,11 @@
-import type { DecidedCommit } from '../commit/core/commit-queue.ts';
-import type { ErrorReport } from '../commit/core/types.ts';
-import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
-import type { Logger } from '../runtime/log.ts';
-import type { HistoryPiece } from './messages.ts';
+import type { DecidedCommit } from '../../commit/core/commit-queue.ts';
+import type { ErrorReport } from '../../commit/core/types.ts';
+import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
+import type { HistoryPiece } from '../messages.ts';
 import { DroppedDatabase, NoDonor, type HistoryClient } from './history-client.ts';
 import { CatchUpTroubles, type Hopeless } from './catch-up-troubles.ts';
-import type { ChangeSource } from './ports.ts';
+import type { ChangeSource } from '../ports.ts';
 
 /** Keeps what was read and waits to be replayed; see replication/spool.ts. */
 export interface CatchUpSpool {
