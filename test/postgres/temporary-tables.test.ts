@@ -331,6 +331,22 @@ describe('temporary tables', () => {
     await client.end();
   });
 
+  it('are not taken for catalogs by the functions that run as a superuser', async () => {
+    const { run, client } = await session();
+    await run('CREATE ROLE sly');
+    await run('SET ROLE sly');
+    await run(
+      `CREATE FUNCTION pg_temp.who() RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN RAISE 'runs as %', current_user; END $$`,
+    );
+    await run('CREATE TEMP VIEW pg_locks AS SELECT * FROM pg_catalog.pg_locks WHERE (SELECT pg_temp.who())');
+    expect(await run('SELECT multimaster.changes_only_temporary()')).toEqual([true]);
+    // PostgreSQL searches pg_temp first unless it is named. written() says of each name where it is from.
+    const unguarded = `SELECT proname::text FROM pg_proc WHERE pronamespace = 'multimaster'::regnamespace
+      AND (prosecdef OR proconfig IS NOT NULL) AND ('search_path=pg_catalog, pg_temp' = ANY (proconfig)) IS NOT TRUE`;
+    expect(await run(unguarded)).toEqual(['written']);
+    await client.end();
+  });
+
   it('go with a session that ends before its transaction is decided', async () => {
     const connect = async (): Promise<pg.Client> => {
       const client = new pg.Client({ connectionString: cluster.cluster.node(1).postgresUri });

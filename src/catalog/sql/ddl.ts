@@ -31,7 +31,7 @@ COMMENT ON TABLE multimaster.statement IS 'Schema statements inside functions an
 REVOKE ALL ON multimaster.statement FROM PUBLIC;
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_nested(tag text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.refuse_bypass(tag);
   RAISE EXCEPTION '% is not supported here', tag
@@ -59,7 +59,7 @@ $function$;
 
 -- On its way to the other nodes: the decoder finds it in the WAL.
 CREATE OR REPLACE FUNCTION multimaster.write_statement(body jsonb) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   told uuid := gen_random_uuid();
 BEGIN
@@ -71,7 +71,7 @@ $function$;
 -- Tells the other nodes of a statement by the call stack that it stands in. A text with several statements is told once for each of
 -- them, with its number among those that this text has run.
 CREATE OR REPLACE FUNCTION multimaster.tell_statement(tag text, stack text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   called text := substr(stack, strpos(stack, E'\\n') + 1);
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
@@ -112,7 +112,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_start() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET lc_messages = 'C' AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
   stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
   announced boolean := coalesce(current_setting('multimaster.ddl', true), '') <> '';
@@ -152,14 +152,14 @@ $function$;
 
 -- Functions that take or give the row type of a temporary table. They go with it, whatever their schema, so no other node has them.
 CREATE OR REPLACE FUNCTION multimaster.passing_functions() RETURNS TABLE (function oid, relation oid)
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT d.objid, t.typrelid FROM pg_depend s JOIN pg_class c ON s.classid = 'pg_class'::regclass AND c.oid = s.objid JOIN pg_type t ON t.oid = c.reltype
     JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid IN (t.oid, t.typarray) AND d.classid = 'pg_proc'::regclass
   WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.is_temporary(catalog oid, object oid, schema text) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT coalesce(schema = 'pg_temp' OR to_regnamespace(quote_ident(schema)) = pg_my_temp_schema() OR (
     SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c
     WHERE c.oid = CASE catalog
@@ -174,7 +174,7 @@ $function$;
 
 -- Before anybody else's trigger of this event, which may run statements that build on this one.
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_statement() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET lc_messages = 'C' AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
   state text := right(current_setting('multimaster.ddl_stack', true), 1);
   called text;
@@ -213,7 +213,7 @@ $function$;
 
 -- How many statements a text has run by now in this transaction, where it may have several. What a savepoint takes back is not counted.
 CREATE OR REPLACE FUNCTION multimaster.count_statement(stack text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   called text := substr(stack, strpos(stack, E'\\n') + 1);
   texts jsonb;
@@ -226,7 +226,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_check() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
   relation oid;
@@ -254,7 +254,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_drop_check() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
   permanent text;
@@ -280,7 +280,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_end() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   touched record;
   names jsonb;
@@ -331,7 +331,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_drop() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   dropped record;
   relation regclass;

@@ -30,7 +30,7 @@ ORDER BY 1`;
  */
 export const FIRING_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.fix_firing(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   one record;
 BEGIN
@@ -50,7 +50,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_firing_on_replay(tag text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   found_one text;
 BEGIN

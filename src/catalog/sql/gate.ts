@@ -15,7 +15,7 @@ const MAILBOX = `'pg_stat_tmp/pgmm_mailbox_' || mailbox`;
 export const GATE_SQL = `
 -- By the proxy, over another connection. The token stands at both ends, so that a reader knows when it has all.
 CREATE OR REPLACE FUNCTION multimaster.post(mailbox int, token uuid, statement bytea) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   EXECUTE format('COPY (SELECT %L) TO %L', concat_ws(' ', token, encode(statement, 'hex'), token, ''),
     current_setting('data_directory') || '/' || ${MAILBOX});
@@ -23,7 +23,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.ask_proxy(mailbox int, event text, answer text) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   token text;
   posted text[];
@@ -67,7 +67,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.close_gate() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF EXISTS (SELECT FROM pg_cursors WHERE name = '${GATE_CURSOR}') THEN EXECUTE 'CLOSE "${GATE_CURSOR}"'; END IF;
 END
@@ -113,8 +113,11 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.copy_procedure(original oid, name text, source text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET check_function_bodies = off AS $function$
 BEGIN
-  PERFORM multimaster.execute_quietly(format('CREATE PROCEDURE pg_temp.%I(%s) LANGUAGE plpgsql AS %L; GRANT EXECUTE ON PROCEDURE pg_temp.%1$I(%4$s) TO PUBLIC',
-    name, pg_get_function_arguments(original), source, pg_get_function_identity_arguments(original)));
+  PERFORM multimaster.execute_quietly(format('CREATE PROCEDURE pg_temp.%I(%s) LANGUAGE plpgsql AS %L; GRANT EXECUTE ON PROCEDURE pg_temp.%1$I(%2$s) TO PUBLIC',
+    name, pg_get_function_identity_arguments(original), source));
+  -- Not as text: reading a constant may run the CHECK of a domain, here with a superuser's rights.
+  UPDATE pg_proc c SET proargdefaults = o.proargdefaults, pronargdefaults = o.pronargdefaults FROM pg_proc o
+  WHERE o.oid = original AND c.proname = name::name AND c.proargtypes = o.proargtypes AND c.pronamespace = pg_my_temp_schema();
 END
 $function$;
 

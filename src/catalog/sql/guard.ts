@@ -24,14 +24,14 @@ REVOKE ALL ON multimaster.guard FROM PUBLIC;
 
 -- Where to go instead; null when this session may write here.
 CREATE OR REPLACE FUNCTION multimaster.way_through_proxy() RETURNS text
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT g.proxy FROM multimaster.guard g
   WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND current_setting('is_superuser') = 'off'
     AND multimaster.is_active()
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_bypass(what text) RETURNS void
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   proxy text := multimaster.way_through_proxy();
 BEGIN
@@ -44,7 +44,7 @@ $function$;
 
 -- Security definer: called with the privileges of whoever changes the table.
 CREATE OR REPLACE FUNCTION multimaster.on_bypass() RETURNS trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.refuse_bypass(format('%s on "%s"', tg_op, tg_table_name));
   RETURN NULL;
@@ -53,7 +53,7 @@ $function$;
 
 -- Every schema statement asks for the tables that it concerns: that must not take longer the more there are.
 CREATE OR REPLACE FUNCTION multimaster.unguarded(only_this regclass DEFAULT NULL) RETURNS SETOF regclass
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT c.oid::regclass FROM pg_class c WHERE c.oid = only_this AND ${IS_UNGUARDED}
   UNION ALL
   SELECT c.oid::regclass FROM pg_class c WHERE only_this IS NULL AND ${IS_UNGUARDED}
@@ -62,7 +62,7 @@ $function$;
 -- Puts the trigger on a table, or takes it off. False when somebody uses the table: it must not be waited for for long, as
 -- others would wait behind.
 CREATE OR REPLACE FUNCTION multimaster.fix_guard(relation regclass) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET lock_timeout = '200ms' AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
 BEGIN
   IF NOT EXISTS (SELECT FROM multimaster.unguarded(relation)) THEN RETURN true; END IF;
   -- Only here, as the end of such a block takes the longer the more locks the transaction holds.

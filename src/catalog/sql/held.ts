@@ -17,7 +17,7 @@ REVOKE ALL ON multimaster.held, multimaster.lent_origin FROM PUBLIC;
 
 -- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any of it.
 CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN CASE
     WHEN current_setting('transaction_isolation') = 'serializable' THEN 'is SERIALIZABLE'
@@ -41,7 +41,7 @@ $function$;
 -- What stands before the commit level of a transaction that has touched temporary objects of PostgreSQL's own kind, or tables of postgres_fdw; '' for any other.
 -- A savepoint that is rolled back takes the locks with it by which that shows.
 CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   has_own boolean := current_setting('multimaster.own_temporary', true) IS NOT DISTINCT FROM 'on';
 BEGIN
@@ -59,7 +59,7 @@ $function$;
 
 -- Answers the transaction's id. From here on only the cluster ends it.
 CREATE OR REPLACE FUNCTION multimaster.ready_to_hold() RETURNS xid8
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   obstacle text := multimaster.judged_at_commit();
 BEGIN
@@ -81,13 +81,13 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.hold(message text) RETURNS pg_lsn
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT pg_logical_emit_message(true, '${HELD_PREFIX}', message || repeat(repeat(' ', 1024), ${STREAM_FROM / 1024}))
 $function$;
 
 -- By the committer: PostgreSQL lets one session at a time have an origin. Answers the seal for take_origin().
 CREATE OR REPLACE FUNCTION multimaster.lend_origin(origin text, xid xid8, place pg_lsn) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM pg_replication_origin_session_reset(), set_config('synchronous_commit', 'off', true);
   INSERT INTO multimaster.lent_origin VALUES (origin, xid, coalesce(pg_replication_origin_progress(origin, false), '0/0'), place);
@@ -97,7 +97,7 @@ $function$;
 
 -- What the session commits next has this position of the committer's origin, by which PostgreSQL knows after a crash what is committed.
 CREATE OR REPLACE FUNCTION multimaster.take_origin(origin text, place pg_lsn, at float8, seal text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF seal IS DISTINCT FROM multimaster.seal_of(concat_ws(' ', 'origin for', pg_current_xact_id_if_assigned(), origin, place)) THEN
     RAISE EXCEPTION 'permission denied for replication origin "%"', origin USING ERRCODE = 'insufficient_privilege';
@@ -109,7 +109,7 @@ $function$;
 
 -- Answers what has become of the transaction.
 CREATE OR REPLACE FUNCTION multimaster.release_origin(xid xid8) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF current_setting('multimaster.proxy', true) = 'on' AND pg_replication_origin_session_is_setup() THEN
     PERFORM pg_replication_origin_session_reset();

@@ -5,7 +5,7 @@
  */
 export const IDENTITY_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.set_identity(relation regclass, original "char", clause text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.execute_quietly(format('ALTER TABLE %s REPLICA IDENTITY %s', relation, clause));
   INSERT INTO multimaster.identity AS known (relation, original) VALUES (set_identity.relation, set_identity.original)
@@ -15,7 +15,7 @@ $function$;
 
 -- PostgreSQL 18 can't update a table with FULL and a virtual generated column: such a table uses any index that will do.
 CREATE OR REPLACE FUNCTION multimaster.full_identity(relation regclass) RETURNS text
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT coalesce((
     SELECT format('USING INDEX %I', c.relname)
     FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
@@ -32,7 +32,7 @@ $function$;
 
 -- Before PostgreSQL 18 the other nodes are not told of generated columns: what a key that has one leaves of it can be several rows'.
 CREATE OR REPLACE FUNCTION multimaster.is_identity(index oid) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT i.indimmediate AND i.indisvalid AND (
     current_setting('server_version_num')::int >= 180000 OR NOT EXISTS (
       SELECT FROM pg_attribute a
@@ -42,7 +42,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.fix_identity(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   current "char";
   has_key boolean;
@@ -79,7 +79,7 @@ $function$;
 
 -- A DEFERRABLE key lets duplicates into its index and leaves them to a trigger of its own, which must fire on replay too.
 CREATE OR REPLACE FUNCTION multimaster.fix_deferrable(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   tgname name;
 BEGIN

@@ -43,7 +43,7 @@ REVOKE ALL ON multimaster.job_count, multimaster.job, multimaster.job_report, mu
 
 -- One after the other in the whole cluster, as each waits for the row that the one before has changed: every node has them in the same order.
 CREATE OR REPLACE FUNCTION multimaster.order_job(id text, queue text, origin integer, command text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   place bigint;
 BEGIN
@@ -53,19 +53,19 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.report_job(job text, node integer, goal text, failure text) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog AS $function$
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   INSERT INTO multimaster.job_report VALUES (job, node, goal, failure) ON CONFLICT DO NOTHING
 $function$;
 
 -- Whoever finds the job elsewhere than at goal 'before' comes too late.
 CREATE OR REPLACE FUNCTION multimaster.lead_job(job text, before text, next text, outcome text) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog AS $function$
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   UPDATE multimaster.job j SET goal = next, outcome = coalesce(j.outcome, lead_job.outcome)
   WHERE j.id = job AND j.goal = before AND NOT j.ended
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.end_job(job text, last text, outcome text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   found multimaster.job;
 BEGIN

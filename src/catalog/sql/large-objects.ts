@@ -34,7 +34,7 @@ END
 $do$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_large_object(change jsonb, content bytea) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   told uuid := gen_random_uuid();
 BEGIN
@@ -48,7 +48,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_large_objects() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   is_counted boolean := current_setting('track_counts') = 'on';
@@ -119,7 +119,7 @@ $function$;
 -- ALTER, GRANT and COMMENT ON LARGE OBJECT may be about one that the same transaction has made, of which the others hear at its end. So they are told then, too: by
 -- the object's own row, which a comment does not touch.
 CREATE OR REPLACE FUNCTION multimaster.note_large_object(tag text, object oid) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN PERFORM multimaster.refuse_nested(tag); END IF;
   UPDATE pg_largeobject_metadata SET lomowner = lomowner WHERE oid = object;

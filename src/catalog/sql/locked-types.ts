@@ -10,7 +10,7 @@ const REACHES = `d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid`;
  */
 export const LOCKED_TYPES_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.refuse_locked_types() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET row_security = off AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   kept record;

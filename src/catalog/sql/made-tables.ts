@@ -8,7 +8,7 @@ import { madeByOwn } from './own-rows.ts';
 export const MADE_TABLES_SQL = `
 -- What a query makes has columns only; what is made like a temporary table may have constraints too.
 CREATE OR REPLACE FUNCTION multimaster.describe_columns(relation regclass) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT (
     SELECT string_agg(format('%I %s%s%s%s%s', a.attname, format_type(a.atttypid, a.atttypmod), multimaster.describe_options(a.attfdwoptions),
       (SELECT format(' COLLATE %I.%I', s.nspname, k.collname) FROM pg_collation k JOIN pg_namespace s ON s.oid = k.collnamespace
@@ -26,7 +26,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.describe_table(relation regclass) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT format('CREATE TABLE %I.%I (%s) USING %I%s', n.nspname, c.relname, multimaster.describe_columns(relation), m.amname, ' WITH (' || (
     SELECT string_agg(format('%s=%L', split_part(o, '=', 1), substr(o, strpos(o, '=') + 1)), ', ') FROM (
       SELECT unnest(c.reloptions) UNION ALL SELECT 'toast.' || unnest(x.reloptions) FROM pg_class x WHERE x.oid = c.reltoastrelid
@@ -38,7 +38,7 @@ $function$;
 
 -- A table that an event trigger has seen has an identity that replay can go by.
 CREATE OR REPLACE FUNCTION multimaster.unsettled_tables() RETURNS SETOF pg_class
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
@@ -50,13 +50,13 @@ $function$;
 
 -- After an announced EXPLAIN ANALYZE CREATE TABLE AS, which fires no event trigger where it runs.
 CREATE OR REPLACE FUNCTION multimaster.settle_new_tables() RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.fix_identity(c.oid), multimaster.fix_guard(c.oid) FROM multimaster.unsettled_tables() c
 $function$;
 
 -- Before a transaction ends: what of that kind nobody has announced.
 CREATE OR REPLACE FUNCTION multimaster.tell_new_tables() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   made record;
 BEGIN

@@ -4,7 +4,7 @@
  */
 export const MOVE_ALL_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.move_all(command text, source text, target text, owners text[], nowait boolean) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   place oid := (SELECT t.oid FROM pg_tablespace t WHERE t.spcname = source);
   kinds text[] := CASE command WHEN 'ALTER TABLE' THEN '{r,p}' WHEN 'ALTER INDEX' THEN '{i,I}' ELSE '{m}' END;

@@ -9,7 +9,7 @@ export const NAMES_SQL = `
 -- What the schema statement in progress has made beside what it names. Indexes can be made side by side on one table; for the others the lock of the table sees to it that
 -- there is only one of a name.
 CREATE OR REPLACE FUNCTION multimaster.names_made() RETURNS jsonb
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
@@ -47,7 +47,7 @@ $function$;
 -- Of an object that a statement has made in this transaction: what it would be called if something that is gone by now had not had the name. Waits for whoever
 -- is about to have it, so that the conflict is seen.
 CREATE OR REPLACE FUNCTION multimaster.take_name(kind text, schema text, relation text, wanted text) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   other name;
@@ -72,7 +72,7 @@ $function$;
 
 -- On another node, after the same statement.
 CREATE OR REPLACE FUNCTION multimaster.check_names(names jsonb) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   made record;

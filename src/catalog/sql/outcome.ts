@@ -5,7 +5,7 @@
  */
 export const OUTCOME_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.answers() RETURNS jsonb
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   answers text := current_setting('multimaster.answers', true);
 BEGIN
@@ -18,7 +18,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.outcome(gid text) RETURNS text
-LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   answers jsonb := multimaster.answers();
   error jsonb := answers -> 'error';
@@ -37,7 +37,7 @@ $function$;
 COMMENT ON FUNCTION multimaster.outcome(text) IS 'committed, aborted, in progress, or unknown (too long ago)';
 
 CREATE OR REPLACE FUNCTION multimaster.current_gid() RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.answers() ->> 'current'
 $function$;
 COMMENT ON FUNCTION multimaster.current_gid() IS 'the name under which the open transaction block will be committed; null outside of one';
@@ -45,7 +45,7 @@ COMMENT ON FUNCTION multimaster.current_gid() IS 'the name under which the open 
 CREATE OR REPLACE FUNCTION multimaster.in_doubt(
   OUT gid text, OUT origin integer, OUT database text, OUT state text, OUT age interval, OUT waits_for text
 ) RETURNS SETOF record
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT d ->> 'gid', (d ->> 'origin')::integer, d ->> 'database', d ->> 'state',
     (d ->> 'ageMs')::float8 * interval '1 millisecond',
     (SELECT string_agg(w, '; ') FROM jsonb_array_elements_text(d -> 'waitsFor') w)
@@ -54,7 +54,7 @@ $function$;
 COMMENT ON FUNCTION multimaster.in_doubt() IS 'transactions that are neither committed nor rolled back on this node';
 
 CREATE OR REPLACE FUNCTION multimaster.token() RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.answers() ->> 'token'
 $function$;
 COMMENT ON FUNCTION multimaster.token() IS 'what multimaster.read_after must be on another node to show all that was to be seen here';

@@ -40,7 +40,7 @@ const UNCLAIMED = `
  */
 export const OWN_OBJECTS_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.refuse_own(tag text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RAISE EXCEPTION 'cannot execute % on what belongs to pgmm', tag USING ERRCODE = 'insufficient_privilege',
     DETAIL = 'Schema multimaster, its event triggers and publication "pgmm" are the proxy''s own, on every node.',
@@ -49,7 +49,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_own_check() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF current_setting('multimaster.quiet', true) = 'on' THEN RETURN; END IF;
   IF to_regnamespace('multimaster') IS NULL THEN
@@ -77,7 +77,7 @@ $function$;
 
 -- Its members would go with the extension, this trigger among them: afterwards nobody could refuse.
 CREATE OR REPLACE FUNCTION multimaster.on_own_start() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET lc_messages = 'C' AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
   context text;
 BEGIN
@@ -92,7 +92,7 @@ $function$;
 
 -- The proxy's own functions may: the line after the first says who runs the statement.
 CREATE OR REPLACE FUNCTION multimaster.on_own_rows() RETURNS trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET lc_messages = 'C' AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
   context text;
 BEGIN

@@ -8,14 +8,14 @@ import { madeByOwn } from './own-rows.ts';
  */
 export const OWNERS_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.note_owners() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM set_config('multimaster.owners', (pg_stat_get_xact_tuples_updated(1214) + pg_stat_get_xact_tuples_deleted(1214))::text, true);
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_owners() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   catalog record;

@@ -4,7 +4,7 @@
  */
 export const REFRESH_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.tells_rows_apart(view regclass) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
     SELECT FROM pg_index i WHERE i.indrelid = view AND i.indisunique AND i.indimmediate AND i.indisvalid AND i.indpred IS NULL AND i.indexprs IS NULL
   )
@@ -12,16 +12,16 @@ $function$;
 
 -- Functions of the view may need the search_path of who refreshes it.
 CREATE OR REPLACE FUNCTION multimaster.refresh_quietly(view text, path text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET session_replication_role = replica SET multimaster.quiet = on AS $function$
 BEGIN
   PERFORM set_config('search_path', path, true);
-  EXECUTE 'REFRESH MATERIALIZED VIEW ' || view;
+  EXECUTE pg_catalog.concat('REFRESH MATERIALIZED VIEW ', view);
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.refresh_concurrently(view regclass, path text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 1 AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 1 AS $function$
 DECLARE
   found_view pg_class;
   definition text;

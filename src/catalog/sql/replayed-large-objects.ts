@@ -3,7 +3,7 @@ import { madeByOwn } from './own-rows.ts';
 /** Carries out what the rows of `multimaster.large_object` tell (large-objects.ts), as a superuser; this node's own WAL tells it as well, for those who read its history. */
 export const REPLAYED_LARGE_OBJECTS_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.replay_large_object(change jsonb, content bytea) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   object oid := (change ->> 'object')::oid;
   own bigint := pg_current_xact_id()::text::bigint;
@@ -52,7 +52,7 @@ $function$;
 -- Each server counts its object ids for itself. Two that have come to the same number would give it to different objects again and again: so whoever hears of
 -- one near its own leaps ahead, by chance.
 CREATE OR REPLACE FUNCTION multimaster.keep_away(object oid) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF abs(pg_nextoid('pg_largeobject_metadata', 'oid', 'pg_largeobject_metadata_oid_index')::bigint - object::bigint) < 100 THEN
     PERFORM pg_nextoid('pg_largeobject_metadata', 'oid', 'pg_largeobject_metadata_oid_index') FROM generate_series(1, 200 + (random() * 5000)::int);
@@ -61,7 +61,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.define_large_object(object oid, owner text, acl text, comment text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   known record;
   command text;

@@ -6,7 +6,7 @@ export const REWRITE_SQL = `
 -- Of all that an expression calls, the least predictable: volatile, stable or immutable. Casts by way of text count as what
 -- reads the text: 'now'::text::date is another day tomorrow. What enums read is in the catalogs, the same on every node.
 CREATE OR REPLACE FUNCTION multimaster.expression_volatility(expression text) RETURNS "char"
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   WITH called AS (
     SELECT CASE WHEN m[1] = 'opno' THEN (SELECT oprcode::oid FROM pg_operator WHERE oid = m[2]::oid) ELSE m[2]::oid END AS oid
     FROM regexp_matches(expression, ':(funcid|opfuncid|aggfnoid|winfnoid|opno) (\\d+)', 'g') m
@@ -24,13 +24,13 @@ $function$;
 
 -- Whether a text of SQL has strings in it that stand for the moment in which they are read, where dates or times are.
 CREATE OR REPLACE FUNCTION multimaster.names_moment(query text) RETURNS boolean
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT query ~* '[''$]([^''$]*[^[:alpha:]''$])?(now|today|tomorrow|yesterday)([^[:alpha:]''$][^''$]*)?[''$]'
 $function$;
 
 -- Whether an expression has dates or times as constants, also in arrays, ranges or rows. To be asked within CASE: the planner would call it first, and it takes its time.
 CREATE OR REPLACE FUNCTION multimaster.has_moment(expression text) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   WITH RECURSIVE part (oid) AS (
     SELECT m[1]::oid FROM regexp_matches(expression, ':consttype (\\d+)', 'g') m
     UNION
@@ -45,7 +45,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.has_rows(relation regclass) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET row_security = off AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
   found_any boolean;
 BEGIN
@@ -60,7 +60,7 @@ $function$;
 -- Columns that this transaction added or changed, whose default, or that of its domain, differs from call to call. 'now' as a timestamp is
 -- stored as a constant, which this statement has read on this node.
 CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean) RETURNS SETOF pg_attribute
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT a.* FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
   LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum,
     -- What is stored for a default that the same statement took away again was a constant of the column's type.
@@ -75,7 +75,7 @@ $function$;
 
 -- 'now' and 'today' in a default are read when it is defined, and stay what they were then: at another time on every node.
 CREATE OR REPLACE FUNCTION multimaster.send_moments(relation regclass) RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog SET datestyle = ISO SET intervalstyle = postgres AS $function$
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres AS $function$
   SELECT multimaster.run_on_others(format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
   FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
   WHERE d.adrelid = relation AND a.attgenerated = '' AND age(d.xmin) <= age(pg_current_xact_id()::xid)
@@ -84,14 +84,14 @@ $function$;
 
 -- A domain keeps the time that 'now' was when it was defined, and gives it to columns that are added later.
 CREATE OR REPLACE FUNCTION multimaster.check_domain_default(domain regtype) RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog SET datestyle = ISO SET intervalstyle = postgres AS $function$
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres AS $function$
   SELECT multimaster.run_on_others(format('ALTER DOMAIN %s SET DEFAULT %s', domain, pg_get_expr(t.typdefaultbin, 0)))
   FROM pg_type t WHERE t.oid = domain AND CASE WHEN multimaster.names_moment(current_query()) THEN multimaster.has_moment(t.typdefaultbin::text) END
 $function$;
 
 -- A stable default such as now() rewrites nothing: its value is stored beside the column, once.
 CREATE OR REPLACE FUNCTION multimaster.check_stored_defaults(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET datestyle = ISO SET intervalstyle = postgres AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres AS $function$
 DECLARE
   leaf regclass;
 BEGIN
@@ -113,7 +113,7 @@ $function$;
 -- The USING clause of a type change can't be seen here, so the text has to do: whatever is written like a function
 -- call must be predictable wherever a function of that name exists. In doubt it isn't.
 CREATE OR REPLACE FUNCTION multimaster.text_is_predictable(query text) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT query !~* '\\m(current_(timestamp|date|time|user|role|catalog|schema)|localtime|localtimestamp|session_user|user)\\M'
     AND NOT multimaster.names_moment(query)
     AND NOT EXISTS (
@@ -136,7 +136,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_table_rewrite() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   relation regclass := pg_event_trigger_table_rewrite_oid();
   reason integer := pg_event_trigger_table_rewrite_reason();

@@ -16,7 +16,7 @@ const LENGTH = `format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * 
  */
 export const ROW_SIZE_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.refuse_long_rows(most bigint, pieces bigint) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET row_security = off AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   kept record;

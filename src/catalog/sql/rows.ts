@@ -12,7 +12,7 @@ ALTER TABLE multimaster.replayed_statement REPLICA IDENTITY FULL;
 COMMENT ON TABLE multimaster.replayed_statement IS 'Always empty: what is written here runs on the other nodes.';
 
 CREATE OR REPLACE FUNCTION multimaster.run_on_others(statement text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   INSERT INTO multimaster.replayed_statement VALUES (statement);
   DELETE FROM multimaster.replayed_statement;
@@ -21,14 +21,14 @@ $function$;
 
 -- On replay. This node's WAL tells it as well, for those who read its history.
 CREATE OR REPLACE FUNCTION multimaster.run_for_origin(statement text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.execute_quietly(statement), multimaster.run_on_others(statement);
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.send_rows(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET row_security = off AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
   sent text := format('multimaster.%I', 'rows of ' || relation::oid);
   columns text;
@@ -46,7 +46,7 @@ $function$;
 
 -- Rows of an unlogged table are lost in a crash, on the node that has it; the others would go on without it. So there are none.
 CREATE OR REPLACE FUNCTION multimaster.make_logged(relation regclass, kind "char") RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   statement text := format('ALTER %s %s SET LOGGED', CASE kind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, relation);
 BEGIN
@@ -55,7 +55,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_rows() RETURNS event_trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   rewritten oid[] := string_to_array(nullif(current_setting('multimaster.rewritten', true), ''), ' ')::oid[];
   -- Inside a function the statement is told when it is done, behind the rows that it has written.

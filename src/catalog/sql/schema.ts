@@ -51,7 +51,7 @@ REVOKE ALL ON ALL TABLES IN SCHEMA multimaster FROM PUBLIC;
 
 -- A dump that was restored on some other server brings the event triggers along; they must not do anything there.
 CREATE OR REPLACE FUNCTION multimaster.is_active() RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
     SELECT FROM multimaster.installation i, pg_control_system() c WHERE i.system_identifier = c.system_identifier
   )
@@ -60,7 +60,7 @@ $function$;
 -- Runs a statement without the origin's event triggers: neither ours, which refuse nested DDL, nor the user's. The second
 -- setting keeps on_ddl_end, which fires always, from looking at its own work.
 CREATE OR REPLACE FUNCTION multimaster.execute_quietly(statement text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET session_replication_role = replica SET multimaster.quiet = on AS $function$
 BEGIN
   EXECUTE statement;
@@ -70,7 +70,7 @@ $function$;
 -- For one schema statement of a client whose session fires no triggers, and back: 'replica' only where 'origin' came before in the same transaction,
 -- as the seal tells, which nobody can make up.
 CREATE OR REPLACE FUNCTION multimaster.switch_triggers(mode text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   seal text := multimaster.seal_of('triggers of ' || pg_current_xact_id());
 BEGIN
@@ -83,7 +83,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.is_origin() RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT current_setting('session_replication_role') <> 'replica'
 $function$;
 `;

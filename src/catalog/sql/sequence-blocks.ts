@@ -37,7 +37,7 @@ COMMENT ON COLUMN multimaster.sequence_run.quiet_low IS 'Up to quiet_high nothin
 -- "next" is what nextval() would answer, bounds or not.
 CREATE OR REPLACE FUNCTION multimaster.sequence_now(
   relation regclass, OUT sign integer, OUT step numeric, OUT start numeric, OUT low numeric, OUT high numeric, OUT next numeric, OUT called boolean
-) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   last bigint;
 BEGIN
@@ -51,11 +51,11 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.own_node() RETURNS integer
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS 'SELECT i.node_id FROM multimaster.installation i';
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 'SELECT i.node_id FROM multimaster.installation i';
 
 -- How many values a node takes at once that has used so many without a gap: enough that it seldom happens, few of what there is.
 CREATE OR REPLACE FUNCTION multimaster.block_length(relation regclass, used numeric) RETURNS numeric
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   s pg_sequence;
   values numeric;
@@ -68,7 +68,7 @@ $function$;
 
 -- Where this server's sequence stands, after a change of what it holds or of its definition. In the last quarter of a block the next one is due.
 CREATE OR REPLACE FUNCTION multimaster.note_run(relation regclass, first numeric) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   until numeric := (
@@ -90,7 +90,7 @@ $function$;
 -- possible, which tells it from one that was restarted. Unless nobody but this session uses the server ("is_alone"), it waits for all transactions that have used it, and
 -- takes effect with the one that it is a part of; what sessions have in their caches is forgotten.
 CREATE OR REPLACE FUNCTION multimaster.put_sequence_to(relation regclass, place numeric, is_alone boolean) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   next numeric := coalesce(place, now.high + now.step);
@@ -104,13 +104,13 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.put_sequence_to(relation regclass, place numeric) RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.put_sequence_to(relation, place, false)
 $function$;
 
 -- Room for so many values that nobody holds: behind all others, or else in the widest gap; null if there is none.
 CREATE OR REPLACE FUNCTION multimaster.free_values(relation regclass, length numeric) RETURNS numrange
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   held nummultirange := (SELECT coalesce(range_agg(r), '{}') FROM multimaster.sequence_block b, unnest(b.held) r WHERE b.sequence = relation);
@@ -128,7 +128,7 @@ $function$;
 -- Gives this node values, and those other nodes new ones that lose theirs by it, or have none. Answers what the other nodes have to be told. The row of
 -- node 0 is written in any case: two that share out values at once must be in each other's way.
 CREATE OR REPLACE FUNCTION multimaster.take_values(relation regclass, taken numrange, is_used boolean, nodes integer[], is_fresh boolean) RETURNS jsonb
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own integer := multimaster.own_node();
   low numeric := (multimaster.sequence_now(relation)).low;
@@ -155,7 +155,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.told_values(relation regclass, nodes integer[], is_fresh boolean) RETURNS jsonb
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT jsonb_build_object('sequence', relation::text, 'fresh', is_fresh,
     'blocks', jsonb_agg(jsonb_build_array(b.node, b.held::text, b.used) ORDER BY b.node))
   FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (nodes)
@@ -164,7 +164,7 @@ $function$;
 -- What has to be done about the values that a transaction has used of one sequence: null for nothing. Either it has taken them now, or put the sequence
 -- somewhere, and the other nodes must be told; or another node uses them ("lost"); or the next block is due.
 CREATE OR REPLACE FUNCTION multimaster.claim(relation regclass, moved boolean, nodes integer[]) RETURNS jsonb
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own multimaster.sequence_block;
   run multimaster.sequence_run;
@@ -230,7 +230,7 @@ $function$;
 
 -- The sequence was created or restarted, or put somewhere: this node goes on with it, the others get values behind.
 CREATE OR REPLACE FUNCTION multimaster.begin_values(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   told jsonb;
@@ -244,7 +244,7 @@ $function$;
 
 -- From "first" on, with all that is gone up to "next" and a new block, as far as nobody else uses what follows.
 CREATE OR REPLACE FUNCTION multimaster.room_after(relation regclass, first numeric, next numeric) RETURNS numrange
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   used numeric := div(next - first, now.step);
@@ -261,7 +261,7 @@ $function$;
 -- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing. The backend's own counters
 -- tell which sequences it has read lately, except for values that it had cached. "moved": a statement may have called setval(). "nodes": all with data.
 CREATE OR REPLACE FUNCTION multimaster.claim_values(moved boolean, nodes integer[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   uncounted boolean := current_setting('track_counts') <> 'on';
   touched regclass[] := (
@@ -288,7 +288,7 @@ $function$;
 -- The next block of a sequence that has come near the end of what this node holds; or new room elsewhere, with as much as it has used, where another
 -- node uses what follows. What it leaves behind unused is free again.
 CREATE OR REPLACE FUNCTION multimaster.extend_values(relation regclass, nodes integer[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET lock_timeout = '1s' AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
 DECLARE
   own integer := multimaster.own_node();
   run multimaster.sequence_run;
@@ -321,7 +321,7 @@ $function$;
 
 -- The same for the sequences of a table, its partitions' included.
 CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   owner regclass := to_regclass(format('%I.%I', schema, name));
   relation regclass;
@@ -340,7 +340,7 @@ $function$;
 
 -- Replay: a transaction of another node says who holds which values from here on.
 CREATE OR REPLACE FUNCTION multimaster.divide_values(relation regclass, blocks jsonb, is_fresh boolean) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own multimaster.sequence_block;
   now record;
@@ -364,7 +364,7 @@ $function$;
 
 -- Where this node's values begin that it has not used; or nobody's, for a node that has none yet.
 CREATE OR REPLACE FUNCTION multimaster.own_place(relation regclass) RETURNS numeric
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
 BEGIN
@@ -378,7 +378,7 @@ $function$;
 -- This server's data are a copy of another node's, which had come to where the sequence stands. Unless it was put where this node had come to. Prepared transactions may have
 -- come with the copy that have used the sequence: they can't end before this node is back.
 CREATE OR REPLACE FUNCTION multimaster.adopt_sequence(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   first numeric := (
@@ -394,7 +394,7 @@ $function$;
 
 -- A sequence that counted in steps (sequences.ts) is again as its owner declared it.
 CREATE OR REPLACE FUNCTION multimaster.leave_steps(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   def multimaster.sequence;
 BEGIN
@@ -411,7 +411,7 @@ $function$;
 -- and some more. When all have, any of them begins the sequence anew behind that, in blocks. Answers what the other nodes have to be told; null where
 -- there is nothing to do for now.
 CREATE OR REPLACE FUNCTION multimaster.take_over_steps(nodes integer[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET lock_timeout = '5s' AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $function$
 DECLARE
   own integer := multimaster.own_node();
   relation regclass;
@@ -443,7 +443,7 @@ $function$;
 
 -- How far this node goes with its own steps.
 CREATE OR REPLACE FUNCTION multimaster.claim_steps(relation regclass) RETURNS jsonb
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own integer := multimaster.own_node();
   now record := multimaster.sequence_now(relation);
@@ -462,7 +462,7 @@ $function$;
 
 -- Not those that were made before all nodes could read of blocks. The session that makes one says how, also for the other nodes.
 CREATE OR REPLACE FUNCTION multimaster.is_in_blocks(relation regclass) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (
     coalesce(current_setting('multimaster.sequences', true), '') = 'blocks'
     OR EXISTS (SELECT FROM multimaster.sequence_run v WHERE v.sequence = relation))

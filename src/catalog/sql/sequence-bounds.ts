@@ -6,7 +6,7 @@
 export const SEQUENCE_BOUNDS_SQL = `
 -- Before the statement, on every node. "owner" is a column, for the sequence of its identity.
 CREATE OR REPLACE FUNCTION multimaster.ready_for_bounds(relation regclass, owner text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
   run multimaster.sequence_run;
@@ -35,7 +35,7 @@ $function$;
 
 -- After CREATE or ALTER SEQUENCE, on every node. Only a restart leaves a sequence that is not called: it begins anew, wherever it is used next.
 CREATE OR REPLACE FUNCTION multimaster.sequence_defined(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   bounds nummultirange := nummultirange(numrange(now.low, now.high + 1));
@@ -64,7 +64,7 @@ $function$;
 
 -- Where nodes have no values and others can be given to them: what the other nodes have to be told. Else null. To be asked by a node that has a run.
 CREATE OR REPLACE FUNCTION multimaster.share_anew(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own multimaster.sequence_block;
   now record;
@@ -102,7 +102,7 @@ $function$;
 
 -- Replay: another node has taken values from this one, which must not have handed them out.
 CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, held nummultirange) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   run multimaster.sequence_run;

@@ -9,13 +9,13 @@
 export const SEQUENCES_SQL = `
 -- The first value at or beyond "value", in the direction of "step", that is "origin" plus a multiple of "step".
 CREATE OR REPLACE FUNCTION multimaster.next_in_class(value numeric, origin numeric, step numeric) RETURNS numeric
-LANGUAGE sql IMMUTABLE STRICT SET search_path = pg_catalog AS $function$
+LANGUAGE sql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
   SELECT origin + step * (div(value - origin, step) + CASE WHEN sign(mod(value - origin, step)) = sign(step) THEN 1 ELSE 0 END)
 $function$;
 
 -- The furthest value in the column that owns the sequence; null for a sequence without a numeric one.
 CREATE OR REPLACE FUNCTION multimaster.furthest_in_table(sequence regclass, ascending boolean) RETURNS numeric
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   owner record;
   furthest numeric;
@@ -35,7 +35,7 @@ $function$;
 
 -- What the user defined: the definition in force, except for the parts that are still as this node put them.
 CREATE OR REPLACE FUNCTION multimaster.sequence_definition(relation regclass) RETURNS multimaster.sequence
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   known multimaster.sequence;
   s pg_sequence;
@@ -54,7 +54,7 @@ $function$;
 
 -- A sequence that can't be divided among the nodes is refused where it is defined, and left alone where it is found.
 CREATE OR REPLACE FUNCTION multimaster.sequence_is_divisible(def multimaster.sequence, stride integer) RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF div(def.base_max::numeric - def.base_min, abs(def.base_increment)::numeric) + 1 >= stride THEN RETURN true; END IF;
   IF multimaster.is_origin() THEN
@@ -68,14 +68,14 @@ $function$;
 
 -- Whether a statement says where a sequence goes on. One that goes on where it began has not been used, on this node.
 CREATE OR REPLACE FUNCTION multimaster.restarts_with(query text, value bigint) RETURNS boolean
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
     SELECT FROM regexp_matches(query, '\\mrestart\\s+(?:with\\s+)?([-+]?\\d+)\\M', 'gi') m WHERE m[1]::numeric = value
   )
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.align_sequence(relation regclass, look_at_table boolean DEFAULT false) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   def multimaster.sequence := multimaster.sequence_definition(relation);
   known boolean := def.increment IS NOT NULL;
@@ -126,7 +126,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.put_sequence(
   def multimaster.sequence, class numeric, step numeric, cycles boolean, next numeric, moved boolean
 ) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   low numeric := def.base_min;
   high numeric := def.base_max;

@@ -83,7 +83,7 @@ const VALUE_SETTINGS = [
  */
 export const SESSION_STATE_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.tell_session(names text[], of_user boolean, path name[]) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF names IS NULL THEN
     SELECT d.names, d.of_user INTO names, of_user FROM (${SESSION_DEPENDENCE}) d;

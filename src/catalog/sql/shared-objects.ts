@@ -15,13 +15,13 @@ COMMENT ON TABLE multimaster.seal IS 'By which this node knows what its own prox
 REVOKE ALL ON multimaster.seal FROM PUBLIC;
 
 CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT encode(sha256(convert_to(s.secret || content || s.secret, 'UTF8')), 'hex') FROM multimaster.seal s
 $function$;
 
 -- Asked over another connection.
 CREATE OR REPLACE FUNCTION multimaster.shared_objects() RETURNS jsonb
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT jsonb_build_object(
     'roles', (SELECT jsonb_object_agg(a.oid, a.rolname) FROM pg_authid a),
     'members', (SELECT coalesce(jsonb_agg(jsonb_build_array(m.roleid, m.member, m.grantor)), '[]') FROM pg_auth_members m),
@@ -34,7 +34,7 @@ $function$;
 
 -- The attributes of a role, as ALTER ROLE takes them.
 CREATE OR REPLACE FUNCTION multimaster.describe_role(role pg_authid) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog SET datestyle = ISO AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
   SELECT concat_ws(' ',
     CASE WHEN role.rolsuper THEN 'SUPERUSER' ELSE 'NOSUPERUSER' END, CASE WHEN role.rolinherit THEN 'INHERIT' ELSE 'NOINHERIT' END,
     CASE WHEN role.rolcreaterole THEN 'CREATEROLE' ELSE 'NOCREATEROLE' END, CASE WHEN role.rolcreatedb THEN 'CREATEDB' ELSE 'NOCREATEDB' END,
@@ -44,7 +44,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog SET datestyle = ISO AS $functio
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_roles(known jsonb) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   told jsonb := coalesce(nullif(current_setting('multimaster.told_roles', true), ''), '{}')::jsonb;
@@ -84,7 +84,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_members(known jsonb) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   one record;
@@ -115,7 +115,7 @@ $function$;
 
 -- ALTER ROLE ... SET and ALTER DATABASE ... SET. As rows: no statement takes a list of names as it is kept there.
 CREATE OR REPLACE FUNCTION multimaster.tell_settings(known jsonb) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   one record;
@@ -141,7 +141,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_comments(known jsonb) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
@@ -155,7 +155,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_database_privileges(known jsonb) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   one record;
@@ -172,13 +172,13 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.grantee_name(grantee oid) RETURNS text
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE (SELECT quote_ident(a.rolname) FROM pg_authid a WHERE a.oid = grantee) END
 $function$;
 
 -- Everybody may call it, and the other nodes run what comes of it with a superuser's rights: so it takes nobody's word.
 CREATE OR REPLACE FUNCTION multimaster.tell_shared_objects(objects text DEFAULT NULL, seal text DEFAULT NULL) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   known jsonb := objects::jsonb;

@@ -30,7 +30,7 @@ $function$;
 
 -- The type is each backend's own, so that none waits for another.
 CREATE OR REPLACE FUNCTION multimaster.remove_temporary_function(removed oid) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   support text := 'multimaster.support_' || pg_backend_pid();
 BEGIN

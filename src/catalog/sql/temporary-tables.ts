@@ -15,7 +15,7 @@ const NAME = String.raw`(?:"(?:[^"]|"")*"|[^\s."(]+)`;
 export const TEMPORARY_TABLES_SQL = `
 -- To be called in a transaction of its own: one in which the schema comes about can't be prepared.
 CREATE OR REPLACE FUNCTION multimaster.open_temporary_schema() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET session_replication_role = replica SET multimaster.quiet = on AS $function$
 BEGIN
   IF pg_my_temp_schema() <> 0 THEN RETURN; END IF;
@@ -26,7 +26,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.enter_temporary_schema() RETURNS name
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   entered name;
 BEGIN
@@ -43,7 +43,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.leave_temporary_schema() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   UPDATE pg_namespace SET nspname = substr(nspname, 6) WHERE oid = pg_my_temp_schema() AND nspname LIKE 'pgmm\\_%';
   PERFORM set_config('multimaster.quiet', '', true);
@@ -52,7 +52,7 @@ $function$;
 
 -- PostgreSQL keeps permanent tables apart from its own kind of temporary ones. Here a permanent one would go with the session, on this node only, or show its rows to all.
 CREATE OR REPLACE FUNCTION multimaster.refuse_mixed(relation oid) RETURNS void
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF EXISTS (
     SELECT FROM (
@@ -70,7 +70,7 @@ $function$;
 
 -- A view of temporary tables is temporary, whatever it was made as.
 CREATE OR REPLACE FUNCTION multimaster.place_view(made oid) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   found_view pg_class;
@@ -161,7 +161,7 @@ $function$;
 
 -- A schema that nobody else ever sees. A view that is to be replaced is taken there.
 CREATE OR REPLACE FUNCTION multimaster.open_view_workshop(name text, replaces boolean) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   place text := multimaster.enter_temporary_schema();
   workshop text := 'pgmm_views_' || pg_backend_pid();
@@ -179,7 +179,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.close_view_workshop(name text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   workshop text := 'pgmm_views_' || pg_backend_pid();
   place name := (SELECT n.nspname FROM pg_namespace n WHERE n.oid = pg_my_temp_schema());
@@ -191,12 +191,12 @@ $function$;
 
 -- Tables and views of PostgreSQL's own kind.
 CREATE OR REPLACE FUNCTION multimaster.has_own_temporary() RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (SELECT FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relpersistence = 't' AND c.relkind IN ('r', 'p', 'v'))
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.has_temporary_parent() RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (SELECT FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid WHERE c.relnamespace = pg_my_temp_schema())
 $function$;
 
@@ -204,7 +204,7 @@ $function$;
 -- was dropped was temporary if nobody was told of it, and telling takes a lock on a table too. The catalog may be seen as it was before: only what the backend itself
 -- finds gone is gone.
 CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT current_setting('multimaster.has_temporary', true) IS NOT DISTINCT FROM 'on'
     AND coalesce(current_setting('multimaster.notifies', true), '') = '' AND NOT EXISTS (
       SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -216,7 +216,7 @@ $function$;
 
 -- ON COMMIT DROP and DELETE ROWS.
 CREATE OR REPLACE FUNCTION multimaster.end_temporary_tables() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog SET client_min_messages = warning AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
 DECLARE
   ended regclass;
 BEGIN
@@ -232,7 +232,7 @@ $function$;
 
 -- Those in a list that are there.
 CREATE OR REPLACE FUNCTION multimaster.temporary_tables(list text) RETURNS SETOF regclass
-LANGUAGE sql STABLE SET search_path = pg_catalog AS $function$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT c.oid::regclass FROM regexp_split_to_table(trim(current_setting(list, true)), ' ') own (oid)
   JOIN pg_class c ON c.oid = nullif(own.oid, '')::oid AND c.relnamespace = pg_my_temp_schema() AND c.relkind = 'r'
 $function$;

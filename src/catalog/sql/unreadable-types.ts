@@ -1,7 +1,7 @@
 /** Types that PostgreSQL writes as text and can't read again: only its catalogs are made of them. What is copied from there becomes text, on every node. */
 export const UNREADABLE_TYPES_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.fix_unreadable(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   changes text := (
     SELECT string_agg(format('ALTER %I TYPE text USING %I::text', a.attname, a.attname), ', ') FROM pg_attribute a

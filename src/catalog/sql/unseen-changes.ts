@@ -48,7 +48,7 @@ export const UNTOLD_ROWS = [
  */
 export const UNSEEN_CHANGES_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.shared_rows() RETURNS bigint
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.note_owners();
   RETURN ${SHARED_ROWS};
@@ -56,7 +56,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.changed_shared_objects(announced bigint) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
@@ -77,7 +77,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.unseen_change(announced bigint) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   ${REFUSE_LONG_ROWS}
   ${REFUSE_LOCKED_TYPES}
