@@ -43,7 +43,9 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     await two.values('INSERT INTO precious VALUES (7)');
     earlier = [...load.ids];
     // Held by its session: in the WAL of the backup's node it has a plain COMMIT, and the message of a subtransaction.
-    await one.values('BEGIN; SAVEPOINT s; DO $$ BEGIN CREATE TEMP TABLE s (); END $$; DROP TABLE precious; COMMIT');
+    const holder = await one.connect();
+    await holder.query('BEGIN; SAVEPOINT s; DO $$ BEGIN CREATE TEMP TABLE s (); END $$; DROP TABLE precious; COMMIT');
+    await holder.end();
     later = await two.values('INSERT INTO t DEFAULT VALUES RETURNING id');
     await load.advance();
     await load.stop();

@@ -55,7 +55,14 @@ export class HeldBySession implements HeldTransaction {
   #ask(origin: LentOrigin | undefined): Promise<void> {
     return new Promise((done, failed) => {
       const before = this.#asked;
-      this.#asked = { origin, failed, done: () => (before?.done(), done()) };
+      this.#asked = {
+        origin,
+        failed,
+        done: () => {
+          before?.done();
+          done();
+        },
+      };
       if (this.#isOver) this.lose();
       // Not within the step of the protocol that asks: the session may have something to tell it.
       else queueMicrotask(this.#context.wake);
