@@ -33,7 +33,7 @@ BEGIN
   FOR lent IN SELECT * FROM multimaster.lent_origin LOOP
     IF pg_catalog.pg_xact_status(lent.xid) = 'in progress' THEN
       PERFORM pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE backend_xid = lent.xid::pg_catalog.xid;
-      RAISE EXCEPTION 'transaction % still has replication origin "%"', lent.xid, lent.origin USING ERRCODE = 'object_in_use';
+      RAISE EXCEPTION 'transaction % still has replication origin "%"', lent.xid, lent.origin USING ERRCODE = '55006';
     END IF;
     IF pg_catalog.pg_xact_status(lent.xid) = 'aborted' THEN
       PERFORM pg_catalog.pg_replication_origin_advance(lent.origin, lent.before)

@@ -54,7 +54,8 @@ const HELD_MARK = 'advisory locks: ';
 /** What the transaction did that can't be coordinated, by the answer to the probe. */
 function refusalOf(context: Context, row: readonly (string | null)[]): PgError | undefined {
   if (row[0] === HOLDABLE_CURSOR) return WITH_HOLDABLE_CURSOR;
-  if (!context.isSerializable) return undefined;
+  // In a procedure it is refused for good, on whichever node: multimaster.ready_to_hold().
+  if (!context.isSerializable || context.gate !== undefined) return undefined;
   const admitted = context.commits.admitSerializable(context.link.idleAt);
   if (admitted instanceof PgError) return admitted;
   context.homeTerm = admitted;

@@ -16,7 +16,8 @@ export interface KeptCursor {
 const NEW_CURSORS = `SELECT pg_catalog.encode(pg_catalog.convert_to(name, pg_catalog.pg_client_encoding()), 'hex'), is_binary, is_scrollable
 FROM pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catalog.>=) pg_catalog.transaction_timestamp()
   AND NOT pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool`;
-const HAS_WRITTEN = ' AND pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL';
+const HAS_WRITTEN =
+  ' AND pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND NOT multimaster.changes_only_temporary()';
 
 /**
  * Before COMMIT of a block. PostgreSQL prepares no transaction with a cursor WITH HOLD: so its query runs to its end now,
