@@ -195,8 +195,10 @@ class Client {
     world.count('held by their sessions');
     world.oracle.held.add(gid);
     replica.hold(gid, backend);
+    // They hold it for a moment only, which faults at random times seldom hit.
+    if (world.hasFaults && world.rng.chance(0.1)) world.later(world.rng.wait(8), () => this.#node.clients.killHolder());
     backend.gone = () =>
-      world.loop.in(process, world.rng.wait(5), () => {
+      world.loop.in(process, world.rng.wait(20), () => {
         if (replica !== this.#node.replica) return;
         replica.letGo(gid);
         const error = { sqlstate: '57P01', message: 'the session is gone' };
