@@ -87,6 +87,14 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
     },
   );
 
+  it('a function refreshes a materialized view concurrently', async () => {
+    await cluster.run(
+      'CREATE MATERIALIZED VIEW m AS SELECT id FROM t; CREATE UNIQUE INDEX ON m (id); INSERT INTO t VALUES (1)',
+    );
+    await run('DO $$ BEGIN REFRESH MATERIALIZED VIEW CONCURRENTLY m; END $$');
+    expect(await cluster.rows('TABLE m')).toEqual([['1']]);
+  });
+
   it('foreign tables are imported on all nodes, and read by a transaction that writes', async () => {
     await run(
       'CREATE EXTENSION postgres_fdw; CREATE SCHEMA far; CREATE SCHEMA near',

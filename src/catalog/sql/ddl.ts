@@ -181,6 +181,10 @@ DECLARE
 BEGIN
   IF (${UNANNOUNCED}) IS NOT TRUE THEN RETURN; END IF;
   GET DIAGNOSTICS called = PG_CONTEXT;
+  -- It has used temporary tables, of which no event trigger hears.
+  IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\\mconcurrently\\M|\\nSQL function' THEN
+    PERFORM set_config('multimaster.has_temporary', 'on', false), set_config('multimaster.own_temporary', 'on', false), set_config('multimaster.touches_own', 'on', true);
+  END IF;
   IF tg_tag IN ('CREATE VIEW', 'CREATE MATERIALIZED VIEW') THEN
     PERFORM multimaster.place_view(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.object_type IN ('view', 'materialized view');
   END IF;
