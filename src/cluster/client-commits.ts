@@ -82,11 +82,15 @@ export interface CommitPhases {
 }
 
 interface OwnCommit extends CommitCourse {
+  readonly held: HeldTransaction | undefined;
   readonly resolve: (outcome: CommitOutcome) => void;
 }
 
 /** What the core has to say to sessions. */
-export type ClientEffect = Extract<NodeEffect, { type: 'answer' | 'lock-answer' | 'locks-lost' | 'confirm-locks' }>;
+export type ClientEffect = Extract<
+  NodeEffect,
+  { type: 'answer' | 'confirm-held' | 'lock-answer' | 'locks-lost' | 'confirm-locks' }
+>;
 
 /** Steps of the clock for which a transaction that lost a conflict lends its priority to those that follow it. */
 const SENIORITY = 30_000 * STEPS;
@@ -249,7 +253,7 @@ export class ClientCommits implements Commits {
     const everywhere = level === 'remote_apply';
     const members = [...this.#node.core.guard.members.keys()];
     const outcome = new Promise<CommitOutcome>((resolve) =>
-      this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve }),
+      this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve, held }),
     );
     this.#node.step({ type: 'begin', gid, database, everywhere, serializable, held: held !== undefined });
     faultPoint('coordinator.prepare.before-send');
@@ -295,6 +299,8 @@ export class ClientCommits implements Commits {
 
   perform(effect: ClientEffect): void {
     if (effect.type === 'answer') this.#answer(effect);
+    else if (effect.type === 'confirm-held')
+      this.#own.get(effect.gid)?.held?.confirm(() => this.#node.step({ ...effect, type: 'still-held' }));
     else this.advisoryLocks?.perform(effect);
   }
 

@@ -180,6 +180,7 @@ export class ClusterNode {
         this.#onSent(effect.message);
         return;
       case 'answer':
+      case 'confirm-held':
       case 'lock-answer':
       case 'locks-lost':
       case 'confirm-locks':

@@ -243,6 +243,8 @@ export interface LentOrigin {
 export interface HeldTransaction {
   /** Its id in PostgreSQL, by which an origin is sealed for it. */
   readonly xid: bigint;
+  /** Calls back when PostgreSQL, asked from now on, has shown it to be still open; never if it is not. */
+  confirm(isOpen: () => void): void;
   /** Resolves when it is committed, and the origin free again. Rejects where it may not be. */
   commit(origin: LentOrigin): Promise<void>;
   /** Resolves when nothing is left of it. */

@@ -35,6 +35,10 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [[COORDINATOR, 'return [...this.#held].some((held) => held !== t && held.order < order);', 'return false;']],
   },
   {
+    name: 'counts votes for what a session may have lost before',
+    edits: [[COORDINATOR, 'if (!t.held || event.error !== undefined) return', 'if (event.gid === t.gid) return']],
+  },
+  {
     name: 'commits what only a session holds',
     edits: [[COORDINATOR, 'if (!repeated && t.held && t.votes.size === 0)', 'if (!repeated && t.held && false)']],
   },

@@ -333,6 +333,8 @@ export class SimNode implements Endpoint {
         return replica.apply(effect.gid);
       case 'cancel-apply':
         return replica.cancelApply(effect.gid);
+      case 'confirm-held':
+        return replica.confirmHeld(effect.gid, () => this.feed({ ...effect, type: 'still-held' }));
       case 'rollback-prepared':
         return replica.rollbackPrepared(effect.gid);
       case 'overrule-backend':

@@ -170,6 +170,8 @@ export class Oracle {
       this.commits.set(name, index);
       this.#apart(name, index);
     }
+    // A node that is the only member announces its groups to nobody.
+    if (command.members !== undefined) this.#grouped(gid, command.members);
     this.#everyMemberPrepared(index, command, members);
     this.#dependsOn.set(gid, command.dependsOn);
     this.#commitIndexes.push(index as LogIndex);

@@ -347,6 +347,17 @@ export class Replica {
     return this.#held.has(gid);
   }
 
+  confirmHeld(gid: Gid, isOpen: () => void): void {
+    const { postgres, process, world } = this.#node;
+    const held = this.#held.get(gid);
+    world.loop.in(postgres.process, world.rng.wait(0.3), () => {
+      if (held?.tx?.state === 'open' && !held.closed)
+        world.loop.in(process, world.rng.wait(0.3), () => {
+          if (this === this.#node.replica) isOpen();
+        });
+    });
+  }
+
   /** Its client may have heard of an unknown outcome before. */
   #endHeld(gid: Gid, held: Backend): void {
     this.#held.delete(gid);

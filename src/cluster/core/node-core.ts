@@ -41,6 +41,8 @@ export class NodeCore {
   #isOutdated = false;
   /** What was found prepared, while a gap keeps this node from making use of it. */
   #found: ReadonlyMap<Gid, string> | undefined;
+  /** Held transactions whose sessions went while PostgreSQL was looked at: the look may still name them. */
+  readonly #lostMeanwhile = new Set<Gid>();
   /** The log was read up to here without a hole: what a proposal may claim. Behind the guard while there is a gap. */
   #readUpTo: LogIndex;
   #fenced: string | undefined;
@@ -292,7 +294,10 @@ export class NodeCore {
         return this.#coordinate({ ...event, now: this.#now });
       case 'prepare-failed':
       case 'prepare-unknown':
+      case 'still-held':
+        return this.#coordinate(event);
       case 'lost':
+        if (this.#state === 'recovering') this.#lostMeanwhile.add(event.gid);
         return this.#coordinate(event);
       case 'want-home':
         return this.#home.want(this.#now);
@@ -548,12 +553,14 @@ export class NodeCore {
   }
 
   /** What PostgreSQL has is known: compare it with the log, or find out first what the log had. */
-  #rejoin(prepared: ReadonlyMap<Gid, string>): void {
+  #rejoin(found: ReadonlyMap<Gid, string>): void {
+    const prepared = new Map([...found].filter(([gid]) => !this.#lostMeanwhile.has(gid)));
     this.#found = prepared;
     if (this.#isBlind) {
       this.#effects.push({ type: 'gap', from: this.#queue.postgres, to: this.#queue.from });
       return;
     }
+    this.#lostMeanwhile.clear();
     this.#found = undefined;
     this.#state = 'catching-up';
     this.#participate({ type: 'recovered', prepared });
@@ -692,6 +699,7 @@ export class NodeCore {
         if (this.#state !== 'recovering') this.#effects.push(effect);
         return;
       case 'answer':
+      case 'confirm-held':
         this.#effects.push(effect);
         return;
       case 'lacking':

@@ -95,7 +95,7 @@ export type NodeEvent =
   /** A session of this node has a SERIALIZABLE transaction that writes, or is about to begin one, and another node takes those. */
   | { readonly type: 'want-home' }
   | { readonly type: 'prepared'; readonly gid: Gid }
-  | From<CoordinatorEvent, 'prepare-failed' | 'prepare-unknown' | 'lost'>
+  | From<CoordinatorEvent, 'prepare-failed' | 'prepare-unknown' | 'still-held' | 'lost'>
   /** A session of this node wants something of its advisory locks. */
   | { readonly type: 'lock-request'; readonly request: LockRequest }
   /** Its `granted` came when the clock had passed `until`. */
@@ -117,7 +117,7 @@ export type NodeEffect =
    * Answer with `committed`.
    */
   | { readonly type: 'commit'; readonly entry: DueCommit }
-  | From<CoordinatorEffect, 'answer' | 'release' | 'rollback-prepared'>
+  | From<CoordinatorEffect, 'answer' | 'confirm-held' | 'release' | 'rollback-prepared'>
   | From<ParticipantEffect, 'apply' | 'cancel-apply' | 'overrule-backend' | 'missing'>
   /** Look at PostgreSQL anew, once nothing of this proxy runs there; answer with `postgres-up` or `postgres-down`. */
   | { readonly type: 'recover' }

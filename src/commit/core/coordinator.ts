@@ -17,7 +17,8 @@ import * as reports from './reports.ts';
  * single one would be aborted the group is dissolved: nothing of it is left on any node, and its members go on alone. So nobody fails for another.
  *
  * One that PostgreSQL does not prepare is *held* open by its session (docs/held.md), and so are its locks. If the session is lost, others may change the same rows
- * before anybody knows. So nothing that was prepared later is proposed before its end.
+ * before anybody knows. So nothing that was prepared here later is proposed before its end, and a vote for it counts only if the session still has
+ * it afterwards: from then on the voter's copy keeps off the transactions of other nodes.
  */
 export type CoordinatorEvent =
   | {
@@ -47,6 +48,8 @@ export type CoordinatorEvent =
   | { readonly type: 'prepare-failed'; readonly gid: Gid; readonly error: ErrorReport }
   /** The connection broke: it may or may not be prepared, so it is rolled back if it's there. */
   | { readonly type: 'prepare-unknown'; readonly gid: Gid; readonly error: ErrorReport }
+  /** The answer to `confirm-held`. */
+  | { readonly type: 'still-held'; readonly gid: Gid; readonly node: NodeId; readonly epoch: Epoch }
   /** The session that held it is gone, and it with that. */
   | { readonly type: 'lost'; readonly gid: Gid; readonly error: ErrorReport }
   | {
@@ -109,6 +112,8 @@ export type CoordinatorEffect =
   | { readonly type: 'suspect'; readonly node: NodeId; readonly epoch: Epoch; readonly gid: Gid }
   /** Nothing will be asked about the transaction's changes any more. */
   | { readonly type: 'release'; readonly gid: Gid }
+  /** This member has voted for it: ask its session now whether it is still open. Answer with `still-held` or `lost`. */
+  | { readonly type: 'confirm-held'; readonly gid: Gid; readonly node: NodeId; readonly epoch: Epoch }
   /** This node may lack what the log commits: it has to be brought in from another one before anything is written here. */
   | { readonly type: 'lacking' };
 
@@ -276,7 +281,12 @@ export class Coordinator {
         if (t.phase === 'decided') this.#emit({ type: 'lacking' });
         return;
       case 'vote':
-        return this.#onVote(t, event.node, event.epoch, event.error);
+        if (!t.held || event.error !== undefined) return this.#onVote(t, event.node, event.epoch, event.error);
+        (t.unconfirmed ??= new Set()).add(event.node);
+        return this.#emit({ type: 'confirm-held', gid: t.gid, node: event.node, epoch: event.epoch });
+      case 'still-held':
+        t.unconfirmed?.delete(event.node);
+        return this.#onVote(t, event.node, event.epoch, undefined);
       case 'abort':
         return this.#abort(t, event.error);
       case 'contended':
@@ -551,7 +561,7 @@ export class Coordinator {
       t.suspected = true;
       for (const node of this.#missing(t)) {
         const epoch = this.#members.get(node);
-        if (node !== this.#settings.self && epoch !== undefined)
+        if (node !== this.#settings.self && epoch !== undefined && t.unconfirmed?.has(node) !== true)
           this.#emit({ type: 'suspect', node, epoch, gid: t.gid });
       }
     }

@@ -28,6 +28,8 @@ export interface OwnTransaction {
   order: number;
   /** Of one that is held: it went with its session. */
   lost: boolean;
+  /** Of one that is held: members whose votes wait for its session, so that they are not the slow ones. */
+  unconfirmed?: Set<NodeId>;
   /** Whether the members can have heard of it. Until then nobody but this node's own decoder is waited for. */
   announced: boolean;
   /** When it was last heard to get on, for the timeouts. */

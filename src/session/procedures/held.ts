@@ -36,12 +36,18 @@ export class HeldBySession implements HeldTransaction {
   readonly #context: Context;
   readonly #style: Style;
   #asked: Asked | undefined;
+  readonly #toConfirm: (() => void)[] = [];
   #isOver = false;
 
   constructor(context: Context, style: Style, xid: bigint) {
     this.#context = context;
     this.#style = style;
     this.xid = xid;
+  }
+
+  confirm(isOpen: () => void): void {
+    this.#toConfirm.push(isOpen);
+    queueMicrotask(this.#context.wake);
   }
 
   commit(origin: LentOrigin): Promise<void> {
@@ -80,13 +86,20 @@ export class HeldBySession implements HeldTransaction {
   *serve(pending: PendingCommit): Procedure {
     const context = this.#context;
     const isOpen = (): boolean => !context.serverLost && context.link.status === 'T';
-    while (this.#asked === undefined && isOpen()) yield;
+    while (this.#asked === undefined && isOpen()) {
+      const waiting = this.#toConfirm.splice(0);
+      if (waiting.length === 0) yield;
+      else yield* answeredOrLost(context, context.injectFixed(this.#style, 'SELECT 1'));
+      if (isOpen()) for (const confirmed of waiting) confirmed();
+    }
     const origin = this.#asked?.origin;
     const isDone = isOpen() && (yield* origin === undefined ? this.#rollBack() : this.#commit(origin));
     this.#isOver = true;
     if (isDone) return this.#asked?.done();
     this.lose();
     pending.lost(SESSION_GONE);
+    // A cancel request leaves a block that has failed.
+    yield* this.#rollBack();
   }
 
   *#rollBack(): Procedure<boolean> {
