@@ -4,8 +4,18 @@
  * says 0 failed when the run has failed.
  */
 import { readFileSync } from 'node:fs';
+import { relative } from 'node:path';
 
 const [file, status] = process.argv.slice(2);
+
+/** A line for each, at the very end: a long trace of one failure must not hide the others where a log is cut. */
+function failuresOf({ name, status, message, assertionResults }) {
+  const line = (title, reason = '') =>
+    `FAILED ${relative('.', name)} > ${title}: ${reason.replaceAll(/\s+/g, ' ').slice(0, 400)}`;
+  const tests = assertionResults.filter((test) => test.status === 'failed');
+  if (status === 'failed' && tests.length === 0) return [line('outside its tests', message)];
+  return tests.map(({ title, failureMessages }) => line(title, failureMessages[0]));
+}
 
 function count() {
   let report;
@@ -18,6 +28,7 @@ function count() {
   const broken = report.testResults.filter(
     ({ status, assertionResults }) => status === 'failed' && assertionResults.length === 0,
   );
+  for (const line of report.testResults.flatMap(failuresOf)) console.log(line);
   const failed = report.numFailedTests + broken.length;
   const skipped = report.numPendingTests + report.numTodoTests;
   if (skipped > 0) console.log(`${skipped} skipped`);
