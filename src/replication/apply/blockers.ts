@@ -44,12 +44,15 @@ JOIN pg_catalog.pg_locks x ON x.virtualtransaction = h.virtualtransaction AND x.
 JOIN pg_catalog.pg_prepared_xacts p ON p.transaction = x.transactionid
 WHERE w.pid = ANY ($1::pg_catalog.int4[]) AND NOT w.granted`;
 
-/** The table whose row a backend waits for: it has a place in the row's queue, or waits for the table itself. */
+/**
+ * The table whose row a backend waits for: it has a place in the row's queue, or waits for the table itself. One that
+ * waits for a unique key has neither, but has the table's indexes open for writing.
+ */
 const TABLES = `
-SELECT DISTINCT ON (pid) pid,
-  coalesce((SELECT i.indrelid FROM pg_catalog.pg_index i WHERE i.indexrelid = relation), relation)::pg_catalog.regclass::pg_catalog.text AS "table"
-FROM pg_catalog.pg_locks WHERE pid = ANY ($1::pg_catalog.int4[]) AND locktype IN ('tuple', 'relation')
-ORDER BY pid, locktype = 'tuple' DESC, granted`;
+SELECT DISTINCT ON (pid) pid, coalesce(i.indrelid, relation)::pg_catalog.regclass::pg_catalog.text AS "table"
+FROM pg_catalog.pg_locks LEFT JOIN pg_catalog.pg_index i ON i.indexrelid = relation
+WHERE pid = ANY ($1::pg_catalog.int4[]) AND locktype IN ('tuple', 'relation')
+ORDER BY pid, locktype = 'tuple' DESC, granted, mode = 'RowExclusiveLock' DESC, i.indrelid IS NULL, relation < 16384`;
 
 /**
  * Looks up what these apply sessions wait for. One short question when none of them waits; otherwise one for each link of the
