@@ -37,6 +37,8 @@ export type PeerMessage =
       readonly votes: readonly (readonly [NodeId, Epoch])[];
       /** The sender has read the log up to here, and the command is not in it. */
       readonly asOf: LogIndex;
+      /** With an ADMIT, as in a beat: the leader may not have had one of this node's yet. */
+      readonly version?: number;
     }
   /** The leader of `term` did not append, finally. */
   | { readonly t: 'rejected'; readonly term: number; readonly command: LogCommand; readonly reason: Rejection }

@@ -112,7 +112,7 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     await again.advance();
     await again.stop();
     const handedOut = [...load.ids, ...later, ...next.flat(), ...again.ids];
-    expect(new Set(handedOut).size).toBe(handedOut.length);
+    expect(handedOut.filter((id, n) => handedOut.indexOf(id) < n)).toEqual([]);
     await two.values('CREATE TABLE u (n int)', { database: 'second' });
     expect(await one.pgmm('verify')).toMatch(/database second: [^]*the same on node 1, node 2, node 3/);
     expect(readFileSync(one.config, 'utf8')).toContain("# The operator's own words.");

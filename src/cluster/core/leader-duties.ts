@@ -108,8 +108,12 @@ export class LeaderDuties {
     return version > this.#overlay.version ? version : undefined;
   }
 
+  onVersion(from: NodeId, version: number = FIRST_VERSION): void {
+    this.#versions.set(from, version);
+  }
+
   onBeat(from: NodeId, beat: Beat, now: number): void {
-    this.#versions.set(from, beat.version ?? FIRST_VERSION);
+    this.onVersion(from, beat.version);
     if (beat.postgres && beat.epoch === this.#overlay.members.get(from)) this.#lastGood.set(from, now);
   }
 

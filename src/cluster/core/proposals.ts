@@ -1,4 +1,5 @@
 import type { Guard } from '../../commit/core/guard.ts';
+import { PROTOCOL_VERSION } from '../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
@@ -94,7 +95,8 @@ export class Proposals {
   // ---- proposals
 
   propose(to: NodeId, term: number, command: LogCommand, votes: readonly (readonly [NodeId, Epoch])[] = []): void {
-    const message: Proposal = { t: 'propose', term, command, votes, asOf: this.#view.readUpTo() };
+    let message: Proposal = { t: 'propose', term, command, votes, asOf: this.#view.readUpTo() };
+    if (command.type === 'admit') message = { ...message, version: this.#settings.version ?? PROTOCOL_VERSION };
     if (to === this.#settings.self) this.onProposal(to, message);
     else this.#view.emit({ type: 'send', to, message });
   }
@@ -114,6 +116,11 @@ export class Proposals {
     // Anything but the leader of that very term says nothing: the sender asks again when it knows better.
     if (duties === undefined || duties.term !== term || duties.isOvertaken(command)) return;
     if (command.type === 'serializable-home' && duties.isHomeKept(this.#view.now())) return;
+    // Before the ADMIT: once all nodes of a new cluster take writes, its first statements must find all features.
+    if (proposal.version !== undefined) {
+      duties.onVersion(from, proposal.version);
+      this.#upgrade();
+    }
     const reason = duties.check(command, new Map(votes), asOf);
     if (reason === undefined)
       this.#view.emit({ type: 'append', term, index: duties.append(command, this.#view.now()), command });
@@ -126,6 +133,11 @@ export class Proposals {
 
   #lead(command: LogCommand): void {
     if (this.#duties !== undefined) this.propose(this.#settings.self, this.#duties.term, command);
+  }
+
+  #upgrade(): void {
+    const version = this.#duties?.upgrade;
+    if (version !== undefined) this.#lead({ type: 'upgrade', version });
   }
 
   /** A voter has a new memory. */
@@ -152,8 +164,7 @@ export class Proposals {
 
   /** Upgrades the log, excludes silent members, and frees the locks of epochs whose sessions must have heard of their end. */
   tick(now: number): void {
-    const version = this.#duties?.upgrade;
-    if (version !== undefined) this.#lead({ type: 'upgrade', version });
+    this.#upgrade();
     for (const { node, epoch, reason } of this.#duties?.overdue(now) ?? []) this.exclude(node, epoch, reason, false);
     for (const { node, epoch } of this.#duties?.freeable(this.#view.guard(), now) ?? [])
       this.#lead({ type: 'free-locks', node, epoch });
