@@ -38,6 +38,8 @@ const KNOWN_KIND = 'TRANS_STMT_ROLLBACK';
 /**
  * PostgreSQL's grammar, as libpg-query has it in WebAssembly. A stack overflow, a trap or a lack of memory leave an instance in a state in which it may
  * take every later text for a syntax error. So one that has failed is never asked again: a spare one takes its place.
+ *
+ * That takes the module's own functions, which change between its minor versions: package.json names one exactly.
  */
 export class Grammar {
   #current: PgQueryModule | undefined;
@@ -75,7 +77,9 @@ export class Grammar {
       return read;
     });
     try {
-      return (JSON.parse(answer) as { tokens: RawToken[] }).tokens;
+      // libpg-query leaves control characters in constants and comments as they are, which JSON does not allow.
+      const escaped = answer.replaceAll(/\p{Cc}/gu, (character) => JSON.stringify(character).slice(1, -1));
+      return (JSON.parse(escaped) as { tokens: RawToken[] }).tokens;
     } catch {
       // The answer is the lexer's complaint, such as a quote that does not end: no fault of the instance's.
       throw new GrammarFailure(`the text cannot be divided into words: ${answer.slice(0, 100)}`);
