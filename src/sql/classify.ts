@@ -1,4 +1,3 @@
-import { plainLiteral } from '../runtime/sql-text.ts';
 import { classifyLocks } from './advisory.ts';
 import type { HiddenLocks } from './advisory.ts';
 import { DDL_RULES, fillTable, TEMPORARY } from './ddl.ts';
@@ -7,6 +6,7 @@ import { clusterJob, reindexJob, vacuumJob } from './jobs.ts';
 import { asJob, COPY_IN, LOCAL, MAYBE, OF_SESSION, READ, TRUNCATE, WRITE, mayCall, unsupported } from './kinds.ts';
 import { listenLater, unlistenLater } from './listening.ts';
 import { LARGE_OBJECT_FUNCTIONS } from './names.ts';
+import { notify, notifyingBody } from './notify.ts';
 import type { Charset } from './grammar.ts';
 import { child, descendants, firstEntry, flag, list, parseBytes, text } from './parser.ts';
 import type { Node, RawStatement } from './parser.ts';
@@ -31,13 +31,6 @@ export interface Statement {
   /** Offsets into the text, in bytes. */
   readonly start: number;
   readonly end: number;
-}
-
-/** See catalog/sql/notifications.ts. */
-function notify(node: Node): StatementKind {
-  const [channel, payload] = ['conditionname', 'payload'].map((key) => plainLiteral(text(node, key)));
-  const sql = `DO ${plainLiteral(`BEGIN PERFORM pg_catalog.pg_notify(${channel}, ${payload}); END`)}`;
-  return { type: 'write', certain: true, copyIn: false, instead: { sql, tag: 'NOTIFY' } };
 }
 
 const QUERIES = new Set(['SelectStmt', 'InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt']);
@@ -135,11 +128,13 @@ function classifyStatement(
   if (kind === TEMPORARY) return temporaryRelation(textOf(statement, sql, charset)) ?? kind;
   if (kind.type === 'ddl' && namesTemporarySchema(node))
     return temporaryFunction(textOf(statement, sql, charset)) ?? OF_SESSION;
-  if (!mayCall(kind)) return kind;
+  const notifying = notifyingBody(statement, () => textOf(statement, sql, charset));
+  if (!mayCall(kind)) return notifying ?? kind;
   const calling = (hidden === undefined ? undefined : classifyLocks(statement, sql, charset, hidden)) ?? kind;
   if (calling.type !== 'write' && calling.type !== 'locking') return calling;
   const mayCommit = name === 'CallStmt' || (name === 'DoStmt' && mayEndTransactions(textOf(statement, sql, charset)));
-  return mayCommit ? { ...calling, mayCommit } : calling;
+  if (mayCommit) return { ...calling, mayCommit };
+  return calling === kind ? (notifying ?? kind) : calling;
 }
 
 function byRule(name: string, node: Node): StatementKind {

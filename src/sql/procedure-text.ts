@@ -1,6 +1,7 @@
 import { plainLiteral } from '../runtime/sql-text.ts';
 import { GrammarFailure } from './grammar.ts';
-import { child, list, parse, scan, text } from './parser.ts';
+import { BEFORE_STATEMENT, bodyIn, withNotifyCalls } from './notify.ts';
+import { parse, scan } from './parser.ts';
 import type { Token } from './parser.ts';
 
 /** How a text is to be changed, so that each of its transactions comes to a gate (catalog/sql/gate.ts). */
@@ -14,9 +15,6 @@ const MAX_LENGTH = 256 * 1024;
 
 /** By a quick look at its words. */
 export const mayEndTransactions = (source: string): boolean => /commit|rollback|call/i.test(source);
-
-/** A statement of PL/pgSQL begins behind one of these. */
-const BEFORE_STATEMENT = new Set([';', 'begin', 'then', 'else', 'loop']);
 
 /** A statement that may end a transaction, by its place in the text, without its semicolon. */
 type Step = { readonly start: number; readonly end: number } & (
@@ -33,7 +31,7 @@ export class ProcedureText {
   readonly #steps: Step[] = [];
 
   constructor(source: string) {
-    this.#text = source;
+    this.#text = withNotifyCalls(source, 'plpgsql');
     if (!mayEndTransactions(source)) return;
     for (const at of this.#tokens.keys()) {
       const step = at === 0 || BEFORE_STATEMENT.has(this.#word(at - 1)) ? this.#stepAt(at) : undefined;
@@ -149,13 +147,6 @@ const setGate = ({ mailbox }: Gating, isNew: boolean): string =>
 const atomic = (statement: string): string => `BEGIN ${statement}; EXCEPTION WHEN SQLSTATE 'PGMM0' THEN RAISE; END`;
 
 function bodyOf(statement: string): ProcedureText | undefined {
-  const options = new Map(
-    list(parse(statement)?.at(0)?.node ?? {}, 'args')
-      .map((option) => child(option, 'DefElem'))
-      .map((option) => [text(option, 'defname'), text(child(child(option, 'arg'), 'String'), 'sval')]),
-  );
-  const body = options.get('as');
-  return body !== undefined && (options.get('language') ?? 'plpgsql') === 'plpgsql'
-    ? new ProcedureText(body)
-    : undefined;
+  const { body, language } = bodyIn(parse(statement)?.at(0)?.node ?? {});
+  return body !== undefined && language === 'plpgsql' ? new ProcedureText(body) : undefined;
 }

@@ -100,6 +100,28 @@ describe('notifications', () => {
     await all(['jobs 21', 'jobs 23']);
   });
 
+  it('come from NOTIFY in functions and DO blocks as well, written out or put together', async () => {
+    await nodes[0].query(String.raw`CREATE TABLE told (v text);
+      CREATE FUNCTION in_sql() RETURNS void AS 'NOTIFY "Grüße"' LANGUAGE sql;
+      CREATE FUNCTION told() RETURNS trigger LANGUAGE plpgsql AS $$
+      DECLARE n int; notify boolean;
+      BEGIN
+        notify := new.v <> 'NOTIFY jobs;'; -- NOTIFY jobs;
+        IF (CASE WHEN true THEN notify END) THEN NOTIFY Jobs, 'it''s \'; END IF;
+        EXECUTE format('NOTIFY %I, %L;', 'Grüße', new.v);
+        EXECUTE 'notify ' || 'JOBS';
+        ASSERT NOT FOUND;
+        PERFORM in_sql();
+        RETURN NULL;
+      END $$;
+      CREATE TRIGGER told AFTER INSERT ON told FOR EACH ROW EXECUTE FUNCTION told();
+      SET LOCAL synchronous_commit = remote_apply`);
+    await nodes[1].query('INSERT INTO told VALUES ($1)', [`');\n\\1`]);
+    await nodes[1].query({ name: 'do', text: `DO $$ BEGIN DELETE FROM told; NOTIFY jobs, 'do'; END $$` });
+    await nodes[1].query(`DO $$ BEGIN NOTIFY jobs, 'undone'; ROLLBACK; NOTIFY jobs, 'inner'; COMMIT; END $$`);
+    await all([`jobs it's \\`, `Grüße ');\n\\1`, 'jobs ', 'Grüße ', 'jobs do', 'jobs inner']);
+  });
+
   it('fail as on one server', async () => {
     const refusal = (sql: string) => nodes[0].query(sql).then(() => 'nothing', String);
     expect(await refusal(`SELECT pg_notify('', 'x')`)).toContain('channel name cannot be empty');
