@@ -4,7 +4,7 @@ import { Argument, Command } from 'commander';
 import type { ClusterStatus } from '../admin/status.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
-import { MAINTENANCE_FILE } from '../proxy/maintenance.ts';
+import { IN_MAINTENANCE, MAINTENANCE_FILE } from '../proxy/maintenance.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { poll } from './dev/poll.ts';
@@ -27,23 +27,23 @@ export function maintenanceCommand(print: (line: string) => void = console.log):
     .addArgument(new Argument('<switch>', 'begin it, or end it').choices(['on', 'off']))
     .requiredOption('--config <file>', 'the configuration file')
     .option('--dry-run', 'only say what would happen')
-    .option('--no-wait', 'do not wait until the last client has gone')
+    .option('--no-wait', 'do not wait until the last client has gone, or until the node could take writes')
     .action(async (wanted: 'on' | 'off', { config: file, dryRun, wait }: Options) => {
       const config = loadConfig(file);
       if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no clients to send away`);
       const running = await runningNode(config);
-      if (wanted === 'on') await begin(config, { running, dryRun: dryRun === true, wait, print });
-      else await end(config, { running, dryRun: dryRun === true, print });
+      await (wanted === 'on' ? begin : end)(config, { running, dryRun: dryRun === true, wait, print });
     });
 }
 
 interface Step {
   readonly running: ClusterStatus | undefined;
   readonly dryRun: boolean;
+  readonly wait: boolean;
   readonly print: (line: string) => void;
 }
 
-async function begin(config: Config, { running, dryRun, wait, print }: Step & { wait: boolean }): Promise<void> {
+async function begin(config: Config, { running, dryRun, wait, print }: Step): Promise<void> {
   const { node } = config;
   if (running !== undefined) for (const line of whatOthersDo(running)) print(line);
   if (dryRun) {
@@ -68,7 +68,7 @@ async function begin(config: Config, { running, dryRun, wait, print }: Step & { 
   if (wait) await untilAlone(config, begun, print);
 }
 
-async function end(config: Config, { running, dryRun, print }: Step): Promise<void> {
+async function end(config: Config, { running, dryRun, wait, print }: Step): Promise<void> {
   const { node, dataDir } = config;
   const path = join(dataDir, MAINTENANCE_FILE);
   const isOn = statSync(path, { throwIfNoEntry: false }) !== undefined;
@@ -76,6 +76,7 @@ async function end(config: Config, { running, dryRun, print }: Step): Promise<vo
     print(isOn ? `node ${node} would take clients again` : `node ${node} is not in maintenance`);
     return;
   }
+  if (wait && isOn && running !== undefined) await untilFit(config, print);
   await removeDurably(path);
   if (running !== undefined) await noticed(config, (since) => since === null);
   if (!isOn) print(`node ${node} is not in maintenance`);
@@ -110,6 +111,19 @@ async function untilAlone(config: Config, begun: ClusterStatus, print: (line: st
   // However long a transaction takes: who has waited enough ends the command, and maintenance goes on.
   while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
   print(`no client is left on node ${begun.node}: its PostgreSQL, its proxy and its machine may be stopped`);
+}
+
+/** After a restart the node catches up first: clients that came back before would have their writes refused. */
+async function untilFit(config: Config, print: (line: string) => void): Promise<void> {
+  let told: string | undefined;
+  const probe = async (): Promise<boolean> => {
+    const { reasons } = await askStatus(adminAddress(config));
+    const others = reasons.filter((reason) => !reason.startsWith(IN_MAINTENANCE)).join('; ');
+    if (others !== told && others !== '') print(`waits until node ${config.node} could take writes: ${others}`);
+    told = others;
+    return others === '';
+  };
+  while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
 }
 
 /** Who takes clients meanwhile. */

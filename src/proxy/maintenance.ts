@@ -8,6 +8,12 @@ import type { Listener } from '../session/listener.ts';
 /** In `data_dir` while the node is in maintenance, so that a restart does not end it. Written and removed by `pgmm maintenance`. */
 export const MAINTENANCE_FILE = 'maintenance';
 
+/** How that begins among the reasons of `/status`. */
+export const IN_MAINTENANCE = 'it is in maintenance';
+
+/** Milliseconds for which sessions go on as usual: short ones end by themselves, and one that has just connected is served. */
+const GRACE = 1000;
+
 export interface MaintenanceOptions {
   readonly config: Pick<Config, 'node' | 'nodes' | 'dataDir'>;
   readonly listener: () => Pick<Listener, 'drain'>;
@@ -19,6 +25,7 @@ export class Maintenance {
   readonly #options: MaintenanceOptions;
   /** When it began, ISO 8601; null while there is none. */
   #since: string | null;
+  #draining: NodeJS.Timeout | undefined;
 
   constructor(options: MaintenanceOptions) {
     this.#options = options;
@@ -33,7 +40,7 @@ export class Maintenance {
   get reason(): string | undefined {
     return this.#since === null
       ? undefined
-      : `it is in maintenance since ${this.#since}, until "pgmm maintenance off --config FILE"`;
+      : `${IN_MAINTENANCE} since ${this.#since}, until "pgmm maintenance off --config FILE"`;
   }
 
   /** What a client is told that connects now; undefined while clients are taken. */
@@ -49,10 +56,13 @@ export class Maintenance {
     const { log, listener } = this.#options;
     const hasBegun = this.#since === null;
     this.#since = since;
-    if (since === null) log.warn('maintenance has ended: this node takes clients again');
-    else if (hasBegun) {
+    if (since === null) {
+      clearTimeout(this.#draining);
+      log.warn('maintenance has ended: this node takes clients again');
+    } else if (hasBegun) {
       log.warn('maintenance has begun: sessions end with their transactions, and new ones are refused');
-      listener().drain(this.#error('57P01', 'terminating connection due to administrator command'));
+      const error = this.#error('57P01', 'terminating connection due to administrator command');
+      this.#draining = setTimeout(() => listener().drain(error), GRACE);
     }
   }
 
