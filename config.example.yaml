@@ -52,6 +52,9 @@ admin:
   port: 6434
   # open: anybody may ask. token: other machines need what "pgmm token" prints, except for the health checks.
   access: open
+  # manual: a new node is let in by "pgmm nodes add". automatic: by "pgmm join" on the new machine, which shows the
+  # cluster's secret; the proxy adds it to this file, and reads the file anew.
+  join: manual
 
 # The PostgreSQL server beside this proxy.
 postgres:

@@ -3,6 +3,7 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { answerStatus } from './answer.ts';
 import type { EventLog } from './events.ts';
+import type { Invitations } from './invitation.ts';
 import type { Metrics } from './metrics.ts';
 import { PAGE_POLICY, STATUS_PAGE } from './page.ts';
 import type { StatusAnswer, StatusSource } from './status.ts';
@@ -15,8 +16,7 @@ export interface AdminOptions {
   readonly metrics: Metrics;
   readonly source: StatusSource;
   readonly events: EventLog;
-  /** What a new node is told that shows in its query that it knows the cluster's secret; undefined for others. */
-  readonly invite?: (query: string) => object | undefined;
+  readonly invitations?: Invitations;
   /** What requests from other machines must show now; undefined while anybody may ask. */
   readonly token?: () => string | undefined;
 }
@@ -25,7 +25,7 @@ export interface AdminOptions {
 const ALWAYS_OPEN = ['/healthz', '/readyz', '/lag', '/invitation'];
 
 /**
- * Status and metrics over HTTP, for people, monitoring and load balancers. Read-only, and not encrypted.
+ * Status and metrics over HTTP, for people, monitoring and load balancers. Not encrypted.
  *
  *   /         a page that shows /status
  *   /status   everything this node knows, as JSON; with ?brief without long lists, for whoever asks every second
@@ -34,6 +34,7 @@ const ALWAYS_OPEN = ['/healthz', '/readyz', '/lag', '/invitation'];
  *   /healthz  200 while the process serves: restart it otherwise
  *   /readyz   200 if writes are accepted here, else 503 with the reasons: send clients elsewhere
  *   /invitation  for `pgmm join`, which knows the cluster's secret: the settings that all nodes share
+ *   POST /nodes  for the same, with `admin.join: automatic`: adds a node. Nothing else changes anything
  */
 export class AdminServer {
   readonly #server: Server;
@@ -70,11 +71,15 @@ export class AdminServer {
 
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     try {
+      const [path, ...query] = (request.url ?? '/').split('?');
+      if (request.method === 'POST' && path === '/nodes') {
+        await this.#introduce(query.join('?'), response);
+        return;
+      }
       if (request.method !== 'GET' && request.method !== 'HEAD') {
         send(response, 405, 'text/plain', 'only GET and HEAD\n', { allow: 'GET, HEAD' });
         return;
       }
-      const [path, ...query] = (request.url ?? '/').split('?');
       const token = ALWAYS_OPEN.includes(path) ? undefined : this.#options.token?.();
       if (token !== undefined && !isAuthorized(request, token)) {
         const cure = 'admin.access is "token": give what "pgmm token" prints, as password or bearer token\n';
@@ -110,7 +115,7 @@ export class AdminServer {
         return;
       }
       case '/invitation': {
-        const invitation = this.#options.invite?.(query);
+        const invitation = this.#options.invitations?.invite(query);
         if (invitation === undefined) send(response, 403, 'text/plain', "only for who knows the cluster's secret\n");
         else sendJson(response, 200, invitation);
         return;
@@ -125,6 +130,15 @@ export class AdminServer {
           'text/plain',
           'not found: there are /, /status, /metrics, /healthz, /readyz and /lag?max=N\n',
         );
+    }
+  }
+
+  async #introduce(query: string, response: ServerResponse): Promise<void> {
+    try {
+      if ((await this.#options.invitations?.introduce(query)) === true) send(response, 200, 'text/plain', 'added\n');
+      else send(response, 403, 'text/plain', 'only with the newest invitation\n');
+    } catch (error) {
+      send(response, 409, 'text/plain', `${(error as Error).message}\n`);
     }
   }
 

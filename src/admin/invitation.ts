@@ -1,4 +1,4 @@
-import { createHmac, timingSafeEqual } from 'node:crypto';
+import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Config, NodeConfig } from '../config/schema.ts';
 
 /** What a new node has to know of the cluster: the settings that are the same on all nodes, and where the others are. */
@@ -12,6 +12,10 @@ export interface Invitation {
   readonly peerTls?: NonNullable<Config['peerTls']>['mode'] | undefined;
   readonly adminAccess?: Config['admin']['access'];
   readonly hasReferee?: boolean;
+  /** Who answers. */
+  readonly node?: number;
+  /** With `admin.join: automatic`: what one introduction has to sign. */
+  readonly challenge?: string | undefined;
 }
 
 /** What the answer looks like: the text that is signed, as it is. */
@@ -32,21 +36,53 @@ function isSame(a: string, b: string): boolean {
 export const askToJoin = (secret: string, nonce: string): string =>
   new URLSearchParams({ nonce, proof: proofOf(secret, 'new node', nonce) }).toString();
 
-/** Undefined for whoever does not know the secret: then nothing is answered that could be used to guess it. */
-export function invite(
-  { cluster, nodes, databases, advisoryLocks, sequences, peerTls, admin, referee }: Config,
-  query: string,
-): SignedInvitation | undefined {
-  const asked = new URLSearchParams(query);
-  const nonce = asked.get('nonce') ?? '';
-  if (nonce.length < 16 || !isSame(asked.get('proof') ?? '', proofOf(cluster.secret, 'new node', nonce)))
-    return undefined;
-  const content: Invitation = {
-    ...{ cluster: cluster.name, nodes, databases, advisoryLocks, stride: sequences.stride },
-    ...{ peerTls: peerTls?.mode, adminAccess: admin.access, hasReferee: referee !== undefined },
-  };
-  const invitation = JSON.stringify(content);
-  return { invitation, proof: proofOf(cluster.secret, 'member', nonce, invitation) };
+/** The query with which it asks to be put under `nodes`, with this entry. */
+export function introduction(secret: string, challenge: string, entry: object): string {
+  const text = JSON.stringify(entry);
+  return new URLSearchParams({ entry: text, proof: proofOf(secret, 'introduction', challenge, text) }).toString();
+}
+
+const newChallenge = (): string => randomBytes(16).toString('hex');
+
+/** A running node's answers to `pgmm join`. */
+export class Invitations {
+  readonly #config: Config;
+  readonly #add: (entry: { readonly id: number }) => Promise<void>;
+  /** Good for one introduction, so that nobody can repeat one that was overheard. */
+  #challenge = newChallenge();
+
+  constructor(config: Config, add: (entry: { readonly id: number }) => Promise<void>) {
+    this.#config = config;
+    this.#add = add;
+  }
+
+  /** Undefined for whoever does not know the secret: then nothing is answered that could be used to guess it. */
+  invite(query: string): SignedInvitation | undefined {
+    const { node, cluster, nodes, databases, advisoryLocks, sequences, peerTls, admin, referee } = this.#config;
+    const asked = new URLSearchParams(query);
+    const nonce = asked.get('nonce') ?? '';
+    if (nonce.length < 16 || !isSame(asked.get('proof') ?? '', proofOf(cluster.secret, 'new node', nonce)))
+      return undefined;
+    const content: Invitation = {
+      ...{ node, cluster: cluster.name, nodes, databases, advisoryLocks, stride: sequences.stride },
+      ...{ peerTls: peerTls?.mode, adminAccess: admin.access, hasReferee: referee !== undefined },
+      challenge: admin.join === 'automatic' ? this.#challenge : undefined,
+    };
+    const invitation = JSON.stringify(content);
+    return { invitation, proof: proofOf(cluster.secret, 'member', nonce, invitation) };
+  }
+
+  /** False for whoever was not invited. Rejects with the reason where the node can't be added. */
+  async introduce(query: string): Promise<boolean> {
+    const { cluster, admin } = this.#config;
+    const asked = new URLSearchParams(query);
+    const entry = asked.get('entry') ?? '';
+    const proof = proofOf(cluster.secret, 'introduction', this.#challenge, entry);
+    if (admin.join !== 'automatic' || !isSame(asked.get('proof') ?? '', proof)) return false;
+    this.#challenge = newChallenge();
+    await this.#add(JSON.parse(entry) as { readonly id: number });
+    return true;
+  }
 }
 
 /** Throws unless it comes from a node that knows the secret, in answer to this nonce. */

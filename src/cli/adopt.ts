@@ -19,5 +19,6 @@ export function adoptCommand(print: (line: string) => void = console.log): Comma
     .option('--dry-run', 'only say whether it can be done')
     .action(async ({ config, lostLog, dryRun }: Options) => {
       for (const line of await adopt(loadConfig(config), lostLog === true, dryRun === true)) print(line);
+      if (dryRun !== true) print('start the proxy now');
     });
 }

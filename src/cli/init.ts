@@ -53,7 +53,7 @@ async function firstConfig(options: Options): Promise<string> {
     postgres: { host: postgres.host, port, user },
     passwordFile: absolute(options.postgresPasswordFile),
     peerTls: peerTlsOf(options, 'require'),
-    adminAccess: 'token',
+    admin: { access: 'token', join: 'automatic' },
     nodes: [
       {
         id: 1,

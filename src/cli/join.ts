@@ -12,6 +12,7 @@ import { nodeEntry } from './init/config-text.ts';
 import { addMachineOptions } from './init/options.ts';
 import { prepareServer, writeConfig } from './init/write.ts';
 import { entryInFile, joiningConfig, type JoinOptions } from './join/config.ts';
+import { introduce } from './join/members.ts';
 import { watchCopy } from './join/watch.ts';
 import type { Print } from './progress.ts';
 
@@ -54,6 +55,7 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   if (replaces && !needsCopy) print('this PostgreSQL has data of a cluster, which only "pgmm reclone" replaces');
   if (dryRun) return;
   if (needsCopy) askForCopy(config);
+  const untold = isNewNode ? await tellOthers(config, replaces, print) : [];
   const restart = alterSystem ? 'restart PostgreSQL' : 'set what is named above, and restart PostgreSQL';
   if (lockHolder(dataDir) !== undefined) {
     if (needsRestart) print(`still to be done: ${restart}`);
@@ -61,7 +63,7 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   }
   const steps = [
     ...(needsRestart ? [restart] : []),
-    ...(isNewNode ? [introduction(config, replaces)] : []),
+    ...untold,
     `here: start the proxy (systemctl enable --now pgmm, or pgmm run --config ${file}), which copies the data`,
     `see how far it is: pgmm ${replaces ? 'replace' : 'join'} --config ${file}`,
   ];
@@ -75,10 +77,14 @@ function askForCopy({ dataDir }: Config): void {
     writeFileSync(join(dataDir, REQUEST_FILE), '');
 }
 
-/** What the other nodes have to be told. */
-function introduction({ node, nodes }: Config, replaces: boolean): string {
-  const entry = nodeEntry(entryInFile(nodes.find(({ id }) => id === node)!));
-  const others = nodes.filter(({ id }) => id !== node).map(({ id }) => id);
-  const command = `pgmm nodes add ${replaces ? '--replace ' : ''}--config FILE '${entry}'`;
-  return `on node ${others.join(', then on node ')}:\n     ${command}`;
+/** Answers the step that is left to the operator, if any. Nobody else may change the entry of an existing node. */
+async function tellOthers(config: Config, replaces: boolean, print: Print): Promise<string[]> {
+  const { node, nodes, admin } = config;
+  const entry = entryInFile(nodes.find(({ id }) => id === node)!);
+  const others =
+    replaces || admin.join === 'manual'
+      ? nodes.map(({ id }) => id).filter((id) => id !== node)
+      : await introduce(config, entry, print);
+  const command = `pgmm nodes add ${replaces ? '--replace ' : ''}--config FILE '${nodeEntry(entry)}'`;
+  return others.length === 0 ? [] : [`on node ${others.join(', then on node ')}:\n     ${command}`];
 }

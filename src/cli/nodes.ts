@@ -1,13 +1,13 @@
 import { readFileSync } from 'node:fs';
 import { Command, InvalidArgumentError } from 'commander';
-import { isMap, parse, type Document, type YAMLSeq } from 'yaml';
+import { parse } from 'yaml';
 import { changesBetween } from '../config/changes.ts';
 import { loadConfig, parseConfig } from '../config/load.ts';
 import type { Config } from '../config/schema.ts';
 import type { ReloadAnswer } from '../proxy/reload.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { nodeId, type NodeId } from '../runtime/ids.ts';
-import { editedConfig, rewriteConfig } from './config-file.ts';
+import { rewriteConfig, withNode } from '../proxy/config-file.ts';
 import { FatalProbeError, poll } from './dev/poll.ts';
 import type { Print } from './progress.ts';
 import { askToReload } from './reload.ts';
@@ -56,7 +56,7 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
   if (lockHolder(config.dataDir) === undefined)
     throw new Error(`the proxy of node ${config.node} has to run: it knows whether the other nodes are ready`);
   const before = readFileSync(file, 'utf8');
-  const text = editedConfig(file, (document) => setEntry(document, id, entry));
+  const text = withNode(file, id, entry);
   const next = parseConfig(text, file);
   const differs = changesBetween(config, next).length > 0;
   const isMoved = differs && next.nodes.length === config.nodes.length;
@@ -117,13 +117,6 @@ async function untilAgreed(
   };
   const patience = { timeoutMs: seconds * 1000, everyMs: ASK_EVERY, describe: (): string | undefined => told };
   await poll(`${leaves ? 'removing' : 'adding'} node ${node}`, isAgreed, patience);
-}
-
-function setEntry(document: Document, id: NodeId, entry: Entry | undefined): void {
-  const { items } = document.get('nodes') as YAMLSeq;
-  const at = items.findIndex((item) => isMap(item) && item.get('id') === id);
-  const entries = entry === undefined ? [] : [document.createNode(entry, { flow: true })];
-  items.splice(at === -1 ? items.length : at, 1, ...entries);
 }
 
 function parseEntry(text: string): Entry {

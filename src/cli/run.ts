@@ -1,6 +1,7 @@
 import { resolve } from 'node:path';
 import { setFlagsFromString } from 'node:v8';
 import { Command } from 'commander';
+import { Invitations } from '../admin/invitation.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { deadline } from '../runtime/deadline.ts';
@@ -77,6 +78,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       ...{ file, config, log, reloaded: () => proxy?.reloaded() },
       objection: (node, leaves) => (proxy === undefined ? 'the proxy has yet to start' : proxy.objection(node, leaves)),
     });
+    const invitations = new Invitations(config, (entry) => reloader.addNode(entry));
     process.on('SIGHUP', () => void reloader.onSignal());
     process.once('exit', lockDirectory(config.dataDir, { reloads: true }));
     process.on('SIGTERM', stop).on('SIGINT', stop);
@@ -88,9 +90,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       });
       let over: (reason: string) => void = () => undefined;
       const end = new Promise<string>((done) => (over = done));
-      proxy = await (isWitness(config)
-        ? Witness.create(config, log, failed, over)
-        : Proxy.create(config, log, failed, over));
+      proxy = await (isWitness(config) ? Witness : Proxy).create(config, log, { failed, over, invitations });
       await proxy.start();
       const reason = await end;
       if (life.isOver) return;

@@ -28,6 +28,7 @@ export const DUE: Readonly<Record<string, Due>> = {
   'admin.host': 'restart',
   'admin.port': 'restart',
   'admin.access': 'reload',
+  'admin.join': 'reload',
   'postgres.host': 'restart',
   'postgres.port': 'restart',
   'postgres.user': 'restart',

@@ -12,7 +12,7 @@ export const DEFAULTS = {
   /** Who has certificates wants them to count. */
   peer_tls: { mode: 'require' },
   /** Status and metrics ask for no password, so loopback only. */
-  admin: { host: '127.0.0.1', port: 6434, access: 'open' },
+  admin: { host: '127.0.0.1', port: 6434, access: 'open', join: 'manual' },
   /** A Unix-domain socket saves about 2 µs of system time per statement compared with TCP. */
   postgres: { host: '/var/run/postgresql', port: 5432, user: 'postgres', database: 'postgres', ssl: 'disable' },
   databases: ['postgres'],

@@ -59,9 +59,7 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
     await file.save(identity);
     await client.ask('COMMIT');
     await sequences.forget();
-    return [
-      `node ${config.node} goes on with ${from}, which has committed entry ${found.committed}; start the proxy now`,
-    ];
+    return [`node ${config.node} goes on with ${from}, which has committed entry ${found.committed}`];
   } finally {
     await client.end();
   }

@@ -2,7 +2,6 @@ import { join } from 'node:path';
 import { ConflictLog } from '../admin/conflicts.ts';
 import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
-import { invite } from '../admin/invitation.ts';
 import { Metrics } from '../admin/metrics.ts';
 import { demandedToken } from '../admin/token.ts';
 import { DdlMessages } from '../catalog/ddl-message.ts';
@@ -70,6 +69,7 @@ import { Databases } from './databases.ts';
 import { findSharedObjects } from './shared-objects.ts';
 import { SequenceKeeper } from './sequence-keeper.ts';
 import { Services } from './services.ts';
+import type { Surroundings } from './surroundings.ts';
 import { NodeStatusSource } from './status-source.ts';
 
 /** Milliseconds that clients' transactions get to end when the proxy stops. */
@@ -111,16 +111,8 @@ export class Proxy {
   readonly #services = new Services();
   #voting = false;
 
-  /**
-   * Opens what is on disk. `failed` is called when the proxy must not go on, `over` with the reason when it is to stop so that another one begins with
-   * what is on disk then.
-   */
-  static async create(
-    config: Config,
-    log: Logger,
-    failed: (error: Error) => void,
-    over: (reason: string) => void,
-  ): Promise<Proxy> {
+  /** Opens what is on disk. */
+  static async create(config: Config, log: Logger, surroundings: Surroundings): Promise<Proxy> {
     // It takes a moment, and clients should find their port open when everything else can be seen to run.
     await loadParser();
     const { store, restored, isNew } = await LogStore.open(join(config.dataDir, 'raft'), {
@@ -132,13 +124,13 @@ export class Proxy {
       inline: config.spool.inline,
       memory: config.spool.memory,
     });
-    return new Proxy(config, log, { failed, over }, { store, restored, isNew, spool, identity });
+    return new Proxy(config, log, surroundings, { store, restored, isNew, spool, identity });
   }
 
   private constructor(
     config: Config,
     log: Logger,
-    { failed, over }: { failed: (error: Error) => void; over: (reason: string) => void },
+    { failed, over, invitations }: Surroundings,
     disk: { spool: TransactionSpool; identity: NodeIdentity } & Awaited<ReturnType<typeof LogStore.open>>,
   ) {
     this.#config = config;
@@ -247,7 +239,7 @@ export class Proxy {
     this.#admin = new AdminServer({
       ...{ ...config.admin, metrics: this.#metrics, source: this.#status },
       events: this.#events,
-      invite: (query) => invite(config, query),
+      invitations,
       token: () => demandedToken(config),
     });
     this.#departure = createDeparture(config, log, { node: this.#node, raft: this.#raft, links: this.#links });

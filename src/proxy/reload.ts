@@ -4,9 +4,10 @@ import { changesBetween, type Change } from '../config/changes.ts';
 import { loadConfig } from '../config/load.ts';
 import type { Config } from '../config/schema.ts';
 import { replaceDurably } from '../runtime/durable-file.ts';
-import type { NodeId } from '../runtime/ids.ts';
+import { nodeId, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { secureContext } from '../session/listener.ts';
+import { rewriteConfig, withNode } from './config-file.ts';
 import { readTls } from './listener-settings.ts';
 
 /** Both in `data_dir`: written by `pgmm reload` before it sends SIGHUP, and what it is answered. */
@@ -48,6 +49,7 @@ export interface ReloaderOptions {
 /** Reads the configuration file of a running proxy anew. */
 export class Reloader {
   readonly #options: ReloaderOptions;
+  #isAdding = false;
 
   constructor(options: ReloaderOptions) {
     this.#options = options;
@@ -62,6 +64,27 @@ export class Reloader {
       if (request !== undefined) await replaceDurably(join(config.dataDir, RELOAD_ANSWER), JSON.stringify(answer));
     } catch (error) {
       log.error({ err: error }, `a request to read the configuration anew failed: ${(error as Error).message}`);
+    }
+  }
+
+  /** Puts a new node into the file, and reads that anew. Rejects with the reason, and leaves the file as it was. */
+  async addNode(entry: { readonly id: number }): Promise<void> {
+    const { file, config, objection, log } = this.#options;
+    if (config.nodes.some(({ id }) => id === entry.id)) throw new Error(`there is a node ${entry.id} already`);
+    const reason = this.#isAdding ? 'another node is being added' : objection(nodeId(entry.id), false);
+    if (reason !== undefined) throw new Error(reason);
+    this.#isAdding = true;
+    try {
+      const before = readFileSync(file, 'utf8');
+      await rewriteConfig(file, withNode(file, entry.id, entry));
+      const { problems } = this.#reload();
+      if (problems.length > 0) {
+        await rewriteConfig(file, before);
+        throw new Error(problems.join('; '));
+      }
+      log.warn({ entry }, `"pgmm join" has added node ${entry.id} to ${file}`);
+    } finally {
+      this.#isAdding = false;
     }
   }
 

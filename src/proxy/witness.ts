@@ -1,7 +1,6 @@
 import { join } from 'node:path';
 import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
-import { invite } from '../admin/invitation.ts';
 import { Metrics } from '../admin/metrics.ts';
 import { demandedToken } from '../admin/token.ts';
 import type { ClusterStatus, Readiness } from '../admin/status.ts';
@@ -34,6 +33,7 @@ import {
   witnessesOf,
 } from './parts.ts';
 import { Services } from './services.ts';
+import type { Surroundings } from './surroundings.ts';
 
 const VERSION = '0.1.0';
 const IS_WITNESS = 'this node is a witness: it votes, and holds no data';
@@ -65,12 +65,7 @@ export class Witness {
   readonly #startedAt = new Date().toISOString();
 
   /** As Proxy.create. */
-  static async create(
-    config: Config,
-    log: Logger,
-    failed: (error: Error) => void,
-    over: (reason: string) => void,
-  ): Promise<Witness> {
+  static async create(config: Config, log: Logger, surroundings: Surroundings): Promise<Witness> {
     const { store, restored, isNew } = await LogStore.open(join(config.dataDir, 'raft'), {
       segmentBytes: config.raft.segmentSize,
     });
@@ -84,13 +79,13 @@ export class Witness {
     const memory = memoryOf(own, restored);
     const { counts, founders } = memory;
     await identity.save({ ...own, voice: { counts, founders } });
-    return new Witness(config, log, { failed, over }, { store, restored, identity, memory });
+    return new Witness(config, log, surroundings, { store, restored, identity, memory });
   }
 
   private constructor(
     config: Config,
     log: Logger,
-    { failed, over }: { failed: (error: Error) => void; over: (reason: string) => void },
+    { failed, over, invitations }: Surroundings,
     disk: { identity: IdentityFile; memory: Memory } & Pick<
       Awaited<ReturnType<typeof LogStore.open>>,
       'store' | 'restored'
@@ -126,7 +121,7 @@ export class Witness {
       ...config.admin,
       metrics: this.#metrics,
       events: this.#events,
-      invite: (query) => invite(config, query),
+      invitations,
       token: () => demandedToken(config),
       source: {
         status: () => this.#status(),

@@ -33,10 +33,11 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     ];
   }
 
-  /** Does what the command says. */
+  /** Does what the command says, which has to name these others. */
   async function enter(machine: Machine, others: readonly Machine[], ...words: string[]): Promise<void> {
     const told = await machine.pgmm(...words, ...member, ...machine.options, ...(await certificate(machine)));
     const [, command, entry] = /pgmm (nodes add.*) --config FILE '(.+)'/.exec(told) ?? [];
+    expect(told.includes('nodes add')).toBe(others.length > 0);
     for (const other of others) expect(await other.pgmm(...command.split(' '), entry)).not.toContain('restart');
     await startAll([machine]);
     expect(await machine.pgmm(words[0])).toContain('is a member, and takes writes');
@@ -76,8 +77,10 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
 
   it('grows by join', async () => {
     await expect(two.pgmm('join', ...member, ...two.options)).rejects.toThrow('requires peer_tls');
-    await enter(two, [one], 'join');
-    await enter(three, [one, two], 'join');
+    await enter(two, [], 'join');
+    writeFileSync(two.config, readFileSync(two.config, 'utf8').replace('  join: automatic', '  join: manual'));
+    await two.pgmm('reload');
+    await enter(three, [two], 'join');
   });
 
   it('takes another machine in the place of one that died', async () => {

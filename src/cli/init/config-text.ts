@@ -14,7 +14,7 @@ export interface WrittenConfig {
   readonly postgres: { readonly host: string; readonly port: number; readonly user: string };
   readonly passwordFile: string | undefined;
   readonly peerTls: object | undefined;
-  readonly adminAccess: Config['admin']['access'];
+  readonly admin: Pick<Config['admin'], 'access' | 'join'>;
   /** Entries of `nodes`, this one among them. */
   readonly nodes: readonly object[];
   /** Other settings that must be the same on all nodes. */
@@ -24,7 +24,7 @@ export interface WrittenConfig {
 /** The text of a configuration file, with what an operator has to know of each part. */
 export function configText(config: WrittenConfig): string {
   const { node, cluster, secret, dataDir, databases, own, postgres, passwordFile, nodes, shared = {} } = config;
-  const { peerTls, adminAccess: access } = config;
+  const { peerTls, admin } = config;
   const parts: [comment: string, settings: object][] = [
     [
       `pgmm on node ${node} of cluster "${cluster}". config.example.yaml has every other setting, with its default.`,
@@ -43,7 +43,7 @@ export function configText(config: WrittenConfig): string {
     ],
     [
       'Status page, health checks and metrics. With access: token, other machines need what "pgmm token" prints.',
-      { admin: { host: '0.0.0.0', port: own.admin.port, access } },
+      { admin: { host: '0.0.0.0', port: own.admin.port, ...admin } },
     ],
     [
       'The PostgreSQL beside this proxy, and a superuser for its own connections.',
@@ -51,7 +51,7 @@ export function configText(config: WrittenConfig): string {
     ],
     ['What is one database on all nodes.', { databases }],
     ...(Object.keys(shared).length === 0 ? [] : [['The same on every node.', shared] as [string, object]]),
-    ['All nodes; the same list on every node. "pgmm join" says what to add for a new one.', { nodes }],
+    ['All nodes; the same list on every node. With admin.join: automatic, "pgmm join" adds a new one.', { nodes }],
   ];
   return parts.map(([comment, settings]) => `# ${comment}\n${settingsText(settings)}`).join('\n');
 }

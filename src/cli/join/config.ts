@@ -1,20 +1,18 @@
-import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { acceptInvitation, askToJoin, type Invitation, type SignedInvitation } from '../../admin/invitation.ts';
+import type { Invitation } from '../../admin/invitation.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
 import type { NodeConfig } from '../../config/schema.ts';
 import { nodeId } from '../../runtime/ids.ts';
 import { addressesOf, ownAddress } from '../init/addresses.ts';
 import { configText } from '../init/config-text.ts';
 import { absolute, peerTlsOf, postgresOf, type MachineOptions } from '../init/options.ts';
+import { fetchInvitation } from './members.ts';
 
 export interface JoinOptions extends MachineOptions {
   readonly member?: string;
   readonly secretFile?: string;
   readonly node?: string;
 }
-
-const TIMEOUT = 5000;
 
 /** The configuration of this machine, from what a member knows. `replaces`: it takes the id of one of the nodes. */
 export async function joiningConfig(options: JoinOptions, replaces: boolean): Promise<string> {
@@ -35,7 +33,8 @@ export async function joiningConfig(options: JoinOptions, replaces: boolean): Pr
   const { host: server, port, user } = postgresOf(options);
   const self = { id, peer: own.peer, postgres: { host, port }, client: own.client, witness: false, certificateName };
   return configText({
-    ...{ node: id, cluster, secret, dataDir: options.dataDir, own, databases, peerTls, adminAccess },
+    ...{ node: id, cluster, secret, dataDir: options.dataDir, own, databases, peerTls },
+    admin: { access: adminAccess, join: invitation.challenge === undefined ? 'manual' : 'automatic' },
     postgres: { host: server, port, user },
     passwordFile: absolute(options.postgresPasswordFile),
     nodes: [...nodes.filter((one) => one.id !== id), self].map(entryInFile),
@@ -66,17 +65,4 @@ function formerId({ nodes, hasReferee }: Invitation, { node, config }: JoinOptio
   if (nodes.length < 3)
     throw new Error('the other nodes are no majority that could let it in: use "pgmm nodes remove" and "pgmm join"');
   return Number(node);
-}
-
-async function fetchInvitation(member: string, secret: string): Promise<Invitation> {
-  const nonce = randomBytes(16).toString('hex');
-  const url = new URL(`/invitation?${askToJoin(secret, nonce)}`, member);
-  const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT) }).catch((error: unknown) => {
-    const { message, cause } = error as Error;
-    throw new Error(`${member} does not answer: ${cause instanceof Error ? cause.message : message}`, { cause: error });
-  });
-  if (response.status === 403) throw new Error(`${member} belongs to a cluster with another secret`);
-  if (response.status === 404) throw new Error(`${member} is of an earlier version, which can't be asked`);
-  if (!response.ok) throw new Error(`${member} answers ${response.status}`);
-  return acceptInvitation(secret, nonce, (await response.json()) as SignedInvitation);
 }

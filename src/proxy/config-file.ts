@@ -1,7 +1,7 @@
 import { accessSync, constants, readFileSync, realpathSync } from 'node:fs';
 import { chmod, chown, rename, stat, writeFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
-import { parseDocument, type Document } from 'yaml';
+import { isMap, parseDocument, type Document, type YAMLSeq } from 'yaml';
 import { sync } from '../cluster/reclone/files.ts';
 import { parseConfig } from '../config/load.ts';
 
@@ -21,6 +21,15 @@ export function editedConfig(file: string, edit: (document: Document) => void): 
   parseConfig(text, file);
   return text;
 }
+
+/** The same with this entry under `nodes`, or without the node. */
+export const withNode = (file: string, id: number, entry: object | undefined): string =>
+  editedConfig(file, (document) => {
+    const { items } = document.get('nodes') as YAMLSeq;
+    const at = items.findIndex((item) => isMap(item) && item.get('id') === id);
+    const entries = entry === undefined ? [] : [document.createNode(entry, { flow: true })];
+    items.splice(at === -1 ? items.length : at, 1, ...entries);
+  });
 
 /** All of the text or none of it. Owner and mode stay, as root may change the file of a proxy that is not root. */
 export async function rewriteConfig(file: string, text: string): Promise<void> {
