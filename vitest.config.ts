@@ -20,24 +20,27 @@ const ALONE = [
 /** Of test/faults: those that wait for data to be copied, however long it takes. */
 const PATIENT = ['logical-copy', 'retention', 'tablespace'].map((name) => `test/faults/${name}.test.ts`);
 
-/** Long ones that take turns: each commit runs one of these lists, `PGMM_TEST_ALL=1` runs them all. */
+/** Long ones. CI runs one of these lists, chosen by the commit; `PGMM_TEST_ALL=1` runs all; a file runs when it is named. */
 const BY_TURNS = [
   [
     ...['faults/amnesia', 'faults/referee-redis', 'faults/clocks', 'faults/retention', 'faults/logical-copy'],
-    ...['faults/referee', 'faults/groups', 'faults/join', 'faults/day'],
+    ...['faults/referee', 'faults/groups', 'faults/join', 'faults/day', 'faults/large-row'],
   ],
   [
     ...['faults/full-stop', 'faults/witness', 'faults/slot-lost', 'faults/commit-order', 'consistency/workloads'],
-    ...['postgres/replay-large', 'faults/peer-tls', 'faults/backup'],
+    ...['postgres/replay-large', 'faults/peer-tls'],
   ],
   [
-    ...['faults/vanish', 'faults/return', 'consistency/faults', 'consistency/scenarios/scenarios'],
-    ...['postgres/replication-bulk', 'postgres/advisory-locks', 'postgres/cluster-pgbench'],
+    ...['faults/vanish', 'faults/return', 'consistency/faults', 'consistency/scenarios/scenarios', 'faults/backup'],
+    ...['postgres/replication-bulk', 'postgres/advisory-locks', 'postgres/cluster-pgbench', 'faults/lifecycle'],
   ],
+  ['faults/manual', 'faults/tablespace', 'postgres/dev-lifecycle', 'postgres/reclone-sequences'],
 ].map((names) => names.map((name) => `test/${name}.test.ts`));
 const commit = spawnSync('git', ['rev-parse', '--short=7', 'HEAD'], { encoding: 'utf8' }).stdout;
-const turn = (Number.parseInt(commit, 16) || 0) % BY_TURNS.length;
-const othersTurn = process.env['PGMM_TEST_ALL'] === undefined ? BY_TURNS.filter((_, n) => n !== turn).flat() : [];
+const turn = process.env['CI'] === undefined ? undefined : (Number.parseInt(commit, 16) || 0) % BY_TURNS.length;
+const isAskedFor = (file: string): boolean =>
+  process.env['PGMM_TEST_ALL'] !== undefined || process.argv.some((word) => word.includes('/') && file.includes(word));
+const othersTurn = BY_TURNS.flatMap((files, n) => (n === turn ? [] : files)).filter((file) => !isAskedFor(file));
 
 /** Programs that npm does not bring, and the tests that drive them. */
 const DRIVEN = [
@@ -57,7 +60,7 @@ const tellLeftOut = {
     for (const [program, files] of missing)
       process.stdout.write(`left out, as ${program} is not installed: ${files.join(', ')}\n`);
     if (othersTurn.length > 0)
-      process.stdout.write(`left to other commits (PGMM_TEST_ALL=1 runs them): ${othersTurn.join(', ')}\n`);
+      process.stdout.write(`left out, as they take long (PGMM_TEST_ALL=1 runs them): ${othersTurn.join(', ')}\n`);
   },
 };
 

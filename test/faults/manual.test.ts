@@ -1,0 +1,221 @@
+import { execFileSync } from 'node:child_process';
+import { copyFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { findBinaries } from '../../src/cli/dev/binaries.ts';
+import { runUser } from '../../src/cli/dev/run-user.ts';
+import { Application, appUri } from '../support/application.ts';
+import { canHaveHosts, Site, type Host } from '../support/hosts.ts';
+import { testedBin } from '../support/postgres.ts';
+import { blocksOf, PAGES } from '../unit/docs/pages.ts';
+
+/** Of pgbench's tables, where 68 is a gigabyte; and the transactions a second of each of three clients. */
+const SCALE = Number(process.env['PGMM_MANUAL_SCALE'] ?? 1);
+const RATE = Number(process.env['PGMM_MANUAL_RATE'] ?? 3);
+const PATIENCE = { timeout: 300_000 + SCALE * 10_000 };
+const CONFIG = '/etc/pgmm/pgmm.yaml';
+const HBA = '/etc/postgresql/15/main/pg_hba.conf';
+
+const followed = new Set<string>();
+let site: Site;
+
+/** The first block of a page that has these words, with the site's own values in place of the manual's. */
+function block(page: string, words: string | RegExp, language = 'sh'): string {
+  const found = blocksOf(`docs/${page}.md`, language).find((text) => new RegExp(words).test(text));
+  if (found === undefined) throw new Error(`${page}.md has no block with ${String(words)}`);
+  followed.add(found);
+  return found.replaceAll('/backup/', `${site.dir}/backup/`).replaceAll(' FILE ', ` ${site.dir}/secret `);
+}
+
+const fed = (command: string, text: string): string => `${command} <<'END'\n${text}\nEND\n`;
+const onEach = (hosts: readonly Host[], script: string, user?: string): Promise<string[]> =>
+  Promise.all(hosts.map((host) => host.run(script, user)));
+const ready = (hosts: readonly Host[]): Promise<unknown> =>
+  onEach(hosts, `timeout ${120 + SCALE * 3} sh -c 'until curl -fs http://127.0.0.1:6434/readyz; do sleep 0.2; done'`);
+const transfers = async (host: Host, port?: number): Promise<number> =>
+  Number(await site.client.run(`psql -Atc 'SELECT count(*) FROM pgbench_history' ${appUri([host], port)}`));
+
+/** A site with the package. Its hosts reach no registry, so one installation from outside fills npm's cache. */
+async function newSite(): Promise<void> {
+  site = await Site.create();
+  const npm = (...words: string[]): string => execFileSync('npm', [...words, '--silent'], { encoding: 'utf8' }).trim();
+  const packed = join(site.dir, npm('pack', '--ignore-scripts', '--pack-destination', site.dir));
+  copyFileSync(packed, join(site.dir, 'pg-multimaster-0.2.0.tgz'));
+  npm('install', '--global', '--prefer-offline', '--prefix', join(site.dir, site.client.address), packed);
+}
+
+/** Steps 1 and 2 of install.md. Only the first machine takes the time to unpack the program. */
+async function newMachine(): Promise<Host> {
+  const host = await site.add();
+  const install = followed.size === 0 ? block('install', '0.1.0.tgz') : `cp -al ${site.client.address}/{bin,lib} $HOST`;
+  await host.run(install);
+  await host.run('pg_createcluster 15 main --start -- --no-sync');
+  await host.run(block('install', 'listen_addresses') + fed(`cat >${HBA}`, block('install', 'samehost', 'conf')));
+  await host.run(block('install', /^sudo systemctl restart postgresql/));
+  return host;
+}
+
+async function createDatabase(host: Host, scale: number): Promise<void> {
+  await host.run(`psql -c "CREATE USER app PASSWORD 'app'" -c 'CREATE DATABASE app OWNER app'`, 'postgres');
+  await site.client.run(`pgbench --initialize --quiet --scale ${scale} ${appUri([host], 5432)}`);
+}
+
+async function expectEqual(host: Host, nodes: string): Promise<void> {
+  expect(await host.run(block('install', 'pgmm verify'))).toContain(`the same on ${nodes}`);
+}
+
+describe.runIf(canHaveHosts)('the manual, followed word for word while an application writes', PATIENCE, () => {
+  let one: Host, two: Host, three: Host, four: Host;
+  let application: Application;
+  let acknowledged = 0;
+
+  async function withService(): Promise<Host> {
+    const host = await newMachine();
+    await host.run(block('install', 'daemon-reload'));
+    return host;
+  }
+
+  async function joined(): Promise<Host> {
+    const host = await withService();
+    expect(await host.run(block('install', 'pgmm join'))).toContain('is a member, and takes writes');
+    application.nodes = [...application.nodes, host];
+    return host;
+  }
+
+  /** No client may see an error meanwhile, and no transaction may be lost. */
+  async function underLoad(nodes: readonly Host[], work: () => Promise<unknown>): Promise<void> {
+    application = new Application(site.client, nodes, 3, RATE);
+    const [done] = await Promise.allSettled([work()]);
+    const commits = await application.stop();
+    if (done.status === 'rejected') throw done.reason;
+    expect(commits).toBeGreaterThan(0);
+    acknowledged += commits;
+    await expect.poll(() => transfers(two), { timeout: 30_000 }).toBe(acknowledged);
+  }
+
+  beforeAll(newSite);
+  afterAll(() => site.remove());
+
+  it('makes a database the first node', async () => {
+    one = await withService();
+    await createDatabase(one, SCALE);
+    await one.run(block('install', 'pgmm init'));
+    await one.run(`sed -n 's/^ *secret: //p' ${CONFIG} >secret`);
+    await ready([one]);
+    // It takes all parts of the SQL parser, in the version that an installation gets.
+    await site.client.run(`psql -c 'CREATE TABLE made AS SELECT 1' ${appUri([one])}`);
+  });
+
+  it('adds two nodes', async () => {
+    await underLoad([one], async () => {
+      two = await joined();
+      three = await joined();
+      await one.run(`echo 'log: { slow_commit: 5s }' >>${CONFIG}`);
+      expect(await one.run(block('install', 'pgmm reload'))).toContain('applied: log.slow_commit');
+    });
+    await expectEqual(one, 'node 1, node 2, node 3');
+  });
+
+  it('replaces a machine that has died', async () => {
+    await three.switchOff();
+    await underLoad([one, two], async () => {
+      three = await withService();
+      const told = await three.run(block('operations', 'replace --node'), 'postgres');
+      const command = /pgmm nodes add.*/.exec(told)![0].replace('FILE', CONFIG);
+      for (const host of [one, two]) await host.run(command, 'postgres');
+      await three.run('sudo systemctl restart postgresql; sudo systemctl enable --now pgmm');
+      await ready([three]);
+      expect(await three.run(block('operations', 'replace --config'), 'postgres')).toContain('is a member');
+    });
+  });
+
+  it('adds a fourth node, and lets the first leave', () =>
+    underLoad([one, two, three], async () => {
+      four = await joined();
+      await one.run(block('operations', 'maintenance on'));
+      for (const host of [two, three, four]) await host.run(block('operations', 'nodes remove'), 'postgres');
+      await one.run(block('operations', 'leave --removed'), 'postgres');
+    }));
+
+  it('upgrades each proxy', () =>
+    underLoad([two, three, four], async () => {
+      for (const host of [two, three, four]) await host.run(block('install', '0.2.0.tgz'));
+    }));
+
+  it('takes the cluster back to before a table was dropped', async () => {
+    const all = [two, three, four];
+    await two.run('install -d -o postgres backup backup/wal');
+    await two.run(fed('psql', block('backup', 'archive_mode', 'sql')), 'postgres');
+    await two.run('sudo systemctl stop pgmm postgresql; sudo systemctl start postgresql pgmm');
+    await ready(all);
+    await underLoad(all, () => two.run(block('backup', '--to '), 'postgres'));
+    await site.client.run(`psql -c 'DROP TABLE pgbench_history' ${appUri([two])}`);
+    await two.run(`pgmm backup --config ${CONFIG} --point now`, 'postgres');
+    await onEach(all, 'sudo systemctl stop pgmm');
+    const listed = await two.run(/\$ (.*)/.exec(block('backup', '--list', 'console'))![1], 'postgres');
+    const before = Number(/(\d+) +\S+ +DROP TABLE/.exec(listed)?.[1]) - 1;
+    await onEach(all, block('backup', '--to-index').replace('index 9050', `index ${before}`), 'postgres');
+    await onEach(all, 'sudo systemctl start pgmm');
+    await ready(all);
+    expect(await transfers(four)).toBe(acknowledged);
+  });
+
+  it("upgrades each PostgreSQL's major version", async () => {
+    const { initdb } = await findBinaries({ bin: testedBin, user: runUser(), say: console.log });
+    const newServer = `cd; ln -s ${dirname(initdb)} next.bin
+      next.bin/initdb --no-sync --pwfile <(echo PASSWORD) next; cp ${HBA} next
+      echo "listen_addresses = '*'\nunix_socket_directories = '/var/run/postgresql'" >>next/postgresql.conf`;
+    await underLoad([two, three, four], async () => {
+      for (const host of [two, three, four]) {
+        await host.run(block('upgrade', 'maintenance on'));
+        await host.run(newServer, 'postgres');
+        await host.run(`sudo systemctl start postgresql\n${block('upgrade', 'pgmm replace')}`);
+      }
+    });
+    await expectEqual(two, 'node 2, node 3, node 4');
+  });
+
+  it('goes back to plain PostgreSQL', async () => {
+    await two.run(block('install', /^.*maintenance on.*\n$/));
+    await onEach([three, four], 'sudo systemctl stop pgmm');
+    await two.run(block('install', 'pgmm leave'));
+    expect(await transfers(two, 5432)).toBe(acknowledged);
+  });
+});
+
+describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
+  beforeAll(newSite);
+  afterAll(() => site.remove());
+
+  it('make two nodes of a server and its standby, with a witness', async () => {
+    const [one, two, witness] = [await newMachine(), await newMachine(), await newMachine()];
+    await createDatabase(one, 1);
+    await one.run(`${block('install', 'wal_level')}sudo systemctl restart postgresql`);
+    await two.run(block('install', 'pg_basebackup'));
+    const config = block('install', 'node: 1', 'yaml').replace(/- \{ id: 3.*/, block('install', 'witness', 'yaml'));
+    for (const [n, host] of [one, two, witness].entries())
+      await host.run(fed(`mkdir /etc/pgmm; cat >${CONFIG}`, config.replace('node: 1', `node: ${n + 1}`)));
+    await one.run(block('install', 'root:postgres'));
+    await expect(two.run(block('install', 'root:postgres'))).rejects.toThrow("a standby can't be written");
+    await expect.poll(() => one.run(block('install', 'behind')), { timeout: 30_000 }).toMatch(/10.0.0.2 +\| +0\n/);
+    await two.run(block('install', 'pg_promote'));
+    await onEach([one, two], block('install', /^sudo systemctl enable/));
+    await witness.run(block('install', 'useradd'));
+    await ready([one, two]);
+    await expectEqual(one, 'node 1, node 2');
+    await one.switchOff();
+    const write = `psql -c 'INSERT INTO pgbench_history DEFAULT VALUES' ${appUri([two])}`;
+    await expect.poll(() => site.client.run(write), { timeout: 60_000 }).toContain('INSERT 0 1');
+  });
+
+  it('run the playground', async () => {
+    await site.client.run(`pgmm dev up &>up.log &
+      timeout 120 sh -c 'until curl -fs --fail-early "http://127.0.0.1:630[1-3]/readyz"; do sleep 0.2; done'`);
+    expect(await site.client.run(block('playground', 'dev down'))).toContain('member');
+  });
+
+  it('leave out only what needs a clone, or has a test of its own', () => {
+    const left = PAGES.flatMap((page) => blocksOf(page, 'sh')).filter((text) => !followed.has(text));
+    expect(left.filter((text) => !/npm run|npx |npm pack|^openssl|^pgmm adopt/.test(text))).toEqual([]);
+  });
+});

@@ -1,0 +1,112 @@
+import { execFile, spawn, spawnSync, type ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+import { cpSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { promisify } from 'node:util';
+import { installedBin } from './postgres.ts';
+import { makeTempDir, removeTempDir } from './temp-dir.ts';
+
+const run = promisify(execFile);
+const NAMESPACES = ['--net', '--mount', '--ipc', '--pid', '--fork', '--kill-child', '--mount-proc'];
+
+/** It takes root on Linux, iproute2, and Debian's PostgreSQL. */
+export const canHaveHosts: boolean =
+  installedBin !== undefined &&
+  spawnSync('unshare', [...NAMESPACES, 'ip', 'link', 'add', 'type', 'bridge']).status === 0;
+
+/** A machine as the manual has them, with its own network, processes, /etc and /var/lib. See the scripts in host/. */
+export class Host {
+  readonly address: string;
+  readonly #dir: string;
+  readonly #env: NodeJS.ProcessEnv;
+  readonly #process: ChildProcess;
+
+  constructor(site: string, address: string) {
+    this.address = address;
+    this.#dir = join(site, address);
+    mkdirSync(this.#dir);
+    const outer = Object.entries(process.env).filter(
+      ([name]) => !/^(PG|npm_config_(local_|global_)?prefix)/.test(name),
+    );
+    const path = [`${site}/bin`, `${this.#dir}/bin`, dirname(process.execPath), '/usr/sbin', '/usr/bin'].join(':');
+    const npm = { npm_config_prefix: this.#dir, npm_config_offline: 'true', npm_config_audit: 'false' };
+    this.#env = { ...Object.fromEntries(outer), ...npm, HOST: this.#dir, PATH: path };
+    this.#process = spawn('unshare', [...NAMESPACES, 'boot'], { env: this.#env, stdio: ['pipe', 'pipe', 'inherit'] });
+  }
+
+  /** Of the process whose namespaces are the host's. */
+  get pid(): string {
+    // The number may be that of a process of the real machine by now.
+    if (!this.#isUp) throw new Error(`host ${this.address} is off`);
+    return String(this.#process.pid);
+  }
+
+  get #isUp(): boolean {
+    return (this.#process.exitCode ?? this.#process.signalCode) === null;
+  }
+
+  async booted(): Promise<void> {
+    await Promise.race([once(this.#process.stdout!, 'data'), once(this.#process, 'exit')]);
+    if (!this.#isUp) throw new Error(`host ${this.address} did not come up`);
+  }
+
+  /** Runs commands as root or as that user. Gives what they print, or rejects at the first that fails. */
+  async run(script: string, user?: string): Promise<string> {
+    const enter = ['--target', this.pid, '--net', '--mount', '--ipc', `--pid=/proc/${this.pid}/ns/pid_for_children`];
+    const shell = [...(user === undefined ? [] : ['sudo', '-u', user]), 'bash', '-ec', `cd "$HOST/.."\n${script}`];
+    try {
+      return (await run('nsenter', [...enter, ...shell], { env: this.#env })).stdout;
+    } catch (error) {
+      const { stdout, stderr } = error as { stdout: string; stderr: string };
+      const log = join(this.#dir, 'log/pgmm.log');
+      const logged = existsSync(log) ? readFileSync(log, 'utf8').slice(-2000) : '';
+      throw new Error(`on ${this.address}: ${stderr}${stdout}\n${script}\n${logged}`, { cause: error });
+    }
+  }
+
+  async switchOff(): Promise<void> {
+    if (!this.#isUp) return;
+    this.#process.stdin?.end();
+    await once(this.#process, 'exit');
+  }
+}
+
+/** Hosts in a network 10.0.0.0/24 of their own, which has no link to any other. */
+export class Site {
+  /** All hosts see it, and run their commands there. */
+  readonly dir: string = makeTempDir('site');
+  /** Where applications run. It has the bridge that joins the others. */
+  readonly client: Host;
+  readonly #hosts: Host[] = [];
+
+  private constructor() {
+    cpSync(new URL('host', import.meta.url), join(this.dir, 'bin'), { recursive: true });
+    this.client = new Host(this.dir, '10.0.0.100');
+  }
+
+  static async create(): Promise<Site> {
+    const site = new Site();
+    await site.client.booted();
+    await site.client.run(`ip link add eth0 address 02:00:00:00:00:01 type bridge; ${online(site.client)}`);
+    return site;
+  }
+
+  /** The next machine, from 10.0.0.1 on. */
+  async add(): Promise<Host> {
+    const number = this.#hosts.length + 1;
+    const host = new Host(this.dir, `10.0.0.${number}`);
+    this.#hosts.push(host);
+    await host.booted();
+    const cable = `ip link add to${number} master eth0 up type veth peer name eth0 netns ${host.pid}`;
+    await run('nsenter', ['--target', this.client.pid, '--net', ...cable.split(' ')]);
+    await host.run(online(host));
+    return host;
+  }
+
+  async remove(): Promise<void> {
+    await Promise.all([this.client, ...this.#hosts].map((host) => host.switchOff()));
+    removeTempDir(this.dir);
+  }
+}
+
+const online = ({ address }: Host): string => `ip address add ${address}/24 dev eth0; ip link set eth0 up`;
