@@ -139,8 +139,8 @@ export class ClientCommits implements Commits {
       readIndex: () => outcomes.readIndex(),
       lockWaits: () => replica.lockWaits(),
       connect: lockConnection,
-      elsewhere: () => this.#node.core.guard.locks.heldElsewhere(self),
-      changed: () => this.#node.core.guard.locksChanged,
+      elsewhere: () => this.#node.core.logState.locks.heldElsewhere(self),
+      changed: () => this.#node.core.logState.locksChanged,
       committed: () => this.#node.core.committed,
       log,
     });
@@ -183,7 +183,7 @@ export class ClientCommits implements Commits {
   }
 
   get #homeMoves(): boolean {
-    return this.#node.core.guard.version >= HOME_MOVES;
+    return this.#node.core.logState.version >= HOME_MOVES;
   }
 
   allocate(database: string, senior?: Gid): Gid {
@@ -251,7 +251,7 @@ export class ClientCommits implements Commits {
     if (held !== undefined) replica.hold(gid, database, held);
     this.#revealed.delete(gid);
     const everywhere = level === 'remote_apply';
-    const members = [...this.#node.core.guard.members.keys()];
+    const members = [...this.#node.core.logState.members.keys()];
     const outcome = new Promise<CommitOutcome>((resolve) =>
       this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve, held }),
     );
@@ -279,7 +279,7 @@ export class ClientCommits implements Commits {
   }
 
   canHold(): boolean {
-    return this.#node.core.guard.members.size > 1;
+    return this.#node.core.logState.members.size > 1;
   }
 
   overview(): object {
@@ -312,8 +312,8 @@ export class ClientCommits implements Commits {
   }
 
   #lookForHome(now: number): void {
-    const { guard, committed } = this.#node.core;
-    this.#serializable.look(guard.home, guard.index, committed, now);
+    const { logState, committed } = this.#node.core;
+    this.#serializable.look(logState.home, logState.index, committed, now);
     this.#awaitsHome.look(this.#serializable.isHere, now);
   }
 

@@ -37,7 +37,7 @@ export class Departure {
     node.step({ type: 'leave' });
     const hasLeft = await node.conditions.until(() => node.core.hasLeft, Math.min(heartbeatTimeout, LIMIT));
     if (!hasLeft) log.warn('this node stops as a member: no leader of the decision log has excluded it in time');
-    else if (node.core.guard.members.has(this.#self))
+    else if (node.core.logState.members.has(this.#self))
       log.warn('this node stops as a member: without it there are too few for writes');
     else log.info('this node has left the members');
     await this.handOver(begun + LIMIT);
@@ -63,7 +63,7 @@ export class Departure {
 
   #successors(): readonly NodeId[] {
     const { node, others, isUp } = this.#options;
-    const { members } = node.core.guard;
+    const { members } = node.core.logState;
     return others
       .filter((id) => isUp(id) && node.heardOf(id)?.votes !== false)
       .sort((a, b) => Number(members.has(b)) - Number(members.has(a)));

@@ -1,4 +1,4 @@
-import { Guard, type GuardSnapshot } from '../commit/core/guard.ts';
+import { LogState, type LogSnapshot } from '../commit/core/log-state.ts';
 import { decodeCommand, decodeSnapshot, encodeSnapshot } from '../commit/log-codec.ts';
 import type { Entry, Snapshot } from '../consensus/core/types.ts';
 import type { LogIndex } from '../runtime/ids.ts';
@@ -20,32 +20,32 @@ export function dispensable(committed: readonly LogIndex[], delivered: LogIndex,
 
 /**
  * Shortens this node's copy of the decision log. An entry may go once this node's PostgreSQL has committed it: after a
- * restart the log then still reaches back to where PostgreSQL stands. A guard of its own follows at that distance, as the
+ * restart the log then still reaches back to where PostgreSQL stands. A log state of its own follows at that distance, as the
  * snapshot must say what the log says up to exactly that entry.
  */
 export class LogCompaction {
-  #guard: Guard;
+  #logState: LogState;
   readonly #log: CompactibleLog;
   readonly #step: number;
 
   /** `step`: entries that gather before they are compacted. */
-  constructor(snapshot: GuardSnapshot | undefined, log: CompactibleLog, step: number) {
-    this.#guard = snapshot === undefined ? new Guard() : Guard.restore(snapshot);
+  constructor(snapshot: LogSnapshot | undefined, log: CompactibleLog, step: number) {
+    this.#logState = snapshot === undefined ? new LogState() : LogState.restore(snapshot);
     this.#log = log;
     this.#step = step;
   }
 
   /** The leader's snapshot has replaced the log up to its index. */
   installed(snapshot: Snapshot): void {
-    this.#guard = Guard.restore(decodeSnapshot(snapshot.state));
+    this.#logState = LogState.restore(decodeSnapshot(snapshot.state));
   }
 
   /** `committed`: how far PostgreSQL has committed. */
   run(committed: LogIndex): void {
-    if (committed - this.#guard.index < this.#step) return;
-    for (const { index, payload } of this.#log.entries((this.#guard.index + 1) as LogIndex, committed)) {
-      this.#guard.apply(index, decodeCommand(payload));
+    if (committed - this.#logState.index < this.#step) return;
+    for (const { index, payload } of this.#log.entries((this.#logState.index + 1) as LogIndex, committed)) {
+      this.#logState.apply(index, decodeCommand(payload));
     }
-    this.#log.compact(committed, encodeSnapshot(this.#guard.snapshot()));
+    this.#log.compact(committed, encodeSnapshot(this.#logState.snapshot()));
   }
 }

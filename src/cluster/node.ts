@@ -186,8 +186,8 @@ export class ClusterNode {
       case 'confirm-locks':
         return commits?.perform(effect);
       case 'members-changed': {
-        const members = [...this.core.guard.members].map(([node, epoch]) => ({ node, epoch }));
-        log.info({ index: this.core.guard.index, members, state: this.core.state }, 'membership changed');
+        const members = [...this.core.logState.members].map(([node, epoch]) => ({ node, epoch }));
+        log.info({ index: this.core.logState.index, members, state: this.core.state }, 'membership changed');
         return;
       }
       case 'counts':

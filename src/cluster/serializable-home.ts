@@ -5,7 +5,7 @@ import type { LogIndex, NodeId } from '../runtime/ids.ts';
 /**
  * Whether this node takes a SERIALIZABLE transaction that writes. Two that ran on different nodes never overlap: what another one committed of them stands before the
  * log entry that brought them here, and those are taken that began when all of that was committed in this node's PostgreSQL. One that another node has under way then
- * is refused by the log (Guard.check).
+ * is refused by the log (LogState.check).
  */
 export class SerializableHome {
   readonly #self: NodeId;

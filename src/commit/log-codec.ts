@@ -1,6 +1,6 @@
 import { Packr } from 'msgpackr';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
-import type { GuardSnapshot } from './core/guard.ts';
+import type { LogSnapshot } from './core/log-state.ts';
 import type { LogCommand } from './core/types.ts';
 
 /**
@@ -133,17 +133,17 @@ function readFields(payload: Uint8Array): unknown[] {
   throw new Error('a decision log entry is damaged: it says nothing that a proxy writes');
 }
 
-export function encodeSnapshot(snapshot: GuardSnapshot): Uint8Array {
+export function encodeSnapshot(snapshot: LogSnapshot): Uint8Array {
   return packr.pack(snapshot);
 }
 
-export function decodeSnapshot(state: Uint8Array): GuardSnapshot {
-  let snapshot: Partial<GuardSnapshot> | null;
+export function decodeSnapshot(state: Uint8Array): LogSnapshot {
+  let snapshot: Partial<LogSnapshot> | null;
   try {
     snapshot = packr.unpack(state) as typeof snapshot;
   } catch {
     snapshot = null;
   }
-  if (typeof snapshot?.index === 'number' && Array.isArray(snapshot.members)) return snapshot as GuardSnapshot;
+  if (typeof snapshot?.index === 'number' && Array.isArray(snapshot.members)) return snapshot as LogSnapshot;
   throw new Error('a snapshot of the decision log is damaged: it says nothing that a proxy writes');
 }

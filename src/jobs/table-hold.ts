@@ -7,7 +7,7 @@ import type { ConflictVictim, VictimRegistry } from '../session/ports.ts';
  * otherwise find it missing on one of them. Gives way to replays, and to nobody else.
  */
 export class TableHold implements ConflictVictim {
-  readonly standing = undefined;
+  readonly precedence = undefined;
   readonly #client: ControlClient;
   readonly #registry: VictimRegistry;
   #pid: number | undefined;

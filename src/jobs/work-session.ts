@@ -29,7 +29,7 @@ const BE_ONESELF = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET SESSI
  * replays on this node and waits for it makes it give way, unless it is a rewrite of a table, which others wait for.
  */
 export class WorkSession implements ConflictVictim {
-  readonly standing = undefined;
+  readonly precedence = undefined;
   readonly awaited: boolean;
   readonly pid: number;
   readonly #client: ControlClient;

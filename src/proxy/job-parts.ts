@@ -43,7 +43,7 @@ export function createJobs(config: Config, { node, commits, registry, databases,
     ...{ objects: databases, home: homeDatabase(config), nameOf: (key: string) => databases.nameOf(key) },
     ...{ self: config.node, server: localServer(config), commits, registry, log },
     messages: new DdlMessages(config.cluster.secret),
-    members: () => new Set(node.core.guard.members.keys()),
-    version: () => node.core.guard.version,
+    members: () => new Set(node.core.logState.members.keys()),
+    version: () => node.core.logState.version,
   });
 }

@@ -73,7 +73,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
     needed: parts.needed,
   });
   const node = new ClusterNode({
-    settings: nodeSettings(config, (id) => created.node.core.guard.lastEpoch(id) > 0),
+    settings: nodeSettings(config, (id) => created.node.core.logState.lastEpoch(id) > 0),
     mayLetIn: parts.mayLetIn,
     countedVoters: parts.countedVoters,
     lastIndex: parts.lastIndex,
@@ -141,8 +141,8 @@ function createOutcomes(config: Config, { raft, links }: NodeParts, created: () 
       },
     },
     awaitsLeader: () => created().node.core.awaitsLeader,
-    applied: () => created().node.core.guard.index,
-    hasEnded: (node, epoch) => created().node.core.guard.hasEnded(node, epoch),
+    applied: () => created().node.core.logState.index,
+    hasEnded: (node, epoch) => created().node.core.logState.hasEnded(node, epoch),
     isUnderWay: (gid) => created().commits.isUnderWay(gid),
     send: (to, message) => links.send(to, message),
     timeout: config.heartbeat.timeout,

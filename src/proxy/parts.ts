@@ -289,8 +289,8 @@ export function createNodeList(
     configured: () => config.nodes.map(({ id }) => id),
     heardOf: (id) => node.heardOf(id),
     isUp: (id) => links.isUp(id),
-    hasArrived: (id) => node.core.guard.lastEpoch(id) > 0 || !dataNodes(config).some((one) => one.id === id),
-    isExcluded: (id) => !node.core.guard.members.has(id) && dataNodes(config).some((one) => one.id === id),
+    hasArrived: (id) => node.core.logState.lastEpoch(id) > 0 || !dataNodes(config).some((one) => one.id === id),
+    isExcluded: (id) => !node.core.logState.members.has(id) && dataNodes(config).some((one) => one.id === id),
     decided: () => raft.status.deliveredIndex,
     connect: (id) => {
       const entry = config.nodes.find((one) => one.id === id);

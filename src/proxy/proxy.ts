@@ -69,7 +69,7 @@ import { Databases } from './databases.ts';
 import { findSharedObjects } from './shared-objects.ts';
 import { SequenceKeeper } from './sequence-keeper.ts';
 import { Services } from './services.ts';
-import type { Surroundings } from './surroundings.ts';
+import type { Supervisor } from './supervisor.ts';
 import { NodeStatusSource } from './status-source.ts';
 
 /** Milliseconds that clients' transactions get to end when the proxy stops. */
@@ -112,7 +112,7 @@ export class Proxy {
   #voting = false;
 
   /** Opens what is on disk. */
-  static async create(config: Config, log: Logger, surroundings: Surroundings): Promise<Proxy> {
+  static async create(config: Config, log: Logger, supervisor: Supervisor): Promise<Proxy> {
     // It takes a moment, and clients should find their port open when everything else can be seen to run.
     await loadParser();
     const { store, restored, isNew } = await LogStore.open(join(config.dataDir, 'raft'), {
@@ -124,13 +124,13 @@ export class Proxy {
       inline: config.spool.inline,
       memory: config.spool.memory,
     });
-    return new Proxy(config, log, surroundings, { store, restored, isNew, spool, identity });
+    return new Proxy(config, log, supervisor, { store, restored, isNew, spool, identity });
   }
 
   private constructor(
     config: Config,
     log: Logger,
-    { failed, over, invitations }: Surroundings,
+    { failed, over, invitations }: Supervisor,
     disk: { spool: TransactionSpool; identity: NodeIdentity } & Awaited<ReturnType<typeof LogStore.open>>,
   ) {
     this.#config = config;
@@ -210,7 +210,7 @@ export class Proxy {
       nodes: () => dataNodes(config).map(({ id }) => id),
       ...{ commits: this.#commits, log },
       databases: () => this.#replica.databases,
-      isDue: () => this.#node.core.guard.version >= SEQUENCE_BLOCKS_VERSION,
+      isDue: () => this.#node.core.logState.version >= SEQUENCE_BLOCKS_VERSION,
       carry: (gid, claims) => new SequenceMessages(config.cluster.secret).encode(gid, claims),
       connect: (database) => connect(config, this.#databases.nameOf(database), `${APPLICATION_NAME} sequences`),
     });
@@ -309,7 +309,7 @@ export class Proxy {
         apply,
         directory: this.#config.dataDir,
         handedOut: () => this.#node.core.handedOut,
-        protocolVersion: () => this.#node.core.guard.version,
+        protocolVersion: () => this.#node.core.logState.version,
         committers: commit.committers,
         retention: this.#config.retention,
         guard: this.#config.guard === 'on' ? ownClientAddress(this.#config) : undefined,

@@ -160,7 +160,7 @@ export function createRecloner(config: Config, parts: RecloneParts): Recloner {
     donors: () =>
       donorsAmong(otherNodes(config), {
         leader: raft.status.leader,
-        isMember: (id) => node.core.guard.members.has(id),
+        isMember: (id) => node.core.logState.members.has(id),
         isUp: (id) => links.isUp(id),
         heardOf: (id) => node.heardOf(id),
       }),

@@ -114,7 +114,7 @@ export class NodeStatusSource implements StatusSource {
       inDoubt: this.#parts.commits.inDoubt(),
       conflicts: this.#parts.conflicts.list,
       jobs: this.#parts.jobs.status,
-      advisoryLocks: node.core.guard.locks.list(SHOWN_LOCKS),
+      advisoryLocks: node.core.logState.locks.list(SHOWN_LOCKS),
       postgres: {
         state: replica.isUp ? 'up' : 'down',
         version: null,
@@ -140,8 +140,8 @@ export class NodeStatusSource implements StatusSource {
   #node({ id, client }: Config['nodes'][number]): NodeStatus {
     const { config, node, links, raft } = this.#parts;
     const isSelf = id === config.node;
-    const epoch = node.core.guard.lastEpoch(id);
-    const isMember = node.core.guard.members.has(id);
+    const epoch = node.core.logState.lastEpoch(id);
+    const isMember = node.core.logState.members.has(id);
     const committed = isSelf ? node.core.committed : (node.heardOf(id)?.committed ?? null);
     const joining = isSelf && (node.core.state === 'joining' || node.core.state === 'catching-up');
     return {
@@ -223,7 +223,7 @@ export class NodeStatusSource implements StatusSource {
     this.#countTraffic();
     this.#watchCatchUp();
     for (const { id } of dataNodes(config)) {
-      metrics.setMember(id, node.core.guard.members.has(id));
+      metrics.setMember(id, node.core.logState.members.has(id));
       const committed = id === config.node ? node.core.committed : node.heardOf(id)?.committed;
       if (committed === undefined) continue;
       metrics.setNode(id, committed, Math.max(0, commitIndex - committed), replica.walSince(committed));

@@ -33,7 +33,7 @@ import {
   witnessesOf,
 } from './parts.ts';
 import { Services } from './services.ts';
-import type { Surroundings } from './surroundings.ts';
+import type { Supervisor } from './supervisor.ts';
 
 const VERSION = '0.1.0';
 const IS_WITNESS = 'this node is a witness: it votes, and holds no data';
@@ -65,7 +65,7 @@ export class Witness {
   readonly #startedAt = new Date().toISOString();
 
   /** As Proxy.create. */
-  static async create(config: Config, log: Logger, surroundings: Surroundings): Promise<Witness> {
+  static async create(config: Config, log: Logger, supervisor: Supervisor): Promise<Witness> {
     const { store, restored, isNew } = await LogStore.open(join(config.dataDir, 'raft'), {
       segmentBytes: config.raft.segmentSize,
     });
@@ -79,13 +79,13 @@ export class Witness {
     const memory = memoryOf(own, restored);
     const { counts, founders } = memory;
     await identity.save({ ...own, voice: { counts, founders } });
-    return new Witness(config, log, surroundings, { store, restored, identity, memory });
+    return new Witness(config, log, supervisor, { store, restored, identity, memory });
   }
 
   private constructor(
     config: Config,
     log: Logger,
-    { failed, over, invitations }: Surroundings,
+    { failed, over, invitations }: Supervisor,
     disk: { identity: IdentityFile; memory: Memory } & Pick<
       Awaited<ReturnType<typeof LogStore.open>>,
       'store' | 'restored'
@@ -135,7 +135,7 @@ export class Witness {
   #createNode(lastIndex: LogIndex): ClusterNode {
     const [raft, links, config] = [this.#raft, this.#links, this.#config];
     return new ClusterNode({
-      settings: nodeSettings(config, (id) => this.#node.core.guard.lastEpoch(id) > 0),
+      settings: nodeSettings(config, (id) => this.#node.core.logState.lastEpoch(id) > 0),
       mayLetIn: (id) => this.#nodes.mayLetIn(id),
       countedVoters: () => this.#nodes.voters,
       lastIndex,
@@ -161,8 +161,8 @@ export class Witness {
           leader: null,
         },
         awaitsLeader: () => false,
-        applied: () => this.#node.core.guard.index,
-        hasEnded: (id, epoch) => this.#node.core.guard.hasEnded(id, epoch),
+        applied: () => this.#node.core.logState.index,
+        hasEnded: (id, epoch) => this.#node.core.logState.hasEnded(id, epoch),
         isUnderWay: () => false,
         send: (to, message) => links.send(to, message),
         timeout: config.heartbeat.timeout,
@@ -254,7 +254,7 @@ export class Witness {
     const { role, ready, commitIndex } = this.#raft.status;
     if (role !== 'leader' || !ready) return;
     const isNear = (id: NodeId) => (this.#node.heardOf(id)?.committed ?? 0) >= commitIndex && this.#links.isUp(id);
-    const next = [...this.#node.core.guard.members.keys()].find(isNear);
+    const next = [...this.#node.core.logState.members.keys()].find(isNear);
     if (next !== undefined) this.#raft.transferLeadership(next);
   }
 
@@ -265,7 +265,7 @@ export class Witness {
     logTerm.set(term);
     logLeader.set(role === 'leader' ? 1 : 0);
     for (const { id } of dataNodes(this.#config)) {
-      this.#metrics.setMember(id, this.#node.core.guard.members.has(id));
+      this.#metrics.setMember(id, this.#node.core.logState.members.has(id));
       const committed = this.#node.heardOf(id)?.committed;
       if (committed !== undefined) this.#metrics.setNode(id, committed, Math.max(0, commitIndex - committed), 0);
     }
@@ -277,17 +277,17 @@ export class Witness {
 
   #status(): ClusterStatus {
     const { role, term, leader, lastIndex, commitIndex } = this.#raft.status;
-    const { guard } = this.#node.core;
+    const { logState } = this.#node.core;
     return {
       ...{ version: VERSION, cluster: this.#config.cluster.name, ...this.#readiness(), term, leader },
       role: role === 'leader' ? 'leader' : role === 'follower' ? 'follower' : 'candidate',
       log: { last: lastIndex, committed: commitIndex },
       nodes: dataNodes(this.#config).map(({ id, client }) => {
         const committed = this.#node.heardOf(id)?.committed ?? null;
-        const epoch = guard.lastEpoch(id);
+        const epoch = logState.lastEpoch(id);
         return {
           ...{ id, epoch, committed, reachable: this.#links.isUp(id) },
-          state: guard.members.has(id) ? 'member' : epoch === 0 ? 'unknown' : 'excluded',
+          state: logState.members.has(id) ? 'member' : epoch === 0 ? 'unknown' : 'excluded',
           lag: committed === null ? null : Math.max(0, commitIndex - committed),
           client: client === undefined ? null : `${client.host}:${client.port}`,
         };

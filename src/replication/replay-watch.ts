@@ -7,7 +7,7 @@ import type { DatabaseReplica } from './database-replica.ts';
 
 /** Whoever stands in a replay's way, as the core is told: a backend that may be overruled, or another transaction of the cluster. */
 export type Blocker =
-  | { readonly type: 'backend'; readonly pid: number; readonly standing?: Gid | undefined }
+  | { readonly type: 'backend'; readonly pid: number; readonly precedence?: Gid | undefined }
   | { readonly type: 'transaction'; readonly gid: Gid };
 
 export interface ReplayWatchOptions {
@@ -119,9 +119,9 @@ export class ReplayWatch {
       if (holder.type === 'backend') return;
     }
     for (const pid of pids) {
-      const standing = victim(pid)?.standing;
-      if (standing !== undefined && isOlder(standing, gid))
-        return blocked(gid, { type: 'backend', pid, standing }, table);
+      const precedence = victim(pid)?.precedence;
+      if (precedence !== undefined && isOlder(precedence, gid))
+        return blocked(gid, { type: 'backend', pid, precedence }, table);
     }
     if (other === undefined) {
       if (holder.type === 'backend') blocked(gid, { type: 'backend', pid: holder.pid }, table);

@@ -177,7 +177,7 @@ export class Context implements ContextParts {
   hasRun = false;
   /** A text looked as if it locked something, or there was what locks rows or tables without any text that shows it. */
   #mayHaveLocked = false;
-  /** The transaction in progress locks whole tables; see `ConflictVictim.standing`. */
+  /** The transaction in progress locks whole tables; see `ConflictVictim.precedence`. */
   stands = false;
   /** The first transaction of this client that lost a conflict since its last commit. */
   #senior: Gid | undefined;

@@ -30,7 +30,7 @@ import { Statements } from './statements.ts';
 const HIGH_WATER = 64 * 1024;
 /** The same of a client that has not been let in, of whatever message: PostgreSQL takes up to 64 kB in one. */
 export const AUTHENTICATION_BYTES = 2 * HIGH_WATER;
-/** Milliseconds for which a transaction block that locks whole tables keeps its standing while its client sends nothing. */
+/** Milliseconds for which a transaction block that locks whole tables keeps its precedence while its client sends nothing. */
 const STANDS_IDLE = 1000;
 /** What stands in for the rest of a CopyData message. */
 const PADDING = Buffer.alloc(64 * 1024);
@@ -223,7 +223,7 @@ export class Engine implements ConflictVictim {
     return this.#context.held;
   }
 
-  get standing(): Gid | undefined {
+  get precedence(): Gid | undefined {
     const { stands, gid } = this.#context;
     if (!stands || this.#link.status !== 'T') return undefined;
     const runs = this.#procedure !== undefined || this.#link.queue.length > 0;

@@ -25,7 +25,7 @@ export interface ConflictVictim {
    * The name of the transaction in progress, where it does not give way to every other but to older ones only: while it runs a statement that
    * locks whole tables. Undefined for every other transaction that is not prepared.
    */
-  readonly standing: Gid | undefined;
+  readonly precedence: Gid | undefined;
   /** Whoever it stands in the way of waits, as on one server, and is not taken for lost meanwhile: the rewrite of a table. */
   readonly awaited?: boolean;
   /** The transaction in progress, where it is held until its outcome is known: it can only be overruled as a prepared one is. */

@@ -126,16 +126,16 @@ describe('a statement that locks whole tables, in the way of another node', () =
       const run = (text: string) => client.query({ text, ...(values && { values }) });
       await run('BEGIN');
       await run('INSERT INTO t (a) VALUES (5)');
-      expect(victim.standing).toBeUndefined();
+      expect(victim.precedence).toBeUndefined();
       for (const sql of ['TRUNCATE t', 'ALTER TABLE t ADD COLUMN h int']) {
         await run('ROLLBACK');
-        expect(victim.standing).toBeUndefined();
+        expect(victim.precedence).toBeUndefined();
         await run('BEGIN');
         await run(sql);
-        expect(victim.standing).toBe([...proxy.commits.seniors.keys()].at(-1));
+        expect(victim.precedence).toBe([...proxy.commits.seniors.keys()].at(-1));
       }
       victim.abort(LOST);
-      expect(victim.standing).toBeUndefined();
+      expect(victim.precedence).toBeUndefined();
       await run('ROLLBACK');
     },
   );
@@ -144,10 +144,10 @@ describe('a statement that locks whole tables, in the way of another node', () =
     const { client, victim } = await connect();
     await client.query('BEGIN');
     await client.query('ALTER TABLE t ADD COLUMN i int');
-    expect(victim.standing).toBeDefined();
-    await waitFor('it counts as left', () => victim.standing === undefined);
+    expect(victim.precedence).toBeDefined();
+    await waitFor('it counts as left', () => victim.precedence === undefined);
     await client.query('SELECT 1');
-    expect(victim.standing).toBeDefined();
+    expect(victim.precedence).toBeDefined();
     await client.query('ROLLBACK');
   });
 });

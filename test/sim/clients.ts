@@ -74,20 +74,20 @@ class Client {
   think(): void {
     const { world } = this.#node;
     const life = ++this.#life;
-    const pause = world.standing === undefined ? world.settings.thinkTime : STEADY;
+    const pause = world.precedence === undefined ? world.settings.thinkTime : STEADY;
     world.loop.in(this.#node.process, world.rng.wait(pause), () => {
       if (life !== this.#life || !world.acceptsWork) return;
       // A node that takes no writes refuses such a statement before it has a name.
       const canStand = this.#node.core.refusal === undefined;
       if (canStand && (this.#again !== undefined || this.#isToStand()))
         this.begin(this.#again ?? this.#wholeTables(), true);
-      else this.begin(world.standing === undefined ? this.#draw() : this.#hotOne());
+      else this.begin(world.precedence === undefined ? this.#draw() : this.#hotOne());
     });
   }
 
   #isToStand(): boolean {
     const { world } = this.#node;
-    if (world.standing !== undefined) return world.standing === this.#node && this.#isFirst;
+    if (world.precedence !== undefined) return world.precedence === this.#node && this.#isFirst;
     return world.rng.chance(world.settings.exclusive);
   }
 
@@ -151,7 +151,7 @@ class Client {
     }
     if (core.refusal !== undefined || !replica.isUp) return this.#failed('57P03');
     const serializable = this.#serializable;
-    const term = serializable && this.#node.home.admit(serializable.since, core.guard.version >= HOME_MOVES);
+    const term = serializable && this.#node.home.admit(serializable.since, core.logState.version >= HOME_MOVES);
     if (term instanceof PgError) {
       this.#node.feed({ type: 'want-home' });
       return this.#failed(term.sqlstate);
@@ -252,8 +252,8 @@ class Client {
       throw new Violation('starvation', `${this.#name} lost ${this.#losses} times in a row, with ${this.#gid!}`);
   }
 
-  /** See ConflictVictim.standing. */
-  get standing(): Gid | undefined {
+  /** See ConflictVictim.precedence. */
+  get precedence(): Gid | undefined {
     return this.#stands && this.busy && !this.committing && !this.#overruled ? this.#gid : undefined;
   }
 
@@ -368,8 +368,8 @@ export class Clients {
     world.loop.in(postgres.process, world.rng.between(0.1, 1), () => postgres.terminate(backend));
   }
 
-  standing(pid: number): Gid | undefined {
-    return this.#clients.find((client) => client.busy && client.pid === pid)?.standing;
+  precedence(pid: number): Gid | undefined {
+    return this.#clients.find((client) => client.busy && client.pid === pid)?.precedence;
   }
 
   answer(gid: Gid, outcome: CoordinatorOutcome): void {

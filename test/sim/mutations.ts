@@ -15,7 +15,7 @@ const PARTICIPANT = 'src/commit/core/participant.ts';
 const QUEUE = 'src/commit/core/commit-queue.ts';
 const LANES = 'src/commit/core/commit-lanes.ts';
 const PROGRESS = 'src/commit/core/commit-progress.ts';
-const GUARD = 'src/commit/core/guard.ts';
+const LOG_STATE = 'src/commit/core/log-state.ts';
 const NODE = 'src/cluster/core/node-core.ts';
 const INQUIRIES = 'src/cluster/core/inquiries.ts';
 const DUTIES = 'src/cluster/core/leader-duties.ts';
@@ -61,12 +61,12 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'commits SERIALIZABLE transactions of a node that does not take them any more',
-    edits: [[GUARD, 'return this.#home?.node === node && this.#home.term === term;', 'return true;']],
+    edits: [[LOG_STATE, 'return this.#home?.node === node && this.#home.term === term;', 'return true;']],
   },
   {
     name: 'commits SERIALIZABLE transactions from before its node lost them and got them back',
     edits: [
-      [GUARD, 'return this.#home?.node === node && this.#home.term === term;', 'return this.#home?.node === node;'],
+      [LOG_STATE, 'return this.#home?.node === node && this.#home.term === term;', 'return this.#home?.node === node;'],
     ],
   },
   {
@@ -78,7 +78,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         NODE,
-        'const epoch = this.#isLeaving ? this.#guard.members.get(self) : this.#epoch;',
+        'const epoch = this.#isLeaving ? this.#logState.members.get(self) : this.#epoch;',
         'const epoch = this.#isLeaving ? undefined : this.#epoch;',
       ],
     ],
@@ -117,8 +117,8 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         PARTICIPANT,
-        'if (t.index === 0 && standing !== undefined && comparePriority(standing, t.name) < 0) {',
-        'if (t.index !== 0 && standing !== undefined && comparePriority(standing, t.name) < 0) {',
+        'if (t.index === 0 && precedence !== undefined && comparePriority(precedence, t.name) < 0) {',
+        'if (t.index !== 0 && precedence !== undefined && comparePriority(precedence, t.name) < 0) {',
       ],
     ],
   },
@@ -127,7 +127,7 @@ export const MUTATIONS: readonly Mutation[] = [
     because: 'only a clone takes away what was voted for, seldom while it is undecided',
     noticedBy: 'test/unit/commit',
     edits: [
-      [GUARD, 'votes.get(node) !== epoch', '!votes.has(node)'],
+      [LOG_STATE, 'votes.get(node) !== epoch', '!votes.has(node)'],
       [COORDINATOR, 'if (vote !== epoch) missing.push(node);', 'if (vote === undefined) missing.push(node);'],
     ],
   },
@@ -135,7 +135,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'the leader does not check votes',
     edits: [
       [
-        GUARD,
+        LOG_STATE,
         "return missing.length > 0 ? { type: 'votes-missing', nodes: missing } : undefined;",
         'return undefined;',
       ],
@@ -145,7 +145,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'the leader does not check the epoch of a COMMIT',
     edits: [
       [
-        GUARD,
+        LOG_STATE,
         "if (parts === undefined || this.#members.get(parts.node) !== parts.epoch) return { type: 'epoch-ended' };",
         '',
       ],
@@ -278,17 +278,21 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'finds no COMMIT twice',
     edits: [
-      [GUARD, "if (namesIn(command).some((name) => this.#recent.has(name))) return { type: 'already-committed' };", ''],
-      [GUARD, 'if (this.#recent.has(name)) throw new Error(`the log has COMMIT of ${name} twice`);', ''],
+      [
+        LOG_STATE,
+        "if (namesIn(command).some((name) => this.#recent.has(name))) return { type: 'already-committed' };",
+        '',
+      ],
+      [LOG_STATE, 'if (this.#recent.has(name)) throw new Error(`the log has COMMIT of ${name} twice`);', ''],
     ],
   },
   {
     name: 'a leader that starts from a snapshot knows all commits',
-    edits: [[GUARD, "if (asOf < this.#recentFrom) return { type: 'behind' };", '']],
+    edits: [[LOG_STATE, "if (asOf < this.#recentFrom) return { type: 'behind' };", '']],
   },
   {
     name: 'claims to have read what a snapshot skipped',
-    edits: [[PROPOSALS, 'votes, asOf: this.#view.readUpTo() }', 'votes, asOf: this.#view.guard().index }']],
+    edits: [[PROPOSALS, 'votes, asOf: this.#view.readUpTo() }', 'votes, asOf: this.#view.logState().index }']],
   },
   {
     name: 'writes before it has what precedes its admission',
@@ -403,7 +407,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'locks go with the epoch',
     edits: [
       [
-        GUARD,
+        LOG_STATE,
         'return this.#locks.epochEnded(command.node, command.epoch);',
         'return this.#locks.free(command.node, command.epoch);',
       ],
@@ -570,7 +574,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'sends groups before all nodes know them',
-    edits: [[NODE, 'this.#guard.version >= GROUPS_SINCE ?', 'GROUPS_SINCE > 0 ?']],
+    edits: [[NODE, 'this.#logState.version >= GROUPS_SINCE ?', 'GROUPS_SINCE > 0 ?']],
   },
   {
     name: 'a group that waits for long is waited for',

@@ -2,7 +2,7 @@ import { NodeCore } from '../../src/cluster/core/node-core.ts';
 import type { NodeEffect, NodeEvent } from '../../src/cluster/core/types.ts';
 import type { PeerMessage } from '../../src/cluster/messages.ts';
 import { SerializableHome } from '../../src/cluster/serializable-home.ts';
-import type { GuardSnapshot } from '../../src/commit/core/guard.ts';
+import type { LogSnapshot } from '../../src/commit/core/log-state.ts';
 import { FIRST_VERSION, GROUPS_SINCE, PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
 import { formatGid, parseGid } from '../../src/commit/gid.ts';
@@ -107,7 +107,7 @@ export class SimNode implements Endpoint {
         state: core.state,
         epoch: core.epoch,
         refusal: core.refusal,
-        read: core.guard.index,
+        read: core.logState.index,
         committed: core.committed,
         queue: core.queueLength,
       },
@@ -121,7 +121,7 @@ export class SimNode implements Endpoint {
       },
       clients: clients.busy,
       locks: this.locks.busy,
-      held: core.guard.snapshot().locks,
+      held: core.logState.snapshot().locks,
     });
   }
 
@@ -179,7 +179,7 @@ export class SimNode implements Endpoint {
       groups,
       version: this.version,
     };
-    const snapshot = restored.snapshot === null ? undefined : (decode(restored.snapshot.state) as GuardSnapshot);
+    const snapshot = restored.snapshot === null ? undefined : (decode(restored.snapshot.state) as LogSnapshot);
     this.core = new NodeCore(own, snapshot, this.raft.lastIndex);
     this.home = new SerializableHome(this.id);
     this.replica = new Replica(this);
@@ -244,12 +244,12 @@ export class SimNode implements Endpoint {
 
   /** Only what PostgreSQL has committed, and can be sure to prove, may be forgotten. */
   #compact(): void {
-    const { guard } = this.core;
-    const committed = this.replica.noted < guard.lastCommit ? this.replica.noted : this.core.committed;
-    const since = guard.index - (this.raft.snapshot?.index ?? 0);
-    if (since < this.world.settings.compactEvery || committed < guard.index) return;
+    const { logState } = this.core;
+    const committed = this.replica.noted < logState.lastCommit ? this.replica.noted : this.core.committed;
+    const since = logState.index - (this.raft.snapshot?.index ?? 0);
+    if (since < this.world.settings.compactEvery || committed < logState.index) return;
     this.world.count('compactions');
-    this.stepRaft({ type: 'compact', index: guard.index, state: encode(guard.snapshot()) });
+    this.stepRaft({ type: 'compact', index: logState.index, state: encode(logState.snapshot()) });
   }
 
   // ---- Raft
@@ -261,7 +261,7 @@ export class SimNode implements Endpoint {
     if (effects.compact !== null) this.storage.write({ seq: null, compact: effects.compact });
     for (const { to, message } of effects.messages) this.send(to, { t: 'raft', m: message });
     if (effects.install !== null) {
-      const snapshot = decode(effects.install.state) as GuardSnapshot;
+      const snapshot = decode(effects.install.state) as LogSnapshot;
       world.oracle.installed(this, snapshot);
       world.note(`n${this.id}`, `snapshot of ${snapshot.index} takes the log's place`);
       world.count('snapshots installed');
@@ -303,8 +303,8 @@ export class SimNode implements Endpoint {
       }
     }
     this.#stepping = false;
-    const { guard, committed } = this.core;
-    this.home.look(guard.home, guard.index, committed, this.now);
+    const { logState, committed } = this.core;
+    this.home.look(logState.home, logState.index, committed, this.now);
   }
 
   #append({ term, index, command }: Extract<NodeEffect, { type: 'append' }>): boolean {

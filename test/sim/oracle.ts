@@ -2,7 +2,7 @@ import type { PeerMessage } from '../../src/cluster/messages.ts';
 import { COMMIT_WINDOW } from '../../src/commit/core/commit-progress.ts';
 import { namesIn } from '../../src/commit/core/commit-queue.ts';
 import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
-import type { GuardSnapshot } from '../../src/commit/core/guard.ts';
+import type { LogSnapshot } from '../../src/commit/core/log-state.ts';
 import { canRead } from '../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
 import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
@@ -308,7 +308,7 @@ export class Oracle {
       throw new Violation('I6', `the client of ${gid} is told that it is committed; the log does not have it`);
     if (outcome.index !== index)
       throw new Violation('I6', `${gid} is committed at ${index}, the answer says ${outcome.index}`);
-    for (const one of everywhere ? [...node.core.guard.members.keys()] : [node.id]) {
+    for (const one of everywhere ? [...node.core.logState.members.keys()] : [node.id]) {
       const { postgres } = this.#nodes()[one - 1];
       if (this.hasAll(postgres, index)) continue;
       // The others of its group may follow.
@@ -361,8 +361,8 @@ export class Oracle {
         `node ${node.id} says it has committed up to ${core.committed}, its server lacks ${missing}`,
       );
     }
-    if (core.guard.index > this.log.length)
-      throw new Violation('one log', `node ${node.id} has read ${core.guard.index} entries of ${this.log.length}`);
+    if (core.logState.index > this.log.length)
+      throw new Violation('one log', `node ${node.id} has read ${core.logState.index} entries of ${this.log.length}`);
     this.#provesNoMore(node.id, postgres);
   }
 
@@ -376,7 +376,7 @@ export class Oracle {
     if (wrong !== undefined) throw new Violation('I7', `the origins of node ${node} are wrong about ${wrong}`);
   }
 
-  installed(node: SimNode, snapshot: GuardSnapshot): void {
+  installed(node: SimNode, snapshot: LogSnapshot): void {
     const logged = this.log.at(snapshot.index - 1);
     const same =
       logged?.lastCommit === snapshot.lastCommit &&

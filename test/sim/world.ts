@@ -38,7 +38,7 @@ export class World {
   readonly #faults: Faults;
   acceptsWork = true;
   /** The one client that locks all that is hot, again and again, while all others write without a pause. */
-  standing: SimNode | undefined;
+  precedence: SimNode | undefined;
   readonly lockEnds: LockEnds = new Map();
   #partition = 0;
   #hasFaults = true;
@@ -114,7 +114,7 @@ export class World {
       this.startProxy(node);
       this.#until('the upgraded node is a member', () => node.core.state === 'member');
     }
-    const isUpgraded = ({ core }: SimNode) => core.guard.version === NEWEST_VERSION;
+    const isUpgraded = ({ core }: SimNode) => core.logState.version === NEWEST_VERSION;
     this.#until('the log is upgraded', () => this.nodes.every(isUpgraded));
   }
 
@@ -146,13 +146,13 @@ export class World {
 
   /** Steady writes: what locks whole tables gets through all the same, and does not lose for ever. */
   #stand(): void {
-    this.standing = this.rng.pick(this.nodes);
+    this.precedence = this.rng.pick(this.nodes);
     const before = this.counts.get('stood and committed') ?? 0;
     this.#until(
       'who locks all that is hot gets through',
       () => (this.counts.get('stood and committed') ?? 0) >= before + 3,
     );
-    this.standing = undefined;
+    this.precedence = undefined;
   }
 
   /** A majority goes on: with one node dead and nobody's transactions under way, the others exclude it and commit. */
@@ -180,7 +180,7 @@ export class World {
   /** One that is stopped on purpose is out of the membership when it is gone: nobody has to find that out. */
   #stopOne(): void {
     const node = this.rng.pick(this.nodes);
-    const knowsAll = ({ core }: SimNode) => core.hasLeader && core.guard.members.size === this.nodes.length;
+    const knowsAll = ({ core }: SimNode) => core.hasLeader && core.logState.members.size === this.nodes.length;
     this.#until('all nodes know of each other', () => this.nodes.every(knowsAll));
     this.note('====', `node ${node.id} is stopped on purpose`);
     stopOnPurpose(node, () => {
@@ -194,7 +194,7 @@ export class World {
 
   #isSettled(node: SimNode): boolean {
     const { core, postgres, clients } = node;
-    if (clients.busy || !core.guard.locks.isEmpty || core.state !== 'member' || postgres.prepared.size > 0)
+    if (clients.busy || !core.logState.locks.isEmpty || core.state !== 'member' || postgres.prepared.size > 0)
       return false;
     if (postgres.history.length !== this.oracle.commitCount) return false;
     return core.coordinator.list().length === 0 && core.participant.list().length === 0;

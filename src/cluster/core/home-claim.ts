@@ -1,4 +1,4 @@
-import type { Guard } from '../../commit/core/guard.ts';
+import type { LogState } from '../../commit/core/log-state.ts';
 import { HOME_MOVES } from '../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, NodeId } from '../../runtime/ids.ts';
@@ -9,7 +9,7 @@ const PERSISTENCE = 1000;
 export interface HomeClaimView {
   /** 0 while this node is no member. */
   readonly epoch: () => Epoch;
-  readonly guard: () => Guard;
+  readonly logState: () => LogState;
   readonly propose: (command: LogCommand) => void;
 }
 
@@ -36,9 +36,9 @@ export class HomeClaim {
   }
 
   tick(now: number): void {
-    const { epoch, guard, propose } = this.#view;
+    const { epoch, logState, propose } = this.#view;
     if (now - this.#wantedAt > PERSISTENCE || epoch() === 0) return;
-    const { home, version } = guard();
+    const { home, version } = logState();
     if (version < HOME_MOVES || home?.node === this.#self) return;
     propose({ type: 'serializable-home', node: this.#self, epoch: epoch() });
   }

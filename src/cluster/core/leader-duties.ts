@@ -1,4 +1,4 @@
-import type { Guard, Votes } from '../../commit/core/guard.ts';
+import type { LogState, Votes } from '../../commit/core/log-state.ts';
 import { FIRST_VERSION, PROTOCOL_VERSION } from '../../commit/core/protocol-version.ts';
 import type { LogCommand, Rejection } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
@@ -30,12 +30,12 @@ export interface LeaderSettings {
 /**
  * What only the leader does: it holds proposals against everything its log contains, committed or not, and it excludes
  * members that are silent. Exists from the moment the leader's own no-op is committed until its term is over; at its birth
- * nothing uncommitted stands in the log, so the guard of the applied entries is the right start.
+ * nothing uncommitted stands in the log, so the log state of the applied entries is the right start.
  */
 export class LeaderDuties {
   readonly term: number;
   readonly #settings: LeaderSettings;
-  readonly #overlay: Guard;
+  readonly #overlay: LogState;
   /** Of each node, for commits and for locks: its newest epoch that proposed something here, and the last proposal. */
   readonly #proposed: Map<string, { readonly epoch: Epoch; readonly attempt: number }>;
   /** When each member was last seen taking part properly; monotonic milliseconds. */
@@ -50,7 +50,7 @@ export class LeaderDuties {
   #homeUsed = -Infinity;
 
   /** `former` are the duties of the same term whose view of the log turned out wrong. */
-  constructor(settings: LeaderSettings, term: number, applied: Guard, now: number, former?: LeaderDuties) {
+  constructor(settings: LeaderSettings, term: number, applied: LogState, now: number, former?: LeaderDuties) {
     this.#settings = settings;
     this.term = term;
     this.#overlay = applied.clone();
@@ -141,7 +141,7 @@ export class LeaderDuties {
    * Ended epochs whose locks may be given away now: so long after their end was seen in the log that no session of theirs is left
    * (LOCK_LEASE). `now` must be a clock reading taken after `applied` came to be.
    */
-  freeable(applied: Guard, now: number): { node: NodeId; epoch: Epoch }[] {
+  freeable(applied: LogState, now: number): { node: NodeId; epoch: Epoch }[] {
     const orphans = applied.orphans();
     const keys = new Set(orphans.map(({ node, epoch }) => `${node}/${epoch}`));
     for (const key of this.#orphanedAt.keys()) if (!keys.has(key)) this.#orphanedAt.delete(key);

@@ -1,6 +1,6 @@
 import { CommitQueue, type DecidedCommit } from '../../commit/core/commit-queue.ts';
 import { Coordinator, type CoordinatorEffect, type CoordinatorEvent } from '../../commit/core/coordinator.ts';
-import { Guard, type GuardSnapshot } from '../../commit/core/guard.ts';
+import { LogState, type LogSnapshot } from '../../commit/core/log-state.ts';
 import { Participant, type ParticipantEffect, type ParticipantEvent } from '../../commit/core/participant.ts';
 import type { LogCommand, LogEntry } from '../../commit/core/types.ts';
 import { GROUPS_SINCE } from '../../commit/core/protocol-version.ts';
@@ -25,7 +25,7 @@ import { Voice } from './voice.ts';
  */
 export class NodeCore {
   readonly #settings: NodeSettings;
-  #guard: Guard;
+  #logState: LogState;
   /** Admissions up to here belong to earlier runs. */
   readonly #startedAt: LogIndex;
   readonly #queue: CommitQueue;
@@ -43,7 +43,7 @@ export class NodeCore {
   #found: ReadonlyMap<Gid, string> | undefined;
   /** Held transactions whose sessions went while PostgreSQL was looked at: the look may still name them. */
   readonly #lostMeanwhile = new Set<Gid>();
-  /** The log was read up to here without a hole: what a proposal may claim. Behind the guard while there is a gap. */
+  /** The log was read up to here without a hole: what a proposal may claim. Behind the log state while there is a gap. */
   #readUpTo: LogIndex;
   #fenced: string | undefined;
   /** Why this node can't be the origin of anything, though its PostgreSQL is up and others' transactions are replayed and voted for. */
@@ -67,31 +67,31 @@ export class NodeCore {
    * A run begins with what its own disk holds: a snapshot, and the last entry of the restored Raft log. An ADMIT up to
    * there was used up by an earlier run, which may have given out transaction names under it.
    */
-  constructor(settings: NodeSettings, snapshot?: GuardSnapshot, lastIndex = 0 as LogIndex) {
+  constructor(settings: NodeSettings, snapshot?: LogSnapshot, lastIndex = 0 as LogIndex) {
     this.#settings = settings;
     this.#admission = new Admission(settings);
     this.#voice = new Voice(settings.self, settings.voters, (effect) => this.#effects.push(effect));
     const { recentCommits } = settings;
-    this.#guard = snapshot === undefined ? new Guard(recentCommits) : Guard.restore(snapshot, recentCommits);
+    this.#logState = snapshot === undefined ? new LogState(recentCommits) : LogState.restore(snapshot, recentCommits);
     this.#startedAt = lastIndex;
-    this.#readUpTo = this.#guard.index;
-    this.#queue = new CommitQueue(this.#guard.lastCommit, this.#guard.index);
+    this.#readUpTo = this.#logState.index;
+    this.#queue = new CommitQueue(this.#logState.lastCommit, this.#logState.index);
     this.#coordinator = new Coordinator(settings);
     this.#announcements = new Announcements(settings.groups ?? GROUP_LIMITS);
     this.#proposals = this.#createProposals();
     this.#locks = this.#createLocks();
     this.#home = new HomeClaim(settings.self, {
       epoch: () => (this.state === 'member' ? this.#epoch : (0 as Epoch)),
-      guard: () => this.#guard,
+      logState: () => this.#logState,
       propose: (command) => this.#proposals.proposeToLeader(command),
     });
     this.#participant = new Participant(settings.self, {
-      hasEnded: (node, epoch) => this.#guard.hasEnded(node, epoch),
+      hasEnded: (node, epoch) => this.#logState.hasEnded(node, epoch),
       isSettled: (gid) => !this.#coordinator.isUndecided(gid),
       unitOf: (gid) => this.#coordinator.unitOf(gid),
       isOwn: (gid) => this.#coordinator.has(gid),
       isCommitted: (gid) => this.#queue.has(gid),
-      isInLog: (gid) => this.#queue.has(gid) || this.#guard.hasCommitted(gid),
+      isInLog: (gid) => this.#queue.has(gid) || this.#logState.hasCommitted(gid),
     });
     this.#inquiries = new Inquiries(settings, {
       ...{ coordinator: this.#coordinator, participant: this.#participant },
@@ -106,8 +106,8 @@ export class NodeCore {
     return this.#locks.leaseEnd;
   }
 
-  get guard(): Guard {
-    return this.#guard;
+  get logState(): LogState {
+    return this.#logState;
   }
 
   get state(): NodeState {
@@ -171,7 +171,7 @@ export class NodeCore {
     const parts = parseGid(gid);
     if (parts?.node !== this.#settings.self || this.knows(gid)) return false;
     if (!this.#queue.isComplete || this.#queue.has(gid)) return false;
-    return parts.epoch === this.#epoch || this.#guard.hasEnded(parts.node, parts.epoch);
+    return parts.epoch === this.#epoch || this.#logState.hasEnded(parts.node, parts.epoch);
   }
 
   /** Whether the last leader was lost so lately that the next one is to be awaited; else this node is cut off, or too few are there to elect one. */
@@ -198,14 +198,14 @@ export class NodeCore {
 
   /** Whether a node that leaves has nothing more to wait for: the log says that it is out, or the members would be too few without it. */
   get hasLeft(): boolean {
-    const { members } = this.#guard;
+    const { members } = this.#logState;
     if (this.#state === 'joining') return false; // it has asked to be let in, and may yet be
     return !members.has(this.#settings.self) || members.size <= this.#settings.minimumMembers;
   }
 
   #createProposals(): Proposals {
     return new Proposals(this.#settings, {
-      guard: () => this.#guard,
+      logState: () => this.#logState,
       readUpTo: () => this.#readUpTo,
       now: () => this.#now,
       wall: () => this.#wall,
@@ -224,8 +224,8 @@ export class NodeCore {
         propose: (command) => {
           this.#proposals.proposeToLeader(command);
         },
-        knows: (waits) => this.#guard.locks.knows(waits),
-        waitsForOthers: (waiting) => this.#guard.locks.waitsForOthers(waiting),
+        knows: (waits) => this.#logState.locks.knows(waits),
+        waitsForOthers: (waiting) => this.#logState.locks.waitsForOthers(waiting),
         emit: (effect) => this.#effects.push(effect),
       },
     );
@@ -306,7 +306,7 @@ export class NodeCore {
       case 'lock-late':
         return this.#locks.onLate(event.session);
       case 'locks-confirmed':
-        return this.#locks.onConfirmed(event.sentAt, event.index, this.#guard.index);
+        return this.#locks.onConfirmed(event.sentAt, event.index, this.#logState.index);
       case 'tick':
         return this.#onTick(event.now, event.wall);
     }
@@ -317,7 +317,7 @@ export class NodeCore {
   #onEntry(entry: LogEntry): void {
     const { index, command } = entry;
     const wasMember = command?.type === 'commit' && this.#epoch !== 0;
-    const outcomes = this.#guard.apply(index, command);
+    const outcomes = this.#logState.apply(index, command);
     if (command?.type === 'commit') this.#onDecision(index, command, wasMember);
     else if (command?.type === 'voter') this.#readOwnMemory();
     else if (command?.type === 'serializable-home') this.#home.moved(command.node);
@@ -329,10 +329,10 @@ export class NodeCore {
     this.#proposals.resumeDuties();
   }
 
-  /** The log has been read up to the guard's index. */
+  /** The log has been read up to the log state's index. */
   #onRead(): void {
     if (this.#isBlind) return;
-    this.#readUpTo = this.#guard.index;
+    this.#readUpTo = this.#logState.index;
     this.#participate({ type: 'log-applied', index: this.#readUpTo });
   }
 
@@ -366,7 +366,7 @@ export class NodeCore {
     const ended = (command.type === 'admit' ? index - 1 : command.epoch) as Epoch;
     if (node === this.#settings.self) this.#onOwnMembership(index, command);
     if (!this.#isBlind) {
-      this.#coordinate({ type: 'members', members: this.#guard.members });
+      this.#coordinate({ type: 'members', members: this.#logState.members });
       this.#participate({ type: 'epoch-ended', node, epoch: ended });
     }
     if (this.#epoch === (index as number)) this.#voteAgain();
@@ -406,9 +406,9 @@ export class NodeCore {
   }
 
   /** The parts are told what the snapshot says once it is known which commits it stands for. */
-  #onInstall(snapshot: GuardSnapshot): void {
-    this.#guard = Guard.restore(snapshot, this.#settings.recentCommits);
-    this.#queue.skip(this.#guard.lastCommit, this.#guard.index);
+  #onInstall(snapshot: LogSnapshot): void {
+    this.#logState = LogState.restore(snapshot, this.#settings.recentCommits);
+    this.#queue.skip(this.#logState.lastCommit, this.#logState.index);
     this.#isOutdated = true;
     this.#leave();
     if (this.#found !== undefined) this.#rejoin(this.#found);
@@ -426,7 +426,7 @@ export class NodeCore {
   }
 
   #readOwnMemory(): void {
-    this.#voice.read(this.#guard.memoryOf(this.#settings.self));
+    this.#voice.read(this.#logState.memoryOf(this.#settings.self));
   }
 
   #onRejected(term: number, command: LogCommand, reason: Extract<PeerMessage, { t: 'rejected' }>['reason']): void {
@@ -515,7 +515,7 @@ export class NodeCore {
   /** What is ready goes to the members, as far as it need not wait for more; see Announcements. */
   #announceReady(): void {
     const now = this.#now;
-    const canJoin = this.#guard.version >= GROUPS_SINCE ? (gid: Gid) => this.#coordinator.canJoin(gid) : undefined;
+    const canJoin = this.#logState.version >= GROUPS_SINCE ? (gid: Gid) => this.#coordinator.canJoin(gid) : undefined;
     let unit: readonly Gid[] | undefined;
     while ((unit = this.#announcements.next(canJoin, now)) !== undefined) {
       if (unit.length === 1) {
@@ -531,7 +531,7 @@ export class NodeCore {
   }
 
   #announceToAll(gid: Gid): void {
-    for (const node of this.#guard.members.keys()) if (node !== this.#settings.self) this.#announce(gid, node);
+    for (const node of this.#logState.members.keys()) if (node !== this.#settings.self) this.#announce(gid, node);
     this.#coordinate({ type: 'announced', gid, now: this.#now });
   }
 
@@ -566,7 +566,7 @@ export class NodeCore {
     this.#participate({ type: 'recovered', prepared });
     this.#coordinate({ type: 'recovered', prepared: new Set(prepared.keys()) });
     for (const entry of [...this.#queue.pending()]) this.#decide(entry, false);
-    this.#coordinate({ type: 'members', members: this.#guard.members });
+    this.#coordinate({ type: 'members', members: this.#logState.members });
     this.#isOutdated = false;
     this.#onRead();
     this.#onProgress();
@@ -640,7 +640,7 @@ export class NodeCore {
   #askForExclusion(): void {
     const { self } = this.#settings;
     // One that leaves may have been let in without having noticed.
-    const epoch = this.#isLeaving ? this.#guard.members.get(self) : this.#epoch;
+    const epoch = this.#isLeaving ? this.#logState.members.get(self) : this.#epoch;
     if (epoch === undefined || epoch === 0) return;
     const isDown = this.#state === 'recovering' ? 'its PostgreSQL is not available' : undefined;
     const reason = this.#fenced ?? (this.#isLeaving ? 'its proxy is being stopped' : isDown);
@@ -655,7 +655,12 @@ export class NodeCore {
     if (!this.#admission.isTime(this.#now, this.#queue.length)) return;
     this.#state = 'joining';
     const { self } = this.#settings;
-    const command: LogCommand = { type: 'admit', node: self, previous: this.#guard.lastEpoch(self), time: this.#wall };
+    const command: LogCommand = {
+      type: 'admit',
+      node: self,
+      previous: this.#logState.lastEpoch(self),
+      time: this.#wall,
+    };
     this.#proposals.proposeToLeader(command);
   }
 

@@ -1,4 +1,4 @@
-import type { Guard } from '../../commit/core/guard.ts';
+import type { LogState } from '../../commit/core/log-state.ts';
 import { PROTOCOL_VERSION } from '../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, LogIndex, NodeId } from '../../runtime/ids.ts';
@@ -11,7 +11,7 @@ type Reason = Extract<PeerMessage, { t: 'rejected' }>['reason'];
 
 export interface ProposalsView {
   /** What this node has read of the log. */
-  readonly guard: () => Guard;
+  readonly logState: () => LogState;
   /** Up to where without a hole: what a proposal may claim. */
   readonly readUpTo: () => LogIndex;
   readonly now: () => number;
@@ -61,7 +61,7 @@ export class Proposals {
     this.#leader = leader === null || (isSelf && !ready) ? undefined : { node: leader, term };
     if (!isSelf || !ready) this.#duties = undefined;
     else if (this.#duties?.term !== term)
-      this.#duties = new LeaderDuties(this.#settings, term, this.#view.guard(), this.#view.now());
+      this.#duties = new LeaderDuties(this.#settings, term, this.#view.logState(), this.#view.now());
     const early = this.#early?.term === term && isSelf ? this.#early : undefined;
     this.#early = isSelf && !ready ? (early ?? { term, proposals: [] }) : undefined;
     if (this.#early === undefined)
@@ -84,12 +84,12 @@ export class Proposals {
   /** More of the log is applied. */
   resumeDuties(): void {
     const refused = this.#refusedAfter;
-    const guard = this.#view.guard();
-    if (refused === undefined || guard.index < refused.index) return;
+    const logState = this.#view.logState();
+    if (refused === undefined || logState.index < refused.index) return;
     this.#refusedAfter = undefined;
     const { node, term } = this.#leader ?? {};
     if (node !== this.#settings.self || term !== refused.duties.term) return;
-    this.#duties = new LeaderDuties(this.#settings, term, guard, this.#view.now(), refused.duties);
+    this.#duties = new LeaderDuties(this.#settings, term, logState, this.#view.now(), refused.duties);
   }
 
   // ---- proposals
@@ -166,7 +166,7 @@ export class Proposals {
   tick(now: number): void {
     this.#upgrade();
     for (const { node, epoch, reason } of this.#duties?.overdue(now) ?? []) this.exclude(node, epoch, reason, false);
-    for (const { node, epoch } of this.#duties?.freeable(this.#view.guard(), now) ?? [])
+    for (const { node, epoch } of this.#duties?.freeable(this.#view.logState(), now) ?? [])
       this.#lead({ type: 'free-locks', node, epoch });
   }
 }

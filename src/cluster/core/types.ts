@@ -1,7 +1,7 @@
 import type { CommitProgress } from '../../commit/core/commit-progress.ts';
 import type { DecidedCommit, DueCommit } from '../../commit/core/commit-queue.ts';
 import type { CoordinatorEffect, CoordinatorEvent, CoordinatorSettings } from '../../commit/core/coordinator.ts';
-import type { GuardSnapshot } from '../../commit/core/guard.ts';
+import type { LogSnapshot } from '../../commit/core/log-state.ts';
 import type { ParticipantEffect, ParticipantEvent } from '../../commit/core/participant.ts';
 import type { LogCommand, LogEntry } from '../../commit/core/types.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
@@ -14,7 +14,7 @@ import type { LockEffect, LockRequest } from './lock-agent.ts';
 export interface NodeSettings extends CoordinatorSettings, LeaderSettings {
   /** Every node that holds data, this one among them. */
   readonly nodes: readonly NodeId[];
-  /** How many of the newest commits are remembered by name; see Guard. Few of them make tests meet what is rare. */
+  /** How many of the newest commits are remembered by name; see LogState. Few of them make tests meet what is rare. */
   readonly recentCommits?: number;
   /** How many transactions go together, where it is not as usual. */
   readonly groups?: GroupLimits;
@@ -36,7 +36,7 @@ export type NodeEvent =
   /** The next committed entry of the log. */
   | { readonly type: 'entry'; readonly entry: LogEntry }
   /** The leader's snapshot replaces all entries up to its index. */
-  | { readonly type: 'install'; readonly snapshot: GuardSnapshot }
+  | { readonly type: 'install'; readonly snapshot: LogSnapshot }
   | { readonly type: 'leadership'; readonly leader: NodeId | null; readonly term: number; readonly ready: boolean }
   /**
    * Raft did not take what `append` asked for, at that index: this node does not lead that term any more, or it hands over,

@@ -56,8 +56,8 @@ export type ParticipantEvent =
 
 /** Who holds the lock that a replay waits for. */
 export type Holder =
-  /** A backend: a client's, or a stranger's. Not prepared. `standing`: its transaction locks whole tables, and gives way to older ones only. */
-  | { readonly type: 'backend'; readonly pid: number; readonly standing?: Gid | undefined }
+  /** A backend: a client's, or a stranger's. Not prepared. `precedence`: its transaction locks whole tables, and gives way to older ones only. */
+  | { readonly type: 'backend'; readonly pid: number; readonly precedence?: Gid | undefined }
   /** A transaction of this cluster that is prepared here, or is being replayed here. */
   | { readonly type: 'transaction'; readonly gid: Gid };
 
@@ -123,7 +123,7 @@ interface Foreign {
 
 /** What the participant must know of the parts beside it. */
 export interface ParticipantView {
-  /** The guard's, at the log entries applied so far. */
+  /** The log state's, at the log entries applied so far. */
   hasEnded(node: NodeId, epoch: Epoch): boolean;
   /** Whether the coordinator beside this participant has it under way. */
   isOwn(gid: Gid): boolean;
@@ -380,9 +380,9 @@ export class Participant {
   #onBlocked(t: Foreign, holder: Holder, table: string | undefined): void {
     if (t.state !== 'applying' && t.state !== 'missing') return;
     if (holder.type === 'backend') {
-      const standing = holder.standing === undefined ? undefined : parseGid(holder.standing);
-      if (t.index === 0 && standing !== undefined && comparePriority(standing, t.name) < 0) {
-        t.doomed = { type: 'vote', error: reports.overruled(holder.standing!, standing, table) };
+      const precedence = holder.precedence === undefined ? undefined : parseGid(holder.precedence);
+      if (t.index === 0 && precedence !== undefined && comparePriority(precedence, t.name) < 0) {
+        t.doomed = { type: 'vote', error: reports.overruled(holder.precedence!, precedence, table) };
         return this.#emit({ type: 'cancel-apply', gid: t.gid });
       }
       return this.#emit({ type: 'overrule-backend', pid: holder.pid, error: reports.overruled(t.gid, t.name, table) });

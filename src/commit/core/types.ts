@@ -4,7 +4,7 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
  * Vocabulary of the commit protocol (docs/architecture.md, "The life of a write").
  *
  * - A *member* is a node whose vote every commit needs, under the epoch at which the log admitted it.
- * - The *guard* is what the log's entries say so far: who is a member, which transactions committed.
+ * - The *log state* is what the log's entries say so far: who is a member, which transactions committed.
  * - A transaction is *dead* when its origin's epoch has ended in the log and no COMMIT entry stands before that end.
  */
 export type Members = ReadonlyMap<NodeId, Epoch>;

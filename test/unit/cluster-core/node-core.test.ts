@@ -227,10 +227,10 @@ test('what the log commits is not abandoned, although nothing but the queue know
 test('a backend that locks whole tables gives way to older transactions only, and to what is decided', () => {
   const named = (node: number, at: number, sequence: number, clock: number): Gid =>
     formatGid({ cluster: 'test', node: nodeId(node), epoch: epoch(at), sequence, clock: clock * STEPS });
-  const standing = named(1, 1, 1, 5);
+  const precedence = named(1, 1, 1, 5);
   const [older, younger] = [named(2, 2, 1, 4), named(2, 2, 2, 6)];
   const blocked = (story: Story, theirs: Gid) =>
-    story.step({ type: 'blocked', gid: theirs, holder: { type: 'backend', pid: 7, standing }, table: 't' });
+    story.step({ type: 'blocked', gid: theirs, holder: { type: 'backend', pid: 7, precedence }, table: 't' });
   const overruled = { type: 'overrule-backend', pid: 7, error: { sqlstate: '40001' } };
 
   const story = new Story().join();
@@ -262,7 +262,7 @@ test('what all members have committed is not told before the members are known t
   story.step({ type: 'prepared', gid: own });
   story.commit(own);
   story.step({ type: 'committed', index: logIndex(3) });
-  const { members, ...rest } = story.core.guard.snapshot();
+  const { members, ...rest } = story.core.logState.snapshot();
   story.step({ type: 'install', snapshot: { ...rest, index: logIndex(4), members: [...members, [three, epoch(4)]] } });
   const reports = (from: typeof two) =>
     types(story.step({ type: 'message', from, message: { t: 'committed', index: logIndex(4) } }));

@@ -12,7 +12,7 @@ describe('a node that is stopped on purpose', () => {
 
   it('is gone within seconds, however long the timeouts are', async () => {
     const node = {
-      core: { hasLeft: false, guard: { members: new Map() } },
+      core: { hasLeft: false, logState: { members: new Map() } },
       ...{ step: () => undefined, heardOf: () => undefined, conditions: new Conditions() },
     };
     const raft = { status: { id: self, role: 'leader', leader: self }, transferLeadership: () => undefined };

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { Proposals } from '../../../src/cluster/core/proposals.ts';
 import type { NodeSettings } from '../../../src/cluster/core/types.ts';
-import { Guard } from '../../../src/commit/core/guard.ts';
+import { LogState } from '../../../src/commit/core/log-state.ts';
 import { epoch, logIndex, nodeId } from '../../../src/runtime/ids.ts';
 
 it('a new cluster is upgraded before its last node is admitted, although the leader has had no beat', () => {
@@ -10,7 +10,7 @@ it('a new cluster is upgraded before its last node is admitted, although the lea
   const all: Proposals[] = voters.map(
     (self) =>
       new Proposals({ self, voters, minimumMembers: 2 } as Partial<NodeSettings> as NodeSettings, {
-        guard: () => new Guard(),
+        logState: () => new LogState(),
         readUpTo: () => logIndex(0),
         now: () => 0,
         wall: () => 0,

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { HomeQueue, SerializableHome } from '../../../src/cluster/serializable-home.ts';
-import { Guard } from '../../../src/commit/core/guard.ts';
+import { LogState } from '../../../src/commit/core/log-state.ts';
 import { HOME_MOVES } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
 import { formatGid } from '../../../src/commit/gid.ts';
@@ -10,7 +10,7 @@ const [one, two, three] = [1, 2, 3].map(nodeId);
 
 /** A log in which nodes 1, 2 and 3 became members, in this order. */
 class Log {
-  guard = new Guard();
+  logState = new LogState();
 
   constructor() {
     for (const node of [one, two, three]) this.add({ type: 'admit', node, previous: epoch(0), time: 0 });
@@ -18,25 +18,25 @@ class Log {
   }
 
   add(command: LogCommand): void {
-    expect(this.guard.check(command, new Map(), this.guard.index, 1)).toBeUndefined();
-    this.guard.apply(logIndex(this.guard.index + 1), command);
+    expect(this.logState.check(command, new Map(), this.logState.index, 1)).toBeUndefined();
+    this.logState.apply(logIndex(this.logState.index + 1), command);
   }
 
   take(node: typeof one): void {
-    this.add({ type: 'serializable-home', node, epoch: this.guard.members.get(node)! });
+    this.add({ type: 'serializable-home', node, epoch: this.logState.members.get(node)! });
   }
 }
 
 describe('the node that takes SERIALIZABLE transactions', () => {
   it('is the member of the lowest epoch until another one takes them, and again when that has gone', () => {
     const log = new Log();
-    const home = () => log.guard.home?.node;
+    const home = () => log.logState.home?.node;
     expect(home()).toBe(one);
     log.take(three);
     expect(home()).toBe(three);
     log.add({ type: 'exclude', node: one, epoch: epoch(1), reason: '', time: 0 });
     expect(home()).toBe(three);
-    log.guard = log.guard.clone();
+    log.logState = log.logState.clone();
     expect(home()).toBe(three);
     log.add({ type: 'exclude', node: three, epoch: epoch(3), reason: '', time: 0 });
     expect(home()).toBe(two);
@@ -44,22 +44,22 @@ describe('the node that takes SERIALIZABLE transactions', () => {
 
   it('alone may commit them', () => {
     const log = new Log();
-    const { guard } = log;
+    const { logState } = log;
     const refusal = (node: typeof one, serializable?: LogIndex) => {
-      const gid = formatGid({ cluster: 'test', node, epoch: guard.members.get(node)!, sequence: 1, clock: 1 });
+      const gid = formatGid({ cluster: 'test', node, epoch: logState.members.get(node)!, sequence: 1, clock: 1 });
       const commit = { type: 'commit', gid, database: 'app', time: 0, dependsOn: logIndex(0), notify: false } as const;
-      return guard.check({ ...commit, serializable }, guard.members, guard.index, 1);
+      return logState.check({ ...commit, serializable }, logState.members, logState.index, 1);
     };
-    const first = guard.home?.term;
+    const first = logState.home?.term;
     expect(refusal(one, first)).toBeUndefined();
     log.take(two);
     expect(refusal(one, first)).toEqual({ type: 'not-home' });
     expect(refusal(one)).toBeUndefined();
-    expect(refusal(two, guard.home?.term)).toBeUndefined();
+    expect(refusal(two, logState.home?.term)).toBeUndefined();
     log.take(one);
     // From before the other node had them.
     expect(refusal(one, first)).toEqual({ type: 'not-home' });
-    expect(refusal(one, guard.home?.term)).toBeUndefined();
+    expect(refusal(one, logState.home?.term)).toBeUndefined();
   });
 
   it('takes those that began when all before its entry was committed there', () => {
@@ -67,7 +67,7 @@ describe('the node that takes SERIALIZABLE transactions', () => {
     log.take(two);
     const own = new SerializableHome(two);
     const look = (committed: number, now: number) =>
-      own.look(log.guard.home, log.guard.index, logIndex(committed), now);
+      own.look(log.logState.home, log.logState.index, logIndex(committed), now);
     look(4, 10);
     expect(own.isHere).toBe(false);
     expect(own.admit(20, true)).toMatchObject({ sqlstate: '40001' });
@@ -84,7 +84,7 @@ describe('the node that takes SERIALIZABLE transactions', () => {
 
   it('is named to clients of others where it cannot change', () => {
     const own = new SerializableHome(two);
-    own.look(new Log().guard.home, logIndex(4), logIndex(4), 10);
+    own.look(new Log().logState.home, logIndex(4), logIndex(4), 10);
     const hint = expect.stringContaining('node 1') as string;
     expect(own.admit(20, false)).toMatchObject({ sqlstate: '0A000', hint });
     expect(own.admit(20, true)).toMatchObject({ sqlstate: '40001' });

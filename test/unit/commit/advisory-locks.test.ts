@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { AdvisoryLocks } from '../../../src/commit/core/advisory-locks.ts';
 import type { LockCommand, LockOutcome, LockWaits } from '../../../src/commit/core/advisory-locks.ts';
-import { Guard } from '../../../src/commit/core/guard.ts';
+import { LogState } from '../../../src/commit/core/log-state.ts';
 import { decodeCommand, decodeSnapshot, encodeCommand, encodeSnapshot } from '../../../src/commit/log-codec.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
 import { epoch, logIndex, nodeId } from '../../../src/runtime/ids.ts';
@@ -237,7 +237,7 @@ describe('advisory locks in the log', () => {
   });
 
   it('are freed by the admission of their node, and not by its exclusion', () => {
-    const guard = new Guard();
+    const logState = new LogState();
     const one = nodeId(1);
     const lock = {
       type: 'lock',
@@ -248,31 +248,31 @@ describe('advisory locks in the log', () => {
       lock: 'x',
       shared: false,
     } as const;
-    guard.apply(logIndex(1), { type: 'admit', node: one, previous: epoch(0), time: 0 });
-    guard.apply(logIndex(2), { ...lock, wait: true });
-    expect(guard.orphans()).toEqual([]);
-    guard.apply(logIndex(3), { type: 'exclude', node: one, epoch: epoch(1), reason: '', time: 0 });
-    expect(guard.orphans()).toEqual([{ node: one, epoch: 1 }]);
-    expect(guard.check({ ...lock, wait: true, request: 2 }, new Map(), logIndex(3), 1)).toEqual({
+    logState.apply(logIndex(1), { type: 'admit', node: one, previous: epoch(0), time: 0 });
+    logState.apply(logIndex(2), { ...lock, wait: true });
+    expect(logState.orphans()).toEqual([]);
+    logState.apply(logIndex(3), { type: 'exclude', node: one, epoch: epoch(1), reason: '', time: 0 });
+    expect(logState.orphans()).toEqual([{ node: one, epoch: 1 }]);
+    expect(logState.check({ ...lock, wait: true, request: 2 }, new Map(), logIndex(3), 1)).toEqual({
       type: 'epoch-ended',
     });
-    const restored = Guard.restore(decodeSnapshot(encodeSnapshot(guard.snapshot())));
-    expect(restored.orphans()).toEqual(guard.orphans());
+    const restored = LogState.restore(decodeSnapshot(encodeSnapshot(logState.snapshot())));
+    expect(restored.orphans()).toEqual(logState.orphans());
     restored.apply(logIndex(4), { type: 'free-locks', node: one, epoch: epoch(1) });
     expect(restored.locks.isEmpty).toBe(true);
-    guard.apply(logIndex(4), { type: 'admit', node: one, previous: epoch(1), time: 0 });
-    expect(guard.locks.isEmpty).toBe(true);
+    logState.apply(logIndex(4), { type: 'admit', node: one, previous: epoch(1), time: 0 });
+    expect(logState.locks.isEmpty).toBe(true);
   });
 
   it('are remembered by a snapshot when nothing is held: a copy of a request has no effect on any node', () => {
-    const guard = new Guard();
+    const logState = new LogState();
     const head = { node: nodeId(1), epoch: epoch(1), session: 1 };
     const lock = { type: 'lock', ...head, request: 1, lock: 'x', shared: false, wait: false } as const;
-    guard.apply(logIndex(1), { type: 'admit', node: nodeId(1), previous: epoch(0), time: 0 });
-    guard.apply(logIndex(2), lock);
-    guard.apply(logIndex(3), { type: 'unlock', ...head, request: 2, locks: [['x', false]] });
-    const restored = Guard.restore(decodeSnapshot(encodeSnapshot(guard.snapshot())));
-    for (const one of [guard, restored, guard.clone()]) {
+    logState.apply(logIndex(1), { type: 'admit', node: nodeId(1), previous: epoch(0), time: 0 });
+    logState.apply(logIndex(2), lock);
+    logState.apply(logIndex(3), { type: 'unlock', ...head, request: 2, locks: [['x', false]] });
+    const restored = LogState.restore(decodeSnapshot(encodeSnapshot(logState.snapshot())));
+    for (const one of [logState, restored, logState.clone()]) {
       expect(one.check(lock, new Map(), logIndex(3), 1)).toEqual({ type: 'no-change' });
       expect(one.apply(logIndex(4), lock)).toEqual([]);
       expect(one.locks.isEmpty).toBe(true);

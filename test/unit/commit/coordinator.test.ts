@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { Coordinator, type CoordinatorEffect } from '../../../src/commit/core/coordinator.ts';
-import { Guard } from '../../../src/commit/core/guard.ts';
+import { LogState } from '../../../src/commit/core/log-state.ts';
 import { formatGid, groupGid } from '../../../src/commit/gid.ts';
 import { epoch, logIndex, nodeId } from '../../../src/runtime/ids.ts';
 
@@ -138,13 +138,13 @@ test('a transaction whose changes do not come out of the WAL is given up, and no
 });
 
 test('a vote counts under the epoch that it was given in, and no other', () => {
-  const guard = new Guard();
-  guard.apply(logIndex(1), { type: 'admit', node: one, previous: epoch(0), time: 0 });
-  guard.apply(logIndex(2), { type: 'admit', node: two, previous: epoch(0), time: 0 });
-  guard.apply(logIndex(3), { type: 'admit', node: two, previous: epoch(2), time: 0 });
+  const logState = new LogState();
+  logState.apply(logIndex(1), { type: 'admit', node: one, previous: epoch(0), time: 0 });
+  logState.apply(logIndex(2), { type: 'admit', node: two, previous: epoch(0), time: 0 });
+  logState.apply(logIndex(3), { type: 'admit', node: two, previous: epoch(2), time: 0 });
   const command = { type: 'commit', gid, database: 'app', time: 0, dependsOn: logIndex(0), notify: false } as const;
   const check = (second: number) =>
-    guard.check(
+    logState.check(
       command,
       new Map([
         [one, epoch(1)],

@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
 import { decodeCommand, decodeSnapshot, encodeCommand, encodeSnapshot } from '../../../src/commit/log-codec.ts';
-import { Guard } from '../../../src/commit/core/guard.ts';
+import { LogState } from '../../../src/commit/core/log-state.ts';
 import { decodeRecord, encodeBatch, type LogRecord } from '../../../src/consensus/log-records.ts';
 import { LogCorruption } from '../../../src/consensus/log-recovery.ts';
 import { LogStore } from '../../../src/consensus/log-store.ts';
@@ -48,7 +48,7 @@ describe('entries of the decision log', () => {
     await holds(damaged(commands.map((command) => Buffer.from(encodeCommand(command)))), (bytes) => {
       refusedProperly(() => decodeCommand(bytes));
     });
-    const snapshot = Buffer.from(encodeSnapshot(new Guard().snapshot()));
+    const snapshot = Buffer.from(encodeSnapshot(new LogState().snapshot()));
     await holds(damaged(fc.constant(snapshot)), (bytes) => void refusedProperly(() => decodeSnapshot(bytes)));
   });
 });

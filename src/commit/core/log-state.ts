@@ -14,7 +14,7 @@ export type Votes = ReadonlyMap<NodeId, Epoch>;
 /** How many of the newest COMMIT entries are remembered by name, to find proposals that come twice. */
 export const RECENT_COMMITS = 16384;
 
-export interface GuardSnapshot {
+export interface LogSnapshot {
   readonly index: LogIndex;
   readonly members: readonly (readonly [NodeId, Epoch])[];
   readonly lastEpochs: readonly (readonly [NodeId, Epoch])[];
@@ -40,7 +40,7 @@ const CHANGES_LOCKS: ReadonlySet<LogCommand['type']> = new Set(['lock', 'unlock'
  * committed, and appends a proposal only if that one finds nothing against it. So I5 holds by construction, and I2 rests
  * on `votes-missing`.
  */
-export class Guard {
+export class LogState {
   #index = 0 as LogIndex;
   readonly #members = new Map<NodeId, Epoch>();
   /** The newest epoch of every node that was ever admitted, ended or not. */
@@ -250,16 +250,16 @@ export class Guard {
     if (index !== undefined) this.#recentFrom = index;
   }
 
-  clone(): Guard {
-    const guard = Guard.restore(this.snapshot(), this.#recentLimit);
-    for (const [gid, index] of this.#recent) guard.#recent.set(gid, index);
-    guard.#recentFrom = this.#recentFrom;
-    guard.#remembered = this.#remembered;
-    return guard;
+  clone(): LogState {
+    const logState = LogState.restore(this.snapshot(), this.#recentLimit);
+    for (const [gid, index] of this.#recent) logState.#recent.set(gid, index);
+    logState.#recentFrom = this.#recentFrom;
+    logState.#remembered = this.#remembered;
+    return logState;
   }
 
-  /** What a log can be continued from. The recent commits are left out: a restored guard says `behind` for a while. */
-  snapshot(): GuardSnapshot {
+  /** What a log can be continued from. The recent commits are left out: a restored log state says `behind` for a while. */
+  snapshot(): LogSnapshot {
     const home = this.#home;
     return {
       index: this.#index,
@@ -274,20 +274,20 @@ export class Guard {
     };
   }
 
-  static restore(snapshot: GuardSnapshot, recentLimit?: number): Guard {
-    const guard = new Guard(recentLimit);
-    guard.#index = guard.#recentFrom = guard.#locksChanged = snapshot.index;
-    guard.#lastCommit = snapshot.lastCommit;
-    guard.#version = snapshot.version ?? FIRST_VERSION;
-    if (snapshot.locks !== undefined) guard.#locks = AdvisoryLocks.restore(snapshot.locks);
-    for (const [node, epoch] of snapshot.members) guard.#members.set(node, epoch);
-    for (const [node, epoch] of snapshot.lastEpochs) guard.#lastEpochs.set(node, epoch);
-    for (const [node, memory] of snapshot.voters ?? []) guard.#voters.set(node, memory);
-    if (snapshot.home === undefined) guard.#home = eldest(guard.#members);
+  static restore(snapshot: LogSnapshot, recentLimit?: number): LogState {
+    const logState = new LogState(recentLimit);
+    logState.#index = logState.#recentFrom = logState.#locksChanged = snapshot.index;
+    logState.#lastCommit = snapshot.lastCommit;
+    logState.#version = snapshot.version ?? FIRST_VERSION;
+    if (snapshot.locks !== undefined) logState.#locks = AdvisoryLocks.restore(snapshot.locks);
+    for (const [node, epoch] of snapshot.members) logState.#members.set(node, epoch);
+    for (const [node, epoch] of snapshot.lastEpochs) logState.#lastEpochs.set(node, epoch);
+    for (const [node, memory] of snapshot.voters ?? []) logState.#voters.set(node, memory);
+    if (snapshot.home === undefined) logState.#home = eldest(logState.#members);
     else {
       const [node, epoch, term] = snapshot.home;
-      guard.#home = { node, epoch, term };
+      logState.#home = { node, epoch, term };
     }
-    return guard;
+    return logState;
   }
 }
