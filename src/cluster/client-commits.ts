@@ -48,7 +48,10 @@ export interface ClientCommitsOptions {
   readonly nameOf: (database: string) => string;
   /** How long a client that lost a conflict may wait for its turn to try again, in milliseconds. */
   readonly retryPatience: number;
-  readonly replica: Pick<Replica, 'problem' | 'lockWaits' | 'expectWrite' | 'hold' | 'showHeld' | 'letGo'>;
+  readonly replica: Pick<
+    Replica,
+    'problem' | 'lockWaits' | 'expectWrite' | 'hold' | 'showHeld' | 'confirmHeld' | 'letGo'
+  >;
   readonly catchUp: Pick<CatchUp, 'problem'>;
   readonly outcomes: Outcomes;
   /** See Commits. */
@@ -82,7 +85,6 @@ export interface CommitPhases {
 }
 
 interface OwnCommit extends CommitCourse {
-  readonly held: HeldTransaction | undefined;
   readonly resolve: (outcome: CommitOutcome) => void;
 }
 
@@ -253,7 +255,7 @@ export class ClientCommits implements Commits {
     const everywhere = level === 'remote_apply';
     const members = [...this.#node.core.logState.members.keys()];
     const outcome = new Promise<CommitOutcome>((resolve) =>
-      this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve, held }),
+      this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve }),
     );
     this.#node.step({ type: 'begin', gid, database, everywhere, serializable, held: held !== undefined });
     faultPoint('coordinator.prepare.before-send');
@@ -300,7 +302,7 @@ export class ClientCommits implements Commits {
   perform(effect: ClientEffect): void {
     if (effect.type === 'answer') this.#answer(effect);
     else if (effect.type === 'confirm-held')
-      this.#own.get(effect.gid)?.held?.confirm(() => this.#node.step({ ...effect, type: 'still-held' }));
+      this.#options.replica.confirmHeld(effect.gid, () => this.#node.step({ ...effect, type: 'still-held' }));
     else this.advisoryLocks?.perform(effect);
   }
 

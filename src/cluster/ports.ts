@@ -35,6 +35,8 @@ export interface Replica {
   hold(gid: Gid, database: string, held: HeldTransaction): void;
   /** All that a session holds is written: it has to be read while the transaction is in progress. */
   showHeld(gid: Gid): void;
+  /** See HeldTransaction.confirm. */
+  confirmHeld(gid: Gid, isOpen: () => void): void;
   /** It holds it no more. */
   letGo(gid: Gid): void;
   /** An own transaction's changes are not needed any more. */

@@ -573,6 +573,10 @@ export class LocalReplica {
     this.#held.hold(gid, database, held);
   }
 
+  confirmHeld(gid: Gid, isOpen: () => void): void {
+    this.#held.get(gid)?.confirm(isOpen);
+  }
+
   letGo(gid: Gid): void {
     this.#held.letGo(gid);
   }

@@ -293,7 +293,9 @@ export class PostgresModel {
 
   /** pg_terminate_backend: likewise. */
   terminate(backend: Backend): void {
-    if (backend.tx === undefined || backend.tx.state === 'open') this.close(backend);
+    if (backend.tx !== undefined && backend.tx.state !== 'open') return;
+    this.close(backend);
+    this.#tellGone(backend);
   }
 
   #rollBack(tx: Tx): void {
