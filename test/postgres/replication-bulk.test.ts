@@ -126,6 +126,24 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     },
   );
 
+  // Every row compared with every change would be many minutes.
+  it('finds rows where a VACUUM beside their load has called the table empty', { timeout: 90_000 }, async () => {
+    const tables = ['vacuumed', 'vacuumed_keyless'];
+    await pair.both(`CREATE TABLE vacuumed (id int PRIMARY KEY, n int) WITH (autovacuum_enabled = off);
+      CREATE TABLE vacuumed_keyless (id int, n int) WITH (autovacuum_enabled = off);
+      ALTER TABLE vacuumed_keyless REPLICA IDENTITY FULL`);
+    const gid = await pair.prepare(tables.map((t) => `INSERT INTO ${t} SELECT g, 0 FROM generate_series(1, 80000) g`));
+    expect(await pair.session.apply(gid, await pair.decoded(gid))).toMatchObject({ type: 'prepared' });
+    await pair.b.query(`VACUUM ${tables.join()}`);
+    await pair.commit(gid);
+    const { rows } = await pair.b.query('SELECT reltuples FROM pg_class WHERE relname = ANY ($1)', [tables]);
+    expect(rows).toEqual([{ reltuples: 0 }, { reltuples: 0 }]);
+    for (const table of tables) {
+      await measure(table, `UPDATE ${table} SET n = 1`, `DELETE FROM ${table} WHERE id % 2 = 0`);
+      expect(await expectSame(table)).toBe(40_000);
+    }
+  });
+
   it('changes rows of as many columns as a table may have, with and without a key', async () => {
     const columns = Array.from({ length: 1599 }, (_, i) => `c${i} int`).join();
     await pair.both(`CREATE TABLE broad (id int PRIMARY KEY, ${columns}); CREATE TABLE keyless_broad (id int, ${columns});

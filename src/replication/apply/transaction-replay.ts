@@ -47,11 +47,12 @@ END $$`;
 /** The session plans for few values at a time, and in the order in which they come; see apply-session.ts. */
 const MANY_VALUES = 'SET LOCAL plan_cache_mode = force_custom_plan';
 const FEW_VALUES = 'SET LOCAL plan_cache_mode = force_generic_plan';
-const IN_ANY_ORDER = 'SET LOCAL enable_hashjoin = on';
-const IN_ORDER = 'SET LOCAL enable_hashjoin = off';
+/** Without nested loops, which the planner takes where statistics call a full table empty. */
+const IN_ANY_ORDER = planning({ hashjoin: true, nestloop: false });
+const IN_ORDER = planning({ hashjoin: false, nestloop: true });
 /** What checks the data of a whole table, as a new foreign key does, is to be planned like anywhere else; rows are found by their key. */
-const PLAN_FREELY = planning('on');
-const PLAN_BY_KEY = planning('off');
+const PLAN_FREELY = planning({ seqscan: true, hashjoin: true, mergejoin: true });
+const PLAN_BY_KEY = planning({ seqscan: false, hashjoin: false, mergejoin: false });
 
 const GONE = 'undefined_table OR invalid_schema_name OR wrong_object_type';
 
@@ -553,9 +554,11 @@ export class TransactionReplay {
   }
 }
 
-function planning(value: 'on' | 'off'): string {
-  return `SELECT pg_catalog.set_config(name, '${value}', true)
-    FROM pg_catalog.unnest('{enable_seqscan,enable_hashjoin,enable_mergejoin}'::pg_catalog.text[]) name`;
+function planning(methods: Readonly<Record<string, boolean>>): string {
+  const settings = Object.entries(methods).map(
+    ([name, on]) => `pg_catalog.set_config('enable_${name}', '${on}', true)`,
+  );
+  return `SELECT ${settings.join(', ')}`;
 }
 
 const toBuffer = (value: Uint8Array | null) => (value === null ? null : Buffer.from(value));

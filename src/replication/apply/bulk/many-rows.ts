@@ -25,16 +25,23 @@ function value(table: TableStatements, i: number, at: number, from = 's'): strin
 
 const quoted = (table: TableStatements, i: number): string => quote(table.relation.columns[i].name);
 
-/** Changes rows with these keys, or deletes them where nothing is written. Parameters: an array for each written column, then for each of the key. */
+/**
+ * Changes rows with these keys, or deletes them where nothing is written. Parameters: an array for each written column,
+ * then for each of the key.
+ *
+ * The subquery leaves the planner no choice. After a VACUUM beside a load, statistics call a full table empty, and a
+ * plain join would compare every row with every key.
+ */
 export function changeByKey(table: TableStatements, written: readonly number[], key: readonly number[]): string {
-  const arrays = sent(table, [...written, ...key]);
   const conditions = key.map(
-    (i, at) => `t.${quoted(table, i)} ${columnInfo(table, i)?.equals ?? '='} ${value(table, i, written.length + at)}`,
+    (i, at) => `k.${quoted(table, i)} ${columnInfo(table, i)?.equals ?? '='} ${value(table, i, written.length + at)}`,
   );
-  const where = `WHERE ${conditions.join(' AND ')}`;
-  if (written.length === 0) return `DELETE FROM ONLY ${table.name} t USING ${arrays} ${where}`;
+  const found = `${sent(table, [...written, ...key])},
+    LATERAL (SELECT k.ctid AS at FROM ONLY ${table.name} k WHERE ${conditions.join(' AND ')} OFFSET 0) f
+    WHERE t.ctid = f.at`;
+  if (written.length === 0) return `DELETE FROM ONLY ${table.name} t USING ${found}`;
   const set = written.map((i, at) => `${quoted(table, i)} = ${value(table, i, at)}`);
-  return `UPDATE ONLY ${table.name} t SET ${set.join(', ')} FROM ${arrays} ${where}`;
+  return `UPDATE ONLY ${table.name} t SET ${set.join(', ')} FROM ${found}`;
 }
 
 /**
