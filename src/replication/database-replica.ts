@@ -343,7 +343,7 @@ export class DatabaseReplica {
     const { wants, locksSince, decoding, decoded, bypass, receivedBefore = ZERO_LSN } = this.#options;
     const connection = { ...server, database, applicationName: `${APPLICATION_NAME} decoder` };
     return new LiveReader({
-      ...{ database, receivedBefore, log, mayRest: this.#isFrugal, control: this.#control },
+      ...{ database, receivedBefore, decoding, log, mayRest: this.#isFrugal, control: this.#control },
       flushed: () => this.#flushedNow(),
       isWritten: async () => (await this.#control.ask(IS_WRITTEN)).rowCount !== 0,
       decoder: (slot, closed) =>

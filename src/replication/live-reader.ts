@@ -3,6 +3,7 @@ import { ZERO_LSN, type Gid, type Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ControlClient } from './control-client.ts';
 import type { Decoder } from './decoder.ts';
+import { DecoderWatch, readSenderPosition } from './decoder-watch.ts';
 import { takeOver } from './origins.ts';
 
 export interface LiveReaderOptions {
@@ -18,6 +19,8 @@ export interface LiveReaderOptions {
   readonly mayRest: boolean;
   /** Up to where an earlier connection to this database had read the WAL. */
   readonly receivedBefore: Lsn;
+  /** See DecoderWatch. */
+  readonly decoding: () => void;
   readonly closed: (error: Error) => void;
   readonly log: Logger;
 }
@@ -40,6 +43,7 @@ const TOO_MANY_CONNECTIONS = '53300';
  */
 export class LiveReader {
   readonly #options: LiveReaderOptions;
+  readonly #watch: DecoderWatch;
   #slot = '';
   /** Undefined while it rests, and before it has begun. */
   #decoder: Decoder | undefined;
@@ -58,6 +62,8 @@ export class LiveReader {
   constructor(options: LiveReaderOptions) {
     this.#options = options;
     this.#received = options.receivedBefore;
+    const { control, decoding, log } = options;
+    this.#watch = new DecoderWatch({ position: () => readSenderPosition(control, this.#slot), decoding, log });
   }
 
   /** Resolves when the slot is being read. */
@@ -75,6 +81,7 @@ export class LiveReader {
   /** A transaction of this node's is about to be prepared here. */
   expect(): void {
     this.#neededAt = performance.now();
+    this.#watch.expect();
     if (this.#timer !== undefined) this.#wake();
   }
 
@@ -97,6 +104,7 @@ export class LiveReader {
   stop(): void {
     this.#closed = true;
     clearInterval(this.#timer);
+    this.#watch.stop();
     this.#decoder?.stop();
   }
 
@@ -116,6 +124,7 @@ export class LiveReader {
       }
     });
     if (this.#closed) this.#decoder?.stop();
+    else this.#watch.expect();
   }
 
   #look(): void {

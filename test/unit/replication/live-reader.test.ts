@@ -3,7 +3,7 @@ import type { ControlClient } from '../../../src/replication/control-client.ts';
 import type { Decoder } from '../../../src/replication/decoder.ts';
 import { LiveReader } from '../../../src/replication/live-reader.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
-import { lsn, ZERO_LSN } from '../../../src/runtime/ids.ts';
+import { formatLsn, lsn, ZERO_LSN } from '../../../src/runtime/ids.ts';
 import { createLogger } from '../../../src/runtime/log.ts';
 
 beforeEach(() => void vi.useFakeTimers());
@@ -13,6 +13,10 @@ afterEach(() => void vi.useRealTimers());
 function setUp({ mayRest = true } = {}) {
   const state = {
     wal: 100n,
+    /** Of a walsender that is behind. */
+    sent: undefined as bigint | undefined,
+    asked: 0,
+    progress: 0,
     started: 0,
     stopped: 0,
     isIdle: true,
@@ -22,7 +26,15 @@ function setUp({ mayRest = true } = {}) {
   };
   const reader = new LiveReader({
     ...{ database: 'app', mayRest, receivedBefore: ZERO_LSN, log: createLogger('silent') },
-    control: {} as unknown as ControlClient,
+    control: {
+      ask: () => {
+        state.asked += 1;
+        return Promise.resolve({
+          rows: [{ sent: formatLsn(lsn(state.sent ?? state.wal)), flushed: formatLsn(lsn(state.wal)) }],
+        });
+      },
+    } as unknown as ControlClient,
+    decoding: () => void (state.progress += 1),
     flushed: () => Promise.resolve(lsn(state.wal)),
     isWritten: () => Promise.resolve(state.isWritten),
     decoder: (_slot, closed) => {
@@ -100,5 +112,25 @@ it('waits for a walsender where all are at work', async () => {
   expect([reader.rests, state.started]).toEqual([true, 1]);
   await seconds(0.5);
   expect([reader.rests, state.started, state.closed]).toEqual([false, 2, []]);
+  reader.stop();
+});
+
+it('reports a walsender that is behind and gets on in silence, but none that hangs or keeps up', async () => {
+  const { state, reader } = setUp({ mayRest: false });
+  await reader.begin('slot');
+  for (state.sent = 10n; state.sent < 60n; state.sent += 10n) await seconds(1);
+  await seconds(1);
+  expect(state.progress).toBe(5);
+  await seconds(60);
+  expect(state.progress).toBe(5);
+  state.sent = undefined;
+  for (; state.wal < 105n; state.wal += 1n) {
+    reader.expect();
+    await seconds(1);
+  }
+  await seconds(1);
+  const { asked } = state;
+  await seconds(60);
+  expect(state).toMatchObject({ progress: 5, asked });
   reader.stop();
 });
