@@ -114,14 +114,16 @@ export class SequenceKeeper implements Sequences {
   #look(): void {
     const now = performance.now();
     for (const database of this.#options.databases()) {
-      // What is created now has sequences in blocks.
+      // What is created now has sequences in blocks, unless its template has not.
       const first = isCreated(database) ? now + IDLE_INTERVAL : 0;
       if (!this.#nextLook.has(database)) this.#nextLook.set(database, first);
       if (!this.#options.isDue() || now < (this.#nextLook.get(database) ?? 0)) continue;
       this.#nextLook.set(database, Infinity);
       void this.#run(database, 'multimaster.take_over_steps($1::pg_catalog.int4[])').then((done) => {
         if (done === true) this.#options.log.info({ database }, 'sequences that counted in steps are being taken over');
-        this.#nextLook.set(database, performance.now() + (done === false ? IDLE_INTERVAL : INTERVAL));
+        // No session from before the upgrade is in a database that was created since.
+        const idle = isCreated(database) ? Infinity : IDLE_INTERVAL;
+        this.#nextLook.set(database, performance.now() + (done === false ? idle : INTERVAL));
         // Most databases need nothing of this for long.
         if (done === false) void this.#disconnect(database);
       });

@@ -16,6 +16,7 @@ import { CommitProgress, type LanePositions } from '../commit/core/commit-progre
 import { OriginCommitConnection, type CommitHelpers } from './commit-connection.ts';
 import { commitOrigin, hasRoomForLanes, noteCommitted, prepareLanes, readCommitPositions } from './commit-origins.ts';
 import { ControlClient } from './control-client.ts';
+import { countChangedRows, isWritten } from './database-activity.ts';
 import { DatabaseSlots, type SlotEvents } from './database-slots.ts';
 import type { Retention } from './history/history-slot.ts';
 import type { HeldTransactions } from './held-transactions.ts';
@@ -93,8 +94,6 @@ const FLUSHED = 'SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text A
 /** A transaction with an id that has written something is flushed at its end, and all before it. */
 const FLUSH = `SELECT pg_catalog.set_config('synchronous_commit', 'local', true), pg_catalog.pg_current_xact_id(),
   pg_catalog.pg_logical_emit_message(true, 'pgmm:flush', '')`;
-const IS_WRITTEN =
-  'SELECT FROM pg_catalog.pg_stat_activity WHERE datname = pg_catalog.current_database() AND backend_xid IS NOT NULL LIMIT 1';
 const UNDEFINED_OBJECT = '42704';
 
 const GUARD_WAITS = 'the guard waits for tables that are in use';
@@ -345,7 +344,8 @@ export class DatabaseReplica {
     return new LiveReader({
       ...{ database, receivedBefore, decoding, log, mayRest: this.#isFrugal, control: this.#control },
       flushed: () => this.#flushedNow(),
-      isWritten: async () => (await this.#control.ask(IS_WRITTEN)).rowCount !== 0,
+      isWritten: () => isWritten(this.#control),
+      changedRows: () => countChangedRows(this.#control, this.#oid),
       decoder: (slot, closed) =>
         spoolingDecoder({
           ...{ connection, slot, spool, notifications, protocolVersion, log },

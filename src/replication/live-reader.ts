@@ -15,6 +15,8 @@ export interface LiveReaderOptions {
   readonly flushed: () => Promise<Lsn>;
   /** Whether some transaction is writing to the database: whoever began to read in the midst of it would have to begin at its start. */
   readonly isWritten: () => Promise<boolean>;
+  /** How many rows of the database, its catalogs included, PostgreSQL has counted as changed; null where it counts none. */
+  readonly changedRows: () => Promise<string | null>;
   /** Whether it may rest while nobody writes to the database. */
   readonly mayRest: boolean;
   /** Up to where an earlier connection to this database had read the WAL. */
@@ -33,6 +35,9 @@ const REST_AFTER = 10_000;
  * all databases are looked at together.
  */
 const REST = 30_000;
+/** The slot is read after so many rests, or bytes of WAL, also where PostgreSQL has counted no change. */
+const MOST_RESTS = 20;
+const MOST_UNREAD = 32n * 1024n * 1024n;
 /** Milliseconds after which a walsender is asked for again where max_wal_senders are at work. */
 const RETRY = 200;
 const TOO_MANY_CONNECTIONS = '53300';
@@ -56,6 +61,10 @@ export class LiveReader {
   #until: Lsn = ZERO_LSN;
   #neededAt = performance.now();
   #restsUntil = 0;
+  /** From before the slot was last read. */
+  #changedRows: string | null = null;
+  /** Rests in a row, with no reading between them. */
+  #rests = 0;
   #timer: NodeJS.Timeout | undefined;
   #closed = false;
 
@@ -110,6 +119,8 @@ export class LiveReader {
 
   async #start(): Promise<void> {
     const { control, flushed, decoder: create, closed } = this.#options;
+    if (this.#options.mayRest) this.#changedRows = await this.#options.changedRows();
+    this.#rests = 0;
     this.#until = await flushed();
     await takeOver(control, async () => {
       const decoder = create(this.#slot, (error) => {
@@ -129,7 +140,7 @@ export class LiveReader {
 
   #look(): void {
     if (this.#decoder === undefined) {
-      if (performance.now() >= this.#restsUntil) this.#wake();
+      if (this.#isNeeded || performance.now() >= this.#restsUntil) this.#turn(() => this.#endRest());
     } else if (this.#isDone(this.#decoder)) this.#turn(() => this.#rest());
   }
 
@@ -148,7 +159,11 @@ export class LiveReader {
   }
 
   #isDone(decoder: Decoder): boolean {
-    return decoder.isIdle && decoder.received >= this.#until && performance.now() - this.#neededAt >= REST_AFTER;
+    return decoder.isIdle && decoder.received >= this.#until && !this.#isNeeded;
+  }
+
+  get #isNeeded(): boolean {
+    return performance.now() - this.#neededAt < REST_AFTER;
   }
 
   async #rest(): Promise<void> {
@@ -157,9 +172,23 @@ export class LiveReader {
     // Something may have come up meanwhile.
     if (decoder === undefined || decoder !== this.#decoder || !this.#isDone(decoder)) return;
     this.#received = this.received;
-    this.#restsUntil = performance.now() + REST * (0.5 + Math.random() / 2);
+    this.#restOn();
     this.#decoder = undefined;
     decoder.stop();
+  }
+
+  #restOn(): void {
+    this.#rests += 1;
+    this.#restsUntil = performance.now() + REST * (0.5 + Math.random() / 2);
+  }
+
+  /** To start a walsender costs a hundred times as much as to ask whether it would find anything. */
+  async #endRest(): Promise<void> {
+    const { changedRows, flushed } = this.#options;
+    const isUnchanged = this.#changedRows !== null && (await changedRows()) === this.#changedRows;
+    const canWait = isUnchanged && this.#rests < MOST_RESTS && (await flushed()) - this.received < MOST_UNREAD;
+    if (canWait && !this.#isNeeded) this.#restOn();
+    else await this.#startAgain();
   }
 
   /** Others that have nothing to read will rest soon. */

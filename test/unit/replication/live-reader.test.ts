@@ -6,8 +6,15 @@ import { PgError } from '../../../src/runtime/errors.ts';
 import { formatLsn, lsn, ZERO_LSN } from '../../../src/runtime/ids.ts';
 import { createLogger } from '../../../src/runtime/log.ts';
 
-beforeEach(() => void vi.useFakeTimers());
-afterEach(() => void vi.useRealTimers());
+beforeEach(() => {
+  vi.useFakeTimers();
+  // The length of a rest is drawn: two short ones would fit where the tests expect one.
+  vi.spyOn(Math, 'random').mockReturnValue(0.5);
+});
+afterEach(() => {
+  vi.useRealTimers();
+  vi.restoreAllMocks();
+});
 
 /** A reader whose decoders have read everything at once. */
 function setUp({ mayRest = true } = {}) {
@@ -15,6 +22,7 @@ function setUp({ mayRest = true } = {}) {
     wal: 100n,
     /** Of a walsender that is behind. */
     sent: undefined as bigint | undefined,
+    changedRows: null as string | null,
     asked: 0,
     progress: 0,
     started: 0,
@@ -36,6 +44,7 @@ function setUp({ mayRest = true } = {}) {
     } as unknown as ControlClient,
     decoding: () => void (state.progress += 1),
     flushed: () => Promise.resolve(lsn(state.wal)),
+    changedRows: () => Promise.resolve(state.changedRows),
     isWritten: () => Promise.resolve(state.isWritten),
     decoder: (_slot, closed) => {
       const read = lsn(state.wal);
@@ -132,5 +141,22 @@ it('reports a walsender that is behind and gets on in silence, but none that han
   const { asked } = state;
   await seconds(60);
   expect(state).toMatchObject({ progress: 5, asked });
+  reader.stop();
+});
+
+it('starts no walsender while PostgreSQL counts no change, little WAL is unread, and not for too long', async () => {
+  const { state, reader } = setUp();
+  state.changedRows = '7';
+  await reader.begin('slot');
+  await seconds(200);
+  expect(state.started).toBe(1);
+  state.changedRows = '8';
+  await seconds(100);
+  expect(state.started).toBe(2);
+  state.wal += 2n ** 30n;
+  await seconds(100);
+  expect(state.started).toBe(3);
+  await seconds(620);
+  expect(state.started).toBeGreaterThan(3);
   reader.stop();
 });
