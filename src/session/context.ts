@@ -1,6 +1,6 @@
 import type { Turn, TurnEnd } from '../commit/turns.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
+import type { Gid, Lsn } from '../runtime/ids.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Classifier } from '../sql/classifier.ts';
 import { commandComplete, errorResponse, readyForQuery } from '../wire/backend-messages.ts';
@@ -16,6 +16,7 @@ import { ClientSegment, InjectedSegment } from './segments.ts';
 import type { Skip } from './segments.ts';
 import type { ServerLink } from './server-link.ts';
 import type { Statements } from './statements.ts';
+import { Transaction } from './transaction.ts';
 
 /** What happens in sessions, for metrics. */
 export type SessionEvent =
@@ -157,33 +158,13 @@ export class Context implements ContextParts {
   terminated = false;
   /** The server's connection is gone. */
   serverLost = false;
-  /** Name of the transaction in progress, if it needed one before its end, and how many schema statements it holds. */
-  gid: Gid | undefined;
-  ordinal = 0;
+  transaction = new Transaction();
   readonly temporary = new TemporaryState();
-  /** What multimaster.shared_rows() said after the last of them. */
-  sharedRows: string | undefined;
-  /** The last of them was EXPLAIN ANALYZE. */
+  /** The last schema statement was EXPLAIN ANALYZE. */
   explainsDdl = false;
-  /** The transaction in progress may have savepoints. */
-  savepoints = false;
-  /** It has done something that PREPARE TRANSACTION refuses, and that no catalog shows. */
-  mustBeHeld = false;
-  /** It holds LISTEN or UNLISTEN; see procedures/listening.ts. */
-  listens = false;
-  /** Position in the WAL before the first statement of the transaction in progress. */
-  #runsSince: Lsn | undefined;
-  /** It has run something else than SET, so that it may have written, and may have a snapshot. */
-  hasRun = false;
-  /** A text looked as if it locked something, or there was what locks rows or tables without any text that shows it. */
-  #mayHaveLocked = false;
-  /** The transaction in progress locks whole tables; see `ConflictVictim.precedence`. */
-  stands = false;
   /** The first transaction of this client that lost a conflict since its last commit. */
   #senior: Gid | undefined;
   #turn: Turn | undefined;
-  /** The client has asked for its name. */
-  revealed = false;
   /** A text that came since the last commit calls setval(). */
   setsSequences = false;
   /** A table that has had a duplicate key since, which may come of a sequence that ran into another node's values; see procedures/sequences.ts. */
@@ -194,8 +175,6 @@ export class Context implements ContextParts {
   valuesLost = false;
   /** The last transaction that wrote was SERIALIZABLE, or the next one will be: it waits until this node takes those. */
   isSerializable = false;
-  /** What `Commits.admitSerializable` said of the transaction in progress. */
-  homeTerm: LogIndex | undefined;
 
   constructor(parts: ContextParts) {
     this.link = parts.link;
@@ -271,22 +250,12 @@ export class Context implements ContextParts {
   }
 
   forgetTransaction(): void {
-    if (this.revealed && this.gid !== undefined) this.commits.withdraw(this.gid);
+    const { revealed, gid } = this.transaction;
+    if (revealed && gid !== undefined) this.commits.withdraw(gid);
     this.link.undoReadOnly();
     this.reads.transactionEnded();
     this.advisory.transactionEnded();
-    this.revealed = false;
-    this.gid = undefined;
-    this.ordinal = 0;
-    this.sharedRows = undefined;
-    this.savepoints = false;
-    this.mustBeHeld = false;
-    this.homeTerm = undefined;
-    this.listens = false;
-    this.#runsSince = undefined;
-    this.hasRun = false;
-    this.#mayHaveLocked = false;
-    this.stands = false;
+    this.transaction = new Transaction();
     if (this.link.status !== 'T') this.chained = undefined;
     // What comes next can lose a conflict of its own, also where it follows in the same batch, or AND CHAIN.
     if (this.link.status !== 'E') this.doomed = undefined;
@@ -294,9 +263,9 @@ export class Context implements ContextParts {
 
   /** To be called before a statement of a transaction is sent. `byText`: it looks as if it locked rows or tables. `sets`: it is a SET or RESET. */
   mayLock(byText: boolean, sets = false): void {
-    if (!sets) this.hasRun = true;
-    if (byText || this.classifier.hidesLocks) this.#mayHaveLocked = true;
-    this.#runsSince ??= this.locks.position(this.database);
+    if (!sets) this.transaction.hasRun = true;
+    if (byText || this.classifier.hidesLocks) this.transaction.mayHaveLocked = true;
+    this.transaction.runsSince ??= this.locks.position(this.database);
   }
 
   /**
@@ -306,24 +275,25 @@ export class Context implements ContextParts {
    */
   get locksSince(): Lsn | undefined {
     const { hidesLocks, changingSince } = this.classifier;
-    return this.#mayHaveLocked || hidesLocks || changingSince !== undefined ? this.#runsSince : undefined;
+    const { mayHaveLocked, runsSince } = this.transaction;
+    return mayHaveLocked || hidesLocks || changingSince !== undefined ? runsSince : undefined;
   }
 
   /** SAVEPOINT and its relatives come next. */
   savepoint(): void {
-    this.savepoints = true;
+    this.transaction.savepoints = true;
     this.advisory.rolledBackToSavepoint();
   }
 
   /** A statement that locks whole tables comes next: the transaction has its name, and with it its priority, from here on. */
   stand(): void {
     this.transactionName();
-    this.stands = true;
+    this.transaction.stands = true;
   }
 
   transactionName(): Gid {
-    this.gid ??= this.commits.allocate(this.database, this.#senior);
-    return this.gid;
+    this.transaction.gid ??= this.commits.allocate(this.database, this.#senior);
+    return this.transaction.gid;
   }
 
   /** The transaction in progress lost a conflict, which counts for the client's next ones. */

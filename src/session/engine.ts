@@ -224,7 +224,7 @@ export class Engine implements ConflictVictim {
   }
 
   get precedence(): Gid | undefined {
-    const { stands, gid } = this.#context;
+    const { stands, gid } = this.#context.transaction;
     if (!stands || this.#link.status !== 'T') return undefined;
     const runs = this.#procedure !== undefined || this.#link.queue.length > 0;
     return runs || performance.now() - this.#answeredAt < STANDS_IDLE ? gid : undefined;
@@ -236,7 +236,7 @@ export class Engine implements ConflictVictim {
     if (context.committing || context.aborted !== undefined || context.doomed !== undefined) return;
     if (this.idle || context.isGivingWay) return;
     context.aborted = { error, told: false };
-    context.stands = false;
+    context.transaction.stands = false;
     if (!context.isSettled) {
       if (link.copying) this.#failCopy();
       context.cancel = this.#options.cancel(
@@ -332,7 +332,7 @@ export class Engine implements ConflictVictim {
     if (this.#link.status === 'I') {
       context.doomed = undefined;
       if (!this.#hasTurn) context.endTurn('other');
-      if (context.revealed || context.stands) context.forgetTransaction();
+      if (context.transaction.revealed || context.transaction.stands) context.forgetTransaction();
       context.advisory.transactionEnded();
       context.advisory.unfollow();
     }

@@ -137,7 +137,7 @@ export const writtenSql = (gid: string, looksAfterSequences: boolean): string =>
  * Asks whether the transaction wrote (facts: no transaction id means no), and if so leaves the gid in its WAL, since a prepared
  * transaction may otherwise decode to nothing. Then the commit level, behind what catalog/sql/held.ts says of it, and the
  * isolation level. Where nothing was written nothing may be from here on: COMMIT runs the query of a cursor WITH HOLD that was not
- * fetched to its end. Built-ins only, whatever the search_path. `announced`: see Context.sharedRows; `savepoints`: there may be some.
+ * fetched to its end. Built-ins only, whatever the search_path. `announced`: see Transaction.sharedRows; `savepoints`: there may be some.
  * `last`: an expression for one more column. `claims`: an expression that is not null where the session has to attend to something first, and is the first column then.
  * `session`: an expression that tells the other nodes what the session is like, and is null (procedures/session-state.ts).
  */

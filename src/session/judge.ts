@@ -68,7 +68,8 @@ const FIRST_WORD = /^\s*(insert|update|delete|merge)\b/i;
 export function judge(context: Context, bytes: Buffer, start: number, end: number): Judgement {
   if (mentionsSetval(bytes.subarray(start, end))) context.setsSequences = true;
   const reading = context.link;
-  if (reading.status === 'T' && bytes.subarray(start, end).includes(EXPORTS_SNAPSHOT)) context.mustBeHeld = true;
+  if (reading.status === 'T' && bytes.subarray(start, end).includes(EXPORTS_SNAPSHOT))
+    context.transaction.mustBeHeld = true;
   if (reading.standardStrings && isSafe(reading.encoding)) return judgeReadable(context, bytes, start, end);
   const text = bytes.subarray(start, end);
   const changed = readable(text, reading);

@@ -130,7 +130,7 @@ export class Questions {
 function reveal(context: Context): string {
   const gid = context.transactionName();
   context.commits.reveal(gid);
-  context.revealed = true;
+  context.transaction.revealed = true;
   return gid;
 }
 

@@ -20,7 +20,8 @@ import { tellSharedObjects } from './shared-objects.ts';
 /** Sends the question whether the open transaction wrote; to be given to `commitTransaction`. */
 export function askWhetherWritten(context: Context, style: Style, chain = false): InjectedSegment {
   if (context.temporary.actsAtCommit) context.injectFixed(style, 'SELECT multimaster.end_temporary_tables()');
-  const { sharedRows, savepoints, setsSequences, ddl } = context;
+  const { sharedRows, savepoints } = context.transaction;
+  const { setsSequences, ddl } = context;
   const isOrdinary = !chain && !savepoints && !setsSequences && sharedRows === undefined;
   return isOrdinary && !mayHoldUnseen(context) && context.classifier.dependsOnSession === undefined
     ? context.inject(style, writtenSql(context.transactionName(), ddl.sequences !== undefined))
@@ -34,7 +35,7 @@ const mayHoldUnseen = ({ advisory, classifier }: Context): boolean =>
 /** `claimed`: its sequences have been looked at. */
 function askClosely(context: Context, style: Style, chain = false, claimed = false): InjectedSegment {
   const hidden = mayHoldUnseen(context) ? `pg_catalog.concat(${literal(HELD_MARK)}, ${heldExpression()})` : undefined;
-  const { sharedRows: announced, savepoints } = context;
+  const { sharedRows: announced, savepoints } = context.transaction;
   const claims = claimed ? undefined : claimExpression(context);
   const session = sessionExpression(context);
   return context.inject(
@@ -58,7 +59,7 @@ function refusalOf(context: Context, row: readonly (string | null)[]): PgError |
   if (!context.isSerializable || context.gate !== undefined) return undefined;
   const admitted = context.commits.admitSerializable(context.link.idleAt);
   if (admitted instanceof PgError) return admitted;
-  context.homeTerm = admitted;
+  context.transaction.homeTerm = admitted;
   return undefined;
 }
 
@@ -177,7 +178,7 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
       : `SELECT multimaster.hold(${literal(context.ddl.held?.(held.xid, gid) ?? '')})`;
   const prepare = context.inject(style, end);
   const level = written?.endsWith('remote_apply') === true ? 'remote_apply' : 'on';
-  const pending = context.commits.begin(gid, context.database, level, context.homeTerm, held);
+  const pending = context.commits.begin(gid, context.database, level, context.transaction.homeTerm, held);
   let outcome: CommitOutcome | undefined;
   void pending.outcome.then((value) => {
     outcome = value;

@@ -87,7 +87,11 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   if (context.temporary.isChanged) return undefined;
   const ddl = yield* describeDdl(context, style, text);
   if (Buffer.isBuffer(ddl)) return ddl;
-  const { message, token } = context.ddl.announce(context.transactionName(), ORDINAL_STEP * ++context.ordinal, ddl);
+  const { message, token } = context.ddl.announce(
+    context.transactionName(),
+    ORDINAL_STEP * ++context.transaction.ordinal,
+    ddl,
+  );
   // Hexadecimal: independent of client_encoding and of standard_conforming_strings.
   const content = Buffer.from(message).toString('hex');
   const announcement = `pg_catalog.pg_logical_emit_message(true, 'pgmm:ddl', pg_catalog.decode('${content}', 'hex'))`;
@@ -95,7 +99,7 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   // What functions and DO blocks have changed before it unseen goes first: afterwards nobody could tell any more.
   const announced = context.inject(
     style,
-    `SELECT ${[WITH_TRIGGERS, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
+    `SELECT ${[WITH_TRIGGERS, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
   );
   yield* answered(announced);
   if (announced.failed !== undefined) return failureOf(context, announced.failed);
@@ -135,5 +139,5 @@ export function* endDdl(context: Context, style: Style): Procedure {
   if (context.explainsDdl) yield* answered(context.injectFixed(style, SETTLE_SQL));
   const ended = context.injectFixed(style, END_SQL);
   yield* answered(ended);
-  context.sharedRows = ended.rows.at(0)?.at(0) ?? undefined;
+  context.transaction.sharedRows = ended.rows.at(0)?.at(0) ?? undefined;
 }

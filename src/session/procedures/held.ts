@@ -16,10 +16,12 @@ interface Asked {
 }
 
 /** `written`: what the probe has said of the transaction (catalog/sql/held.ts). */
-export function isToBeHeld({ gate, mustBeHeld, isSerializable, commits }: Context, written: string | null): boolean {
+export function isToBeHeld({ gate, transaction, isSerializable, commits }: Context, written: string | null): boolean {
   if (gate !== undefined) return true;
   // These signs may be wrong: where nothing can be held PREPARE TRANSACTION is worth a try.
-  return (mustBeHeld || written?.startsWith('held ') === true) && !isSerializable && commits.canHold?.() === true;
+  return (
+    (transaction.mustBeHeld || written?.startsWith('held ') === true) && !isSerializable && commits.canHold?.() === true
+  );
 }
 
 /** Runs what is deferred, as PREPARE TRANSACTION would. Answers the transaction, or the error that has ended it. */

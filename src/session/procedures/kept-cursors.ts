@@ -26,7 +26,7 @@ const HAS_WRITTEN =
 export function* keepCursors(context: Context, style: Style): Procedure<readonly KeptCursor[] | Buffer> {
   if (!context.holdsCursors || !context.temporary.isOpen) return [];
   // Behind savepoints nothing could keep such a query from writing at a plain COMMIT.
-  const asked = context.injectFixed(style, NEW_CURSORS + (context.savepoints ? '' : HAS_WRITTEN));
+  const asked = context.injectFixed(style, NEW_CURSORS + (context.transaction.savepoints ? '' : HAS_WRITTEN));
   yield* answered(asked);
   const decode = (bytes: Buffer): string => context.decode(bytes, 0, bytes.length);
   const kept: KeptCursor[] = [];

@@ -8,7 +8,7 @@ const ASK = `SELECT pg_catalog.current_setting('${LISTENING}', true)`;
 
 /** LISTEN and UNLISTEN of the transaction in progress, which savepoints may have undone: they are to be run when it ends well. Or the error, which has ended it. */
 export function* dueListening(context: Context, style: Style): Procedure<readonly string[] | Buffer> {
-  if (!context.listens) return [];
+  if (!context.transaction.listens) return [];
   const asked = context.injectFixed(style, ASK);
   yield* answered(asked);
   if (asked.failed !== undefined) return asked.failed;

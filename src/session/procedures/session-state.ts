@@ -30,7 +30,7 @@ const TELL_CHECKS = `pg_catalog.pg_logical_emit_message(true, CASE WHEN pg_catal
  */
 export function tellBeforeChange(context: Context, style: Style, message: Buffer): void {
   const { link } = context;
-  if (link.status !== 'T' || link.open !== undefined || !context.hasRun) return;
+  if (link.status !== 'T' || link.open !== undefined || !context.transaction.hasRun) return;
   const told = FIRING.some((name) => message.includes(name)) ? [TELL_CHECKS] : [];
   const session = sessionExpression(context);
   if (session !== undefined && CHANGES_SETTINGS.test(message.toString('latin1'))) told.push(session);

@@ -21,7 +21,7 @@ export const isTemporary = (kind: StatementKind): boolean => kind.type === 'writ
 /** Such a statement comes next, which the end of the transaction has to attend to. */
 export function noteOfSession(context: Context, kind: Extract<StatementKind, { type: 'write' }>): void {
   const { temporary } = context;
-  context.listens ||= kind.listens === true;
+  context.transaction.listens ||= kind.listens === true;
   if (kind.temporary === undefined) return;
   temporary.any = true;
   temporary.actsAtCommit ||= kind.temporary.actsAtCommit;

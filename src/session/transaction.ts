@@ -1,0 +1,29 @@
+import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
+
+/** What a session knows of its transaction in progress. Replaced whole at its end, so nothing reaches the next one. */
+export class Transaction {
+  /** Its name, if it needed one before its end. */
+  gid: Gid | undefined;
+  /** The client has asked for that name. */
+  revealed = false;
+  /** How many schema statements it holds. */
+  ordinal = 0;
+  /** What multimaster.shared_rows() said after the last schema statement. */
+  sharedRows: string | undefined;
+  /** It may have savepoints. */
+  savepoints = false;
+  /** It has done something that PREPARE TRANSACTION refuses, and that no catalog shows. */
+  mustBeHeld = false;
+  /** It holds LISTEN or UNLISTEN; see procedures/listening.ts. */
+  listens = false;
+  /** Position in the WAL before its first statement. */
+  runsSince: Lsn | undefined;
+  /** It has run something else than SET, so that it may have written, and may have a snapshot. */
+  hasRun = false;
+  /** A text looked as if it locked something, or there was what locks rows or tables without any text that shows it. */
+  mayHaveLocked = false;
+  /** It locks whole tables; see `ConflictVictim.precedence`. */
+  stands = false;
+  /** What `Commits.admitSerializable` said of it. */
+  homeTerm: LogIndex | undefined;
+}
