@@ -9,7 +9,7 @@ import { parseOnly, queryMessage } from './injected.ts';
 import type { Style } from './injected.ts';
 import { judge, judgeLater } from './judge.ts';
 import type { Judged } from './judge.ts';
-import { lookAhead } from './look-ahead.ts';
+import { isExtended, isStatement, lookAhead, runsSomething } from './look-ahead.ts';
 import { announceParse } from './parse-message.ts';
 import { Batch, repeatableBatch } from './procedures/batch.ts';
 import { commitQuery } from './procedures/explicit.ts';
@@ -59,7 +59,7 @@ export class Dispatcher {
     if (link.controlInFlight > 0) return 'wait';
     const type = stream.peek();
     if (type === undefined) return 'wait';
-    if (this.#context.doomed?.failed === false && this.#runsSomething(type)) return failDoomed(this.#context);
+    if (this.#context.doomed?.failed === false && runsSomething(this.#context, type)) return failDoomed(this.#context);
     if (link.open === undefined && isStatement(type)) {
       const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
       if (refusal !== undefined) return refuseNext(this.#context, refusal);
@@ -110,17 +110,6 @@ export class Dispatcher {
     if (context.aborted !== undefined) return;
     if (error === undefined) this.#attended = true;
     else yield* refuseNext(context, error);
-  }
-
-  /** Whether the next message, or the batch that it begins, does more than prepare and describe statements. */
-  #runsSomething(next: number): boolean {
-    if (!isExtended(next)) return next !== Frontend.terminate && next !== Frontend.sync;
-    let prepares = false;
-    this.#context.stream.lookAhead((type) => {
-      prepares = type === Frontend.sync;
-      return type !== Frontend.parse && type !== Frontend.describe && type !== Frontend.close;
-    });
-    return !prepares;
   }
 
   /** A read that turned out to write: once more, in a transaction. */
@@ -452,25 +441,6 @@ export class Dispatcher {
   #sync(): Dispatched {
     this.#openSegment().closed = true;
     return this.#pass();
-  }
-}
-
-/** Begins something that the server answers. */
-export function isStatement(type: number): boolean {
-  return type === Frontend.query || type === Frontend.functionCall || isExtended(type);
-}
-
-function isExtended(type: number): boolean {
-  switch (type) {
-    case Frontend.parse:
-    case Frontend.bind:
-    case Frontend.describe:
-    case Frontend.execute:
-    case Frontend.close:
-    case Frontend.flush:
-      return true;
-    default:
-      return false;
   }
 }
 

@@ -43,3 +43,33 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
   });
   return found;
 }
+
+/** Whether the next message, or the batch that it begins, does more than prepare and describe statements. */
+export function runsSomething(context: Context, next: number): boolean {
+  if (!isExtended(next)) return next !== Frontend.terminate && next !== Frontend.sync;
+  let prepares = false;
+  context.stream.lookAhead((type) => {
+    prepares = type === Frontend.sync;
+    return type !== Frontend.parse && type !== Frontend.describe && type !== Frontend.close;
+  });
+  return !prepares;
+}
+
+/** Begins something that the server answers. */
+export function isStatement(type: number): boolean {
+  return type === Frontend.query || type === Frontend.functionCall || isExtended(type);
+}
+
+export function isExtended(type: number): boolean {
+  switch (type) {
+    case Frontend.parse:
+    case Frontend.bind:
+    case Frontend.describe:
+    case Frontend.execute:
+    case Frontend.close:
+    case Frontend.flush:
+      return true;
+    default:
+      return false;
+  }
+}

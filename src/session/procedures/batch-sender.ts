@@ -67,12 +67,14 @@ export class BatchSender {
     this.held = [];
   }
 
-  /** Ends what was sent so far by a Sync, the client's or the session's own, and waits for the answers. */
-  *cut(): Procedure {
+  /** Ends what was sent so far by a Sync and waits for the answers. False where the batch has failed. */
+  *cut(): Procedure<boolean> {
     const segment = this.close();
-    if (segment === undefined) return;
-    yield* answered(segment);
-    this.finished(segment);
+    if (segment !== undefined) {
+      yield* answered(segment);
+      this.finished(segment);
+    }
+    return !this.failed;
   }
 
   close(): Segment | undefined {

@@ -1,4 +1,3 @@
-import type { PgError } from '../../runtime/errors.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
 import { isSetting, locksTables, mayCommit, needsTransaction } from '../../sql/kinds.ts';
 import type { Instead, LockStatement, StatementKind } from '../../sql/kinds.ts';
@@ -7,8 +6,8 @@ import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
 import { answered, atHome, needsHome, refused, settled, uncancelled } from '../context.ts';
 import type { ClientText, Context, Procedure } from '../context.ts';
-import { askForKeys, setDenied, settleLocks, takeLocks } from '../advisory/taking.ts';
-import { beginUnforeseen, claimUnforeseen, followHidden } from '../advisory/unforeseen.ts';
+import { askForKeys, setDenied, settleLocks } from '../advisory/taking.ts';
+import { followHidden } from '../advisory/unforeseen.ts';
 import { boundStatement } from '../injected.ts';
 import { announceLater } from '../parse-message.ts';
 import { ClientSegment, PassSegment } from '../segments.ts';
@@ -16,16 +15,14 @@ import type { Segment } from '../segments.ts';
 import { BatchSender } from './batch-sender.ts';
 import type { Repetition } from './batch-sender.ts';
 import type { Prepared } from '../statements.ts';
+import { ALREADY_IN_TRANSACTION, Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
+import type { Forward } from './block.ts';
 import { examineCall, runCall } from './call.ts';
 import { askWhetherWritten, commitTransaction, failureOf, rollBack } from './commit.ts';
-import { announceDdl, endDdl } from './ddl.ts';
-import { beginChained, commitExplicit, endDoomed, keepModes } from './explicit.ts';
-import { failTransaction, poison, undo } from './fail.ts';
-import { runJob } from './job.ts';
+import { poison } from './fail.ts';
 import { attendReads } from './reads.ts';
 import { KeptBatch } from './kept-batch.ts';
 import { repeated } from './repeated.ts';
-import { ALREADY_IN_TRANSACTION, IN_TRANSACTION, NO_TRANSACTION, onlyInBlock } from './script.ts';
 import { isTemporary, noteOfSession, openTemporarySchema } from './temporary.ts';
 
 /**
@@ -38,7 +35,7 @@ export class Batch {
   readonly #context: Context;
   readonly #repetition: Repetition | undefined;
   readonly #kept: KeptBatch | undefined;
-  #block: 'none' | 'implicit' | 'explicit';
+  readonly #block: Block;
   readonly #sender: BatchSender;
   #over = false;
   /** Something has run in the implicit transaction. */
@@ -50,7 +47,22 @@ export class Batch {
     this.#sender = new BatchSender(context, open, repetition?.skip);
     this.#repetition = repetition;
     this.#kept = kept;
-    this.#block = context.link.status === 'I' ? 'none' : 'explicit';
+    this.#block = new Block(context, {
+      style: 'extended',
+      cut: () => this.#sender.cut(),
+      release: () => this.#sender.releaseHeld(),
+      discard: () => {
+        this.#sender.held = [];
+      },
+      fail: (error) => {
+        context.client.push(error);
+        this.#fail();
+      },
+      ended: () => {
+        this.#sender.begin = undefined;
+      },
+    });
+    this.#block.followServer();
   }
 
   /** `current`: the message that the stream exposes is the first. */
@@ -132,10 +144,10 @@ export class Batch {
 
   /** Behind a statement of this batch that changed how new the session's reads must be. */
   *#attendReads(): Procedure {
-    if (!this.#context.reads.changed || this.#block === 'none') return;
+    if (!this.#context.reads.changed || this.#block.state === 'none') return;
     yield* this.#sender.cut();
     const error = this.#sender.failed ? undefined : yield* attendReads(this.#context, 'extended');
-    if (error !== undefined) yield* this.#refuse(error);
+    if (error !== undefined) yield* this.#block.refuse(error);
   }
 
   *#parse(bytes: Buffer, start: number, end: number): Procedure {
@@ -166,53 +178,53 @@ export class Batch {
     this.#context.mayLock(prepared.locks, isSetting(kind));
     if (prepared.setsReads) this.#context.reads.touch();
     else if (!needsTransaction(kind)) this.#context.reads.control();
+    const forward = (): void => this.#sender.forward(bytes, start, end);
     switch (kind.type) {
       case 'commit':
-        return yield* this.#commit(kind.chain, bytes, start, end);
+        return yield* this.#block.commit(kind.chain, forward);
       case 'rollback':
-        return yield* this.#rollback(kind.chain, bytes, start, end);
+        return yield* this.#block.rollback(kind.chain, forward);
       case 'begin':
-        return yield* this.#beginBlock(kind, bytes, start, end);
+        return yield* this.#beginBlock(kind, forward);
       case 'ddl':
-        return yield* this.#ddl(prepared, bytes, start, end);
+        return yield* this.#block.ddl(textOf(prepared), forward);
       case 'job':
-        return yield* this.#job(prepared, kind.job, bytes, start, end);
+        return yield* this.#job(prepared, kind.job, forward);
       case 'lock':
-        return yield* this.#lock(prepared, kind.locks, bytes, start, end);
+        return yield* this.#lock(prepared, kind.locks, readExecute(bytes, start, end), forward);
       case 'locking':
-        return yield* this.#locking(
+        return yield* this.#block.locking(
           kind.byOid,
-          this.#write({ type: 'write', certain: false, copyIn: false }, bytes, start, end),
+          this.#write({ type: 'write', certain: false, copyIn: false }, forward),
         );
       case 'unsupported':
-        return yield* this.#refuse(refused(kind.reason, kind.hint, kind.sqlstate), kind.ends);
+        return yield* this.#block.refuse(refused(kind.reason, kind.hint, kind.sqlstate), kind.ends);
       case 'set-read-only':
         return yield* this.#setReadOnly(kind);
       case 'write':
-        if (!this.#context.classifier.firesAdvisoryLocks) return yield* this.#write(kind, bytes, start, end);
-        return yield* this.#locking(false, this.#write(kind, bytes, start, end));
+        if (!this.#context.classifier.firesAdvisoryLocks) return yield* this.#write(kind, forward);
+        return yield* this.#block.locking(false, this.#write(kind, forward));
       case 'local':
         this.#sender.open().forgets.push(kind.forgets);
         if (kind.forgets.what === 'everything') this.#context.advisory.discarded();
         break;
       case 'savepoint':
-        if (this.#block === 'implicit') return yield* this.#refuse(onlyInBlock(kind.command));
+        if (this.#block.state === 'implicit') return yield* this.#block.refuse(onlyInBlock(kind.command));
         this.#context.savepoint();
         break;
       case 'read':
       case 'show-read-only':
         break;
     }
-    this.#sender.forward(bytes, start, end);
+    forward();
   }
 
   /** A CALL or DO that ends transactions runs outside the block that it was bound in. Answers whether it is dealt with. */
   *#committingCall(prepared: Prepared, portal: string): Procedure<boolean> {
     const context = this.#context;
-    if (this.#block !== 'implicit' || this.#hasExecuted) return false;
+    if (this.#block.state !== 'implicit' || this.#hasExecuted) return false;
     const bind = context.statements.boundBy(portal);
-    yield* this.#sender.cut();
-    if (this.#sender.failed) return true;
+    if (!(yield* this.#sender.cut())) return true;
     const call = yield* examineCall(context, 'extended', textOf(prepared).bytes);
     if (call === undefined) return false;
     this.#sender.releaseHeld();
@@ -221,23 +233,23 @@ export class Batch {
       ...{ style: 'extended', locks: prepared.locks, takesLocks: prepared.kind.type === 'locking' },
       messages: (sql) => boundStatement(sql, prepared.parameterTypes ?? Buffer.alloc(2), bind),
     });
-    this.#blockFromStatus();
+    this.#block.followServer();
     return true;
   }
 
   /** Opens the implicit transaction before a message that may read or write. */
   *#ensureBlock(kind: StatementKind): Procedure {
-    if (this.#block !== 'none' || !needsTransaction(kind)) return;
+    if (this.#block.state !== 'none' || !needsTransaction(kind)) return;
     const context = this.#context;
     if (this.#sender.segment !== undefined) yield* this.#sender.cut();
     if (this.#sender.failed) return;
     const refusal = kind.type === 'write' && kind.certain ? context.commits.refusal() : undefined;
-    if (refusal !== undefined) return yield* this.#refuse(refusal);
+    if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     context.hooks.count('wrapped');
     if (isTemporary(kind)) openTemporarySchema(context, 'extended');
     yield* followHidden(context);
     this.#sender.begin = context.injectBegin('extended');
-    this.#block = 'implicit';
+    this.#block.state = 'implicit';
     this.#hasExecuted = false;
     yield* this.#attendReads();
   }
@@ -245,7 +257,7 @@ export class Batch {
   /** A Sync in between would end the portal of BEGIN once it is there. */
   *#beforeBlock(): Procedure {
     const context = this.#context;
-    if (this.#block !== 'none' || context.temporary.isOpen || context.ddl.temporaryTables !== true) return;
+    if (this.#block.state !== 'none' || context.temporary.isOpen || context.ddl.temporaryTables !== true) return;
     if (this.#sender.segment !== undefined) yield* this.#sender.cut();
     if (!this.#sender.failed) openTemporarySchema(context, 'extended');
   }
@@ -263,14 +275,14 @@ export class Batch {
     const segment = this.#sender.close();
     // Sent along with the client's Sync: answered by an error when the batch failed.
     const asked =
-      this.#block === 'implicit' && !this.#sender.failed ? askWhetherWritten(context, 'extended') : undefined;
+      this.#block.state === 'implicit' && !this.#sender.failed ? askWhetherWritten(context, 'extended') : undefined;
     if (segment !== undefined) {
       yield* answered(segment);
       this.#sender.finished(segment);
     }
     if (asked !== undefined) yield* answered(asked);
     if (this.#sender.failed) {
-      if (this.#block === 'implicit') yield* rollBack(context, 'extended');
+      if (this.#block.state === 'implicit') yield* rollBack(context, 'extended');
       return;
     }
     if (asked !== undefined) {
@@ -280,94 +292,28 @@ export class Batch {
     this.#sender.releaseHeld();
   }
 
-  *#commit(chain: boolean, bytes: Buffer, start: number, end: number): Procedure {
-    const context = this.#context;
-    const { link } = context;
-    // A Sync outside a block would end the portal.
-    if (this.#block === 'none') return yield* this.#natural(bytes, start, end);
-    yield* this.#sender.cut();
-    if (this.#sender.failed) return;
-    this.#sender.releaseHeld();
-    if (context.doomed?.told === false && link.status === 'E') {
-      context.client.push(yield* endDoomed(context, 'extended', context.doomed.error));
-      this.#fail();
-      return;
-    }
-    if (link.status !== 'T') return yield* this.#natural(bytes, start, end);
-    if (this.#block === 'implicit') {
-      if (chain) return yield* this.#refuse(onlyInBlock('COMMIT AND CHAIN'));
-      context.client.push(noticeResponse(NO_TRANSACTION));
-    } else {
-      context.hooks.count('explicit');
-    }
-    const { error, modes } = yield* commitExplicit(context, 'extended', chain);
-    if (error !== undefined) {
-      context.client.push(error);
-      this.#fail();
-      return;
-    }
-    if (chain) yield* beginChained(context, 'extended', modes);
-    this.#sender.held = [];
-    context.sendComplete('COMMIT');
-    this.#blockFromStatus();
-  }
-
-  *#rollback(chain: boolean, bytes: Buffer, start: number, end: number): Procedure {
-    if (this.#block !== 'implicit') {
-      // What AND CHAIN begins depends on the status, which must be known.
-      if (chain && this.#block === 'explicit') yield* this.#sender.cut();
-      if (!this.#sender.failed) yield* this.#natural(bytes, start, end);
-      return;
-    }
-    if (chain) return yield* this.#refuse(onlyInBlock('ROLLBACK AND CHAIN'));
-    yield* this.#sender.cut();
-    if (this.#sender.failed) return;
-    this.#sender.releaseHeld();
-    this.#context.client.push(noticeResponse(NO_TRANSACTION));
-    yield* rollBack(this.#context, 'extended');
-    this.#context.sendComplete('ROLLBACK');
-    this.#blockFromStatus();
-  }
-
-  /** Lets the server run transaction control, and looks where that leaves it. */
-  *#natural(bytes: Buffer, start: number, end: number): Procedure {
-    const before = this.#context.link.status;
-    this.#sender.forward(bytes, start, end);
-    yield* this.#sender.cut();
-    if (!this.#sender.failed) yield* keepModes(this.#context, 'extended', before);
-    this.#context.forgetTransaction();
-    this.#blockFromStatus();
-  }
-
-  #blockFromStatus(): void {
-    this.#sender.begin = undefined;
-    this.#block = this.#context.link.status === 'I' ? 'none' : 'explicit';
-  }
-
-  *#beginBlock(kind: Extract<StatementKind, { type: 'begin' }>, bytes: Buffer, start: number, end: number): Procedure {
+  *#beginBlock(kind: Extract<StatementKind, { type: 'begin' }>, forward: Forward): Procedure {
     const context = this.#context;
     const addsMode = kind.readWrite !== kind.unchanged;
     const bare = kind.unchanged === 'BEGIN' || kind.unchanged === 'START TRANSACTION';
-    if (this.#block !== 'none' && bare) {
-      yield* this.#sender.cut();
-      if (this.#sender.failed) return;
+    if (this.#block.state !== 'none' && bare) {
+      if (!(yield* this.#sender.cut())) return;
       // It was prepared with READ WRITE, which would be an error in a block in which a query has run.
       if (context.link.status === 'T') {
         this.#beginInBlock(kind.unchanged);
         return;
       }
     }
-    const opens = this.#block === 'none';
+    const opens = this.#block.state === 'none';
     if (opens && needsHome(context, kind)) yield* atHome(context);
     if (opens) context.forgetTransaction();
     const segment = this.#sender.open();
-    if (this.#block === 'implicit' && segment instanceof ClientSegment) segment.suppressed = IN_TRANSACTION;
-    this.#sender.forward(bytes, start, end);
-    if (this.#block === 'implicit') {
-      yield* this.#sender.cut();
-      if (this.#sender.failed) return;
+    if (this.#block.state === 'implicit' && segment instanceof ClientSegment) segment.suppressed = IN_TRANSACTION;
+    forward();
+    if (this.#block.state === 'implicit') {
+      if (!(yield* this.#sender.cut())) return;
     }
-    this.#block = 'explicit';
+    this.#block.state = 'explicit';
     // The text says nothing; the client's default does.
     if (!opens || !context.link.clientReadOnly || !addsMode) return;
     yield* this.#sender.cut();
@@ -377,117 +323,39 @@ export class Batch {
   /** What BEGIN does inside a block: nothing but a warning in a block of the client's; an implicit block becomes one. */
   #beginInBlock(sql: string): void {
     this.#sender.releaseHeld();
-    if (this.#block === 'explicit') this.#context.client.push(noticeResponse(ALREADY_IN_TRANSACTION));
+    if (this.#block.state === 'explicit') this.#context.client.push(noticeResponse(ALREADY_IN_TRANSACTION));
     this.#context.sendComplete(sql.startsWith('START') ? 'START TRANSACTION' : 'BEGIN');
-    this.#block = 'explicit';
+    this.#block.state = 'explicit';
     this.#sender.begin = undefined;
   }
 
-  *#ddl(prepared: Prepared, bytes: Buffer, start: number, end: number): Procedure {
-    const context = this.#context;
-    yield* this.#sender.cut();
-    if (this.#sender.failed) return;
-    if (context.link.status === 'E') {
-      this.#sender.forward(bytes, start, end);
-      return;
-    }
-    const error = yield* announceDdl(context, 'extended', textOf(prepared));
-    if (error !== undefined) {
-      yield* failTransaction(context, 'extended');
-      context.client.push(error);
-      this.#fail();
-      return;
-    }
-    this.#sender.forward(bytes, start, end);
-    yield* this.#sender.cut();
-    yield* endDdl(context, 'extended');
-  }
-
   /** Where anything stands in the same transaction, PostgreSQL has an error of its own for most of them. */
-  *#job(prepared: Prepared, job: JobStatement, bytes: Buffer, start: number, end: number): Procedure {
-    if (this.#block !== 'none') {
-      if (job.inBlocks) return yield* this.#ddl(prepared, bytes, start, end);
-      this.#sender.forward(bytes, start, end);
-      return;
-    }
-    const context = this.#context;
-    yield* this.#sender.cut();
-    if (this.#sender.failed) return;
-    this.#sender.releaseHeld();
-    const text = textOf(prepared);
-    const error = yield* runJob(context, 'extended', { job, text, offset: 0 });
-    if (error === undefined) {
-      context.sendComplete(job.tag);
-      return;
-    }
-    context.client.push(error);
-    this.#fail();
+  *#job(prepared: Prepared, job: JobStatement, forward: Forward): Procedure {
+    if (this.#block.state === 'none') yield* this.#block.job(job, textOf(prepared), 0);
+    else if (job.inBlocks) yield* this.#block.ddl(textOf(prepared), forward);
+    else forward();
   }
 
-  *#lock(prepared: Prepared, statement: LockStatement, bytes: Buffer, start: number, end: number): Procedure {
+  #lock(prepared: Prepared, statement: LockStatement, portal: string, forward: Forward): Procedure {
     const context = this.#context;
-    const { advisory } = context;
-    yield* this.#sender.cut();
-    if (this.#sender.failed) return;
-    if (context.link.status === 'E') {
-      this.#sender.forward(bytes, start, end);
-      return;
-    }
-    const bind = context.statements.boundBy(readExecute(bytes, start, end));
     const types = prepared.parameterTypes ?? Buffer.alloc(0);
-    const wasDirty = advisory.dirty;
-    const taken = yield* takeLocks(context, statement, askForKeys(context, 'extended', statement, { bind, types }));
-    if ('error' in taken) {
-      this.#sender.releaseHeld();
-      yield* failTransaction(context, 'extended');
-      context.client.push(taken.error);
-      this.#fail();
-      return;
-    }
-    if (taken.denied.size > 0) yield* setDenied(context, taken.denied);
-    advisory.dirty = true;
-    this.#sender.forward(bytes, start, end);
-    yield* this.#sender.cut();
-    if (this.#hasFailed) return;
-    advisory.dirty = wasDirty || !statement.onlyTakes;
-    if (taken.denied.size > 0) yield* setDenied(context, new Set());
+    return this.#block.lock(statement, {
+      forward,
+      askForKeys: () => askForKeys(context, 'extended', statement, { bind: context.statements.boundBy(portal), types }),
+      runWithout: (denied) => this.#runWithout(denied, forward),
+    });
   }
 
-  /** What it locks shows when it has run: its client must not hear of it before the cluster agrees. */
-  *#locking(byOid: boolean, run: Procedure): Procedure {
-    const context = this.#context;
-    const { advisory } = context;
-    yield* this.#sender.cut();
-    if (this.#sender.failed) return;
-    if (context.link.status !== 'E') yield* beginUnforeseen(context);
-    yield* run;
-    yield* this.#sender.cut();
-    if (context.link.status === 'E' || this.#hasFailed) {
-      advisory.dirty = true;
-      return;
-    }
-    const error = yield* claimUnforeseen(context, 'extended', byOid);
-    if (error === undefined) return;
-    this.#sender.held = [];
-    if (this.#block === 'explicit') yield* undo(context, error);
-    context.client.push(errorResponse(error));
-    this.#fail();
-  }
-
-  *#refuse(error: PgError, endsBlock = false): Procedure {
-    yield* this.#sender.cut();
-    if (this.#sender.failed) return;
-    this.#sender.releaseHeld();
-    this.#context.hooks.count('refused');
-    yield* endsBlock ? rollBack(this.#context, 'extended') : failTransaction(this.#context, 'extended');
-    this.#context.client.push(errorResponse(error));
-    this.#fail();
+  /** The text is prepared already: it finds in a setting which of its calls the cluster has denied. */
+  *#runWithout(denied: ReadonlySet<number>, forward: Forward): Procedure {
+    if (denied.size > 0) yield* setDenied(this.#context, denied);
+    forward();
+    if (denied.size > 0 && (yield* this.#sender.cut())) yield* setDenied(this.#context, new Set());
   }
 
   *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Procedure {
     const context = this.#context;
-    yield* this.#sender.cut();
-    if (this.#sender.failed) return;
+    if (!(yield* this.#sender.cut())) return;
     this.#sender.releaseHeld();
     if (kind.sql !== undefined) {
       const step = context.inject('extended', kind.sql);
@@ -499,35 +367,34 @@ export class Batch {
       }
     }
     context.sendComplete(kind.tag);
-    context.link.setReadOnly(kind.value, this.#block !== 'none');
+    context.link.setReadOnly(kind.value, this.#block.state !== 'none');
   }
 
-  *#write(kind: Extract<StatementKind, { type: 'write' }>, bytes: Buffer, start: number, end: number): Procedure {
+  *#write(kind: Extract<StatementKind, { type: 'write' }>, forward: Forward): Procedure {
     const { commits, link } = this.#context;
     const refusal = kind.certain && link.status === 'T' ? commits.refusal() : undefined;
-    if (refusal !== undefined) return yield* this.#refuse(refusal);
+    if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     if (locksTables(kind)) this.#context.stand();
     noteOfSession(this.#context, kind);
-    if (kind.instead !== undefined) yield* this.#instead(kind.instead, bytes, start, end);
-    else if (kind.copyIn) yield* this.#copyIn(bytes, start, end);
-    else this.#sender.forward(bytes, start, end);
+    if (kind.instead !== undefined) yield* this.#instead(kind.instead, forward);
+    else if (kind.copyIn) yield* this.#copyIn(forward);
+    else forward();
   }
 
   /** Its Parse had another text; what was done by that has a tag of its own. */
-  *#instead(instead: Instead, bytes: Buffer, start: number, end: number): Procedure {
-    yield* this.#sender.cut();
-    if (this.#sender.failed) return;
+  *#instead(instead: Instead, forward: Forward): Procedure {
+    if (!(yield* this.#sender.cut())) return;
     const segment = this.#sender.open();
     if (segment instanceof ClientSegment) segment.instead = instead;
-    this.#sender.forward(bytes, start, end);
+    forward();
     yield* this.#sender.cut();
   }
 
   /** While the server takes CopyData it ignores Sync and Flush ("COPY Operations"); so they are left out. */
-  *#copyIn(bytes: Buffer, start: number, end: number): Procedure {
+  *#copyIn(forward: Forward): Procedure {
     if (this.#sender.segment instanceof PassSegment) yield* this.#sender.cut();
     if (this.#sender.failed) return;
-    this.#sender.forward(bytes, start, end);
+    forward();
     const segment = this.#sender.open();
     const { stream, link } = this.#context;
     if (!(segment instanceof ClientSegment)) return;
@@ -547,7 +414,7 @@ export class Batch {
   *#loseConflict(): Procedure {
     const context = this.#context;
     const lost = context.aborted;
-    if (this.#block === 'none' || lost === undefined) {
+    if (this.#block.state === 'none' || lost === undefined) {
       // First, as the requests go on until then, and what was sent may wait for the client's Sync.
       context.aborted = undefined;
       yield* uncancelled(context);
@@ -559,7 +426,7 @@ export class Batch {
       context.client.push(errorResponse(lost.error));
       lost.told = true;
     }
-    if (this.#block === 'explicit') yield* poison(context);
+    if (this.#block.state === 'explicit') yield* poison(context);
     else yield* rollBack(context, 'extended');
     yield* uncancelled(context);
     context.aborted = undefined;
@@ -569,7 +436,7 @@ export class Batch {
   #fail(): void {
     this.#sender.failed = true;
     this.#sender.begin = undefined;
-    if (this.#context.link.status === 'I') this.#block = 'none';
+    if (this.#context.link.status === 'I') this.#block.state = 'none';
   }
 }
 

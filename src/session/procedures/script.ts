@@ -13,34 +13,22 @@ import {
   takesSnapshot,
 } from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
-import { errorResponse, noticeResponse, textRow } from '../../wire/backend-messages.ts';
+import { errorResponse, textRow } from '../../wire/backend-messages.ts';
 import { atHome, needsHome, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { askForKeys, settleLocks, takeLocks } from '../advisory/taking.ts';
-import { beginUnforeseen, claimUnforeseen, followHidden } from '../advisory/unforeseen.ts';
+import { askForKeys, settleLocks } from '../advisory/taking.ts';
+import { followHidden } from '../advisory/unforeseen.ts';
 import { queryMessage, queryParts } from '../injected.ts';
 import type { ClientSegment } from '../segments.ts';
+import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import { examineCall, runCall } from './call.ts';
 import { askWhetherWritten, commitTransaction, rollBack } from './commit.ts';
-import { announceDdl, endDdl } from './ddl.ts';
 import { exclusive } from './exclusive.ts';
-import { failTransaction, undo } from './fail.ts';
-import { runJob } from './job.ts';
+import { failTransaction } from './fail.ts';
 import { attendReads } from './reads.ts';
-import { beginChained, commitExplicit, endDoomed, keepModes } from './explicit.ts';
 import { withCopyData } from './wrapped.ts';
 import { tellBeforeChange } from './session-state.ts';
 import { isTemporary, noteOfSession, openTemporarySchema } from './temporary.ts';
-
-export const NO_TRANSACTION = new PgError('25P01', 'there is no transaction in progress', { severity: 'WARNING' });
-export const ALREADY_IN_TRANSACTION = new PgError('25001', 'there is already a transaction in progress', {
-  severity: 'WARNING',
-});
-/** PostgreSQL refuses some commands in an implicit block; in the session's real one it would not. */
-export const onlyInBlock = (command: string): PgError =>
-  new PgError('25P01', `${command} can only be used in transaction blocks`);
-/** Raised by BEGIN inside a block, also inside one of the session's making. */
-export const IN_TRANSACTION = '25001';
 
 const IN_FAILED_TRANSACTION = new PgError(
   '25P02',
@@ -71,7 +59,9 @@ export class Script {
   readonly #text: Buffer;
   readonly #parts: Part[];
   readonly #isSingle: boolean;
-  #block: 'none' | 'implicit' | 'explicit' = 'none';
+  readonly #block: Block;
+  /** The statement that was forwarded and has not been waited for. */
+  #running: ClientSegment | undefined;
   /** The statement whose completion the client has not been told. */
   #last: ClientSegment | undefined;
   #failed = false;
@@ -81,14 +71,26 @@ export class Script {
     this.#text = text;
     this.#parts = joinPlain(statements);
     this.#isSingle = statements.length === 1;
+    this.#block = new Block(context, {
+      style: 'simple',
+      cut: () => this.#cut(),
+      release: () => this.#last?.release(),
+      discard: () => {
+        this.#last = undefined;
+      },
+      fail: (error) => {
+        context.client.push(error);
+        this.#failed = true;
+      },
+    });
   }
 
   *run(): Procedure {
     const context = this.#context;
     yield* settled(context);
     yield* followHidden(context);
-    this.#blockFromStatus();
-    if (this.#block === 'none' && this.#parts.some(({ kind }) => kind.type === 'begin' || isTemporary(kind)))
+    this.#block.followServer();
+    if (this.#block.state === 'none' && this.#parts.some(({ kind }) => kind.type === 'begin' || isTemporary(kind)))
       openTemporarySchema(context, 'simple');
     if (this.#isExclusive) {
       const [part] = this.#parts;
@@ -106,7 +108,7 @@ export class Script {
   /** Answers whether the Query was a CALL or DO that ends transactions, as it may where it stands alone. */
   *#committingCall(): Procedure<boolean> {
     const [part] = this.#parts;
-    if (this.#block !== 'none' || !this.#isSingle || !mayCommit(part.kind)) return false;
+    if (this.#block.state !== 'none' || !this.#isSingle || !mayCommit(part.kind)) return false;
     const call = yield* examineCall(this.#context, 'simple', this.#sql(part));
     if (call === undefined) return false;
     const takesLocks = part.kind.type === 'locking';
@@ -117,7 +119,7 @@ export class Script {
   /** One statement that locks whole tables, and nothing else. In a read-only session PostgreSQL's own error is the answer. */
   get #isExclusive(): boolean {
     return (
-      this.#block === 'none' &&
+      this.#block.state === 'none' &&
       this.#parts.length === 1 &&
       locksTables(this.#parts[0].kind) &&
       !this.#context.link.clientReadOnly
@@ -129,14 +131,14 @@ export class Script {
       this.#last?.release();
       this.#last = undefined;
       yield* this.#part(part);
-      if (this.#failed) break;
+      if (!(yield* this.#cut())) break;
     }
     yield* this.#end();
   }
 
   *#end(): Procedure {
     const context = this.#context;
-    if (this.#block !== 'implicit') {
+    if (this.#block.state !== 'implicit') {
       yield* settleLocks(context, 'simple');
       this.#last?.release();
       return;
@@ -168,28 +170,28 @@ export class Script {
     else if (!isPlain(kind)) reads.control();
     switch (kind.type) {
       case 'begin':
-        if (this.#block === 'none' && needsHome(this.#context, kind)) yield* atHome(this.#context);
+        if (this.#block.state === 'none' && needsHome(this.#context, kind)) yield* atHome(this.#context);
         return yield* this.#begin(kind.readWrite, kind.unchanged);
       case 'commit':
-        return yield* this.#commit(kind.chain, part);
+        return yield* this.#block.commit(kind.chain, () => this.#forwardControl(part));
       case 'rollback':
-        return yield* this.#rollback(kind.chain, part);
+        return yield* this.#block.rollback(kind.chain, () => this.#forwardControl(part));
       case 'ddl':
         return yield* this.#ddl(part);
       case 'job':
         return yield* this.#job(part, kind.job);
       case 'unsupported':
-        return yield* this.#refuse(refused(kind.reason, kind.hint, kind.sqlstate), kind.ends);
+        return yield* this.#block.refuse(refused(kind.reason, kind.hint, kind.sqlstate), kind.ends);
       case 'set-read-only':
         return yield* this.#setReadOnly(kind);
       case 'show-read-only':
-        if (kind.name === 'transaction_read_only' && this.#block !== 'none') return yield* this.#plain(part);
+        if (kind.name === 'transaction_read_only' && this.#block.state !== 'none') return yield* this.#plain(part);
         {
           this.#show(kind.name);
           return;
         }
       case 'savepoint':
-        if (this.#block !== 'explicit') {
+        if (this.#block.state !== 'explicit') {
           this.#ensureBlock();
           this.#fail(onlyInBlock(kind.command));
           return;
@@ -223,7 +225,7 @@ export class Script {
     if (switchesChecks(part.kind)) tellBeforeChange(this.#context, 'simple', this.#sql(part));
     this.#context.mayLock(part.locks, part.onlySets);
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
-    const segment = this.#context.clientSegment({ offset: this.#before(part) });
+    const segment = this.#segment(part);
     if (part.kind.type === 'write') noteOfSession(this.#context, part.kind);
     const instead = part.kind.type === 'write' ? part.kind.instead : undefined;
     segment.instead = instead;
@@ -235,167 +237,83 @@ export class Script {
 
   *#lock(part: Part, statement: LockStatement): Procedure {
     const context = this.#context;
-    const { advisory } = context;
-    // PostgreSQL's own error is the answer.
-    if (context.link.status === 'E') return yield* this.#plain(part);
     this.#ensureBlock();
     context.mayLock(part.locks);
-    const wasDirty = advisory.dirty;
-    const taken = yield* takeLocks(context, statement, askForKeys(context, 'simple', statement));
-    if ('error' in taken) {
-      yield* failTransaction(context, 'simple');
-      context.client.push(taken.error);
-      this.#failed = true;
-      return;
-    }
-    const sql = withoutCalls(context.decode(this.#text, part.start, part.end), statement, taken.denied);
-    advisory.dirty = true;
-    yield* this.#send(context.clientSegment({ offset: this.#before(part) }), context.encode(sql));
-    if (!this.#hasFailed) advisory.dirty = wasDirty || !statement.onlyTakes;
+    yield* this.#block.lock(statement, {
+      forward: () => this.#forward(this.#segment(part), this.#sql(part)),
+      askForKeys: () => askForKeys(context, 'simple', statement),
+      runWithout: (denied) => {
+        const sql = withoutCalls(context.decode(this.#text, part.start, part.end), statement, denied);
+        return this.#send(this.#segment(part), context.encode(sql));
+      },
+    });
   }
 
-  /** What it locks shows when it has run: its client must not hear of it before the cluster agrees. */
   *#locking(part: Part, byOid: boolean): Procedure {
-    const context = this.#context;
-    if (context.link.status === 'E') return yield* this.#plain(part);
+    if (this.#context.link.status === 'E') return yield* this.#plain(part);
     this.#ensureBlock();
-    yield* beginUnforeseen(context);
-    yield* this.#plain(part);
-    if (this.#hasFailed) {
-      context.advisory.dirty = true;
-      return;
-    }
-    const error = yield* claimUnforeseen(context, 'simple', byOid);
-    if (error === undefined) return;
-    this.#last = undefined;
-    if (this.#block === 'explicit') yield* undo(context, error);
-    this.#fail(error);
+    yield* this.#block.locking(byOid, this.#plain(part));
   }
 
-  /** Asked anew after each step: the compiler takes the property for what it was before. */
-  get #hasFailed(): boolean {
-    return this.#failed;
+  #segment(part: Part): ClientSegment {
+    return this.#context.clientSegment({ offset: this.#before(part) });
+  }
+
+  #forward(segment: ClientSegment, sql: Buffer | string): void {
+    segment.closed = true;
+    this.#running = this.#context.link.add(segment, ...queryParts(sql));
+  }
+
+  #forwardControl(part: Part): void {
+    this.#forward(this.#context.clientSegment(), this.#sql(part));
+  }
+
+  *#cut(): Procedure<boolean> {
+    const segment = this.#running;
+    this.#running = undefined;
+    if (segment !== undefined) {
+      yield* withCopyData(this.#context, segment);
+      if (segment.failed !== undefined) this.#failed = true;
+      else this.#last = segment;
+    }
+    return !this.#failed;
   }
 
   *#send(segment: ClientSegment, sql: Buffer | string): Procedure {
-    segment.closed = true;
-    this.#context.link.add(segment, ...queryParts(sql));
-    yield* withCopyData(this.#context, segment);
-    if (segment.failed !== undefined) this.#failed = true;
-    else this.#last = segment;
+    this.#forward(segment, sql);
+    yield* this.#cut();
   }
 
   #ensureBlock(): void {
-    if (this.#block !== 'none') return;
+    if (this.#block.state !== 'none') return;
     this.#context.injectBegin('simple');
-    this.#block = 'implicit';
+    this.#block.state = 'implicit';
   }
 
   *#begin(readWrite: string, unchanged: string): Procedure {
     const segment = this.#context.clientSegment();
-    if (this.#block === 'implicit') segment.suppressed = IN_TRANSACTION;
+    if (this.#block.state === 'implicit') segment.suppressed = IN_TRANSACTION;
     // Inside a block READ WRITE would be an error once a query has run.
-    yield* this.#send(segment, this.#context.link.clientReadOnly || this.#block !== 'none' ? unchanged : readWrite);
-    if (!this.#failed || this.#block === 'none') this.#block = 'explicit';
-  }
-
-  *#commit(chain: boolean, part: Part): Procedure {
-    const context = this.#context;
-    const { doomed, link } = context;
-    if (doomed?.told === false && link.status === 'E') {
-      context.client.push(yield* endDoomed(context, 'simple', doomed.error));
-      this.#failed = true;
-      return;
-    }
-    if (this.#block === 'none' || link.status !== 'T') return yield* this.#natural(part);
-    if (this.#block === 'implicit') {
-      if (chain) {
-        this.#fail(onlyInBlock('COMMIT AND CHAIN'));
-        return;
-      }
-      context.client.push(noticeResponse(NO_TRANSACTION));
-    }
-    const { error, modes } = yield* commitExplicit(context, 'simple', chain);
-    if (error !== undefined) {
-      context.client.push(error);
-      this.#failed = true;
-    } else {
-      if (chain) yield* beginChained(context, 'simple', modes);
-      context.sendComplete('COMMIT');
-    }
-    this.#blockFromStatus();
-  }
-
-  *#rollback(chain: boolean, part: Part): Procedure {
-    const context = this.#context;
-    if (this.#block === 'implicit') {
-      if (chain) {
-        this.#fail(onlyInBlock('ROLLBACK AND CHAIN'));
-        return;
-      }
-      context.client.push(noticeResponse(NO_TRANSACTION));
-      yield* rollBack(context, 'simple');
-      context.sendComplete('ROLLBACK');
-      this.#blockFromStatus();
-    } else {
-      yield* this.#natural(part);
-    }
-  }
-
-  /** Lets the server run transaction control, and looks where that leaves it. */
-  *#natural(part: Part): Procedure {
-    const context = this.#context;
-    const before = context.link.status;
-    yield* this.#send(context.clientSegment(), this.#sql(part));
-    yield* keepModes(context, 'simple', before);
-    context.forgetTransaction();
-    this.#blockFromStatus();
+    yield* this.#send(
+      segment,
+      this.#context.link.clientReadOnly || this.#block.state !== 'none' ? unchanged : readWrite,
+    );
+    if (!this.#failed || this.#block.state === 'none') this.#block.state = 'explicit';
   }
 
   *#ddl(part: Part): Procedure {
-    const context = this.#context;
-    // In a failed transaction PostgreSQL's own error is the answer.
-    if (context.link.status === 'E') return yield* this.#plain(part);
     this.#ensureBlock();
-    context.mayLock(part.locks);
+    this.#context.mayLock(part.locks);
     const sql = this.#sql(part);
-    const error = yield* announceDdl(context, 'simple', context.clientText(sql));
-    if (error !== undefined) {
-      yield* failTransaction(context, 'simple');
-      context.client.push(error);
-      this.#failed = true;
-      return;
-    }
-    const segment = context.clientSegment({ offset: this.#before(part) });
-    yield* this.#send(segment, sql);
-    yield* endDdl(context, 'simple');
+    yield* this.#block.ddl(this.#context.clientText(sql), () => this.#forward(this.#segment(part), sql));
   }
 
   /** In a block, and beside other statements in one Query, PostgreSQL has an error of its own for most of them. */
   *#job(part: Part, job: JobStatement): Procedure {
     const context = this.#context;
-    if (this.#block !== 'none' || this.#parts.length > 1)
+    if (this.#block.state !== 'none' || this.#parts.length > 1)
       return yield* job.inBlocks ? this.#ddl(part) : this.#plain(part);
-    const text = context.clientText(this.#text.subarray(part.start, part.end));
-    const offset = this.#before(part);
-    const error = yield* runJob(context, 'simple', { job, text, offset });
-    if (error === undefined) {
-      context.sendComplete(job.tag);
-      return;
-    }
-    context.client.push(error);
-    this.#failed = true;
-  }
-
-  *#refuse(error: PgError, endsBlock = false): Procedure {
-    this.#context.hooks.count('refused');
-    if (endsBlock) {
-      yield* rollBack(this.#context, 'simple');
-      this.#blockFromStatus();
-    } else {
-      yield* failTransaction(this.#context, 'simple');
-    }
-    this.#fail(error);
+    yield* this.#block.job(job, context.clientText(this.#sql(part)), this.#before(part));
   }
 
   *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Procedure {
@@ -414,11 +332,7 @@ export class Script {
     } else {
       this.#context.sendComplete(kind.tag);
     }
-    link.setReadOnly(kind.value, this.#block !== 'none');
-  }
-
-  #blockFromStatus(): void {
-    this.#block = this.#context.link.status === 'I' ? 'none' : 'explicit';
+    link.setReadOnly(kind.value, this.#block.state !== 'none');
   }
 
   #show(name: string): void {
