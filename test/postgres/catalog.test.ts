@@ -123,6 +123,8 @@ describe.each(servers)('the catalog on $name', ({ bin }) => {
       expect(await identity('t')).toBe('f');
       await announced('ALTER TABLE t REPLICA IDENTITY NOTHING');
       expect(await identity('t')).toBe('d');
+      await announced('ALTER TABLE t REPLICA IDENTITY FULL');
+      expect(await identity('t')).toBe('f');
     });
 
     it('lets tables with generated columns be changed', async () => {
@@ -422,6 +424,24 @@ describe.each(servers)('the catalog on $name', ({ bin }) => {
     const insert = `INSERT INTO loose VALUES (${bytes(30_000)})`;
     expect(await refusal(insert)).toBeUndefined();
     expect(await refusal(insert, `UPDATE loose SET data = data || '\\x00'`)).toEqual(['54000', 'loose', 'data']);
+  });
+
+  it('frees no value of a sequence that is handed out while the node moves to another block', async () => {
+    const [user, watcher] = await Promise.all([1, 2].map(() => server.connect({ database: `d${count}` })));
+    await client.query(`SET session_replication_role = replica; CREATE SEQUENCE s AS smallint;
+      SELECT multimaster.leave_steps('s');
+      INSERT INTO multimaster.sequence_block VALUES ('s', ${NODE}, '{[1,64)}', true), ('s', 1, '{[64,128)}', true);
+      SELECT multimaster.note_run('s', 1), setval('s', 55);
+      ALTER FUNCTION multimaster.extend_values RESET lock_timeout`);
+    await user.query(`BEGIN; SELECT nextval('s')`);
+    const moved = client.query(`SELECT multimaster.extend_values('s', '{1,${NODE}}')`);
+    const waits = async () => (await watcher.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount;
+    await expect.poll(waits, { timeout: 30_000 }).toBe(1);
+    await user.query(`SELECT nextval('s'), nextval('s'); COMMIT`);
+    await moved;
+    const [held] = await column(`SELECT held::text FROM multimaster.sequence_block WHERE node = ${NODE}`);
+    expect(held).toMatch(/^\{\[1,59\),\[128,/);
+    await Promise.all([user.end(), watcher.end()]);
   });
 
   it('takes over what was there, can be repeated, and leaves it as it was', async () => {

@@ -55,6 +55,11 @@ BEGIN
     SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisprimary AND multimaster.is_identity(i.indexrelid)
   ) INTO has_key;
   SELECT EXISTS (SELECT FROM multimaster.identity k WHERE k.relation = fix_identity.relation) INTO ours;
+  -- A table whose NOTHING became DEFAULT has got its present identity from the user.
+  IF has_key AND current IN ('f', 'i') AND ours THEN
+    DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'n';
+    ours := NOT FOUND;
+  END IF;
 
   IF current = 'i' AND NOT (ours AND has_key) AND EXISTS (
     SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisreplident AND multimaster.is_identity(i.indexrelid)

@@ -307,6 +307,9 @@ BEGIN
   THEN
     room := multimaster.free_values(relation, multimaster.block_length(relation, div(now.next - run.first, now.step)));
     IF room IS NULL THEN RETURN NULL; END IF;
+    -- This changes nothing, and waits for those who use the sequence: what they take meanwhile must not be set free.
+    PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, now.start * now.sign));
+    now := multimaster.sequence_now(relation);
     PERFORM multimaster.put_sequence_to(relation, lower(room));
     UPDATE multimaster.sequence_block b
     SET held = b.held - (SELECT range_agg(r * numrange(now.next, NULL)) FROM unnest(b.held) r WHERE r @> run.first)
