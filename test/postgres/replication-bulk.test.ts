@@ -69,6 +69,32 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     await expectSame('child');
   });
 
+  // With all missing parents looked for after each row it would be hours.
+  it('takes children that come before their parents, and that a TRUNCATE removes', { timeout: 90_000 }, async () => {
+    await pair.both(`CREATE TABLE late (id int PRIMARY KEY);
+      CREATE TABLE early (id int PRIMARY KEY REFERENCES late DEFERRABLE INITIALLY DEFERRED)`);
+    const fill = (table: string) => `INSERT INTO ${table} SELECT generate_series(1, 15000)`;
+    await measure('gone', fill('late'), fill('early'), 'SET CONSTRAINTS ALL IMMEDIATE', 'TRUNCATE late, early');
+    await measure('children first', fill('early'), fill('late'));
+    expect(await expectSame('early')).toBe(15_000);
+  });
+
+  it('changes many rows that had no parent before their foreign key was made', async () => {
+    await pair.both(`CREATE TABLE orphan (id int PRIMARY KEY, p int, n int);
+      INSERT INTO orphan SELECT g, g % 200, 0 FROM generate_series(1, 20000) g;
+      ALTER TABLE orphan ADD FOREIGN KEY (p) REFERENCES parent NOT VALID`);
+    await measure('orphans', 'UPDATE orphan SET n = 1');
+    expect(await expectSame('orphan')).toBe(20_000);
+  });
+
+  it('takes rows without a parent from a function that switches the checks off', async () => {
+    await pair.both(`CREATE FUNCTION unchecked() RETURNS void LANGUAGE sql SET session_replication_role = replica
+      AS 'INSERT INTO child VALUES (-1, -1)'`);
+    await measure('unchecked', 'SELECT unchecked()');
+    await pair.both('DROP FUNCTION unchecked');
+    await expectSame('child');
+  });
+
   it('takes back what a savepoint did to a large transaction that was being decoded already', async () => {
     const change = (from: number, text: string) =>
       `INSERT INTO big SELECT g, 0, repeat('${text}', 500) FROM generate_series(${from}, ${from + 39_999}) g`;

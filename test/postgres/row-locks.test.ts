@@ -250,5 +250,16 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     await c.expectSame();
   });
 
+  // With the table read for each row it would be many minutes.
+  it('takes many locked rows without a key along, and no others', async () => {
+    await c.run(`INSERT INTO bare SELECT i, nullif(repeat('"{,', i % 3), '') FROM generate_series(3, 60000) i`);
+    const change = (x: number): Session => [`UPDATE bare SET y = 'b' WHERE x = ${x}`];
+    expect(await race(['SELECT FROM bare WHERE x > 9 FOR SHARE'], change(59_999))).toEqual(['40001']);
+    await c.client(2).query('ROLLBACK');
+    await c.run('CREATE INDEX ON bare (x)');
+    expect(await race(['SELECT FROM bare WHERE x < 99 FOR SHARE'], change(99))).toEqual([]);
+    expect(await race(['SELECT FROM bare WHERE x < 99 FOR SHARE'], change(96))).toEqual(['40001']);
+  });
+
   it('leaves all nodes alike', () => c.expectSame());
 });

@@ -11,7 +11,12 @@ export interface ForeignKeyCheck {
   readonly placed: PlacedForeignKey;
   /** Of what is at the positions of the foreign key. */
   readonly values: readonly (Buffer | null)[];
+  /** False where the row may have had this key before, and no parent then either: its constraint may be NOT VALID. */
+  readonly isNew: boolean;
 }
+
+/** Distinct keys that are remembered before they are checked on the way. */
+const MANY = 10_000;
 
 /** Whether an update gave the foreign key another value: `unknown` where the old row was not sent. */
 type Changed = 'yes' | 'no' | 'unknown';
@@ -57,11 +62,20 @@ function keyOf(placed: PlacedForeignKey, { row, old }: RowChange): (Buffer | nul
  *   DELETE waits: seen as a conflict too.
  * - A child that is committed anywhere was prepared on every member, so its lock was held everywhere. A deletion that
  *   started after that saw the child, in the trigger at its origin. So the parent's side needs no check on replay.
+ * - For the same reason a parent that the origin has checked is missing only where the transaction has lost already, or
+ *   nodes differ. So a missing parent is let pass wherever the origin may not have checked it.
  */
 export class ForeignKeyChecks {
   #checks = new Map<string, ForeignKeyCheck>();
   /** Their keys, as far as the origin has checked them too. */
   #confirmed = new Set<string>();
+  /** Keys whose parents were not there at the last check. */
+  #left = 0;
+
+  /** Twice as many as were left over: where children come before their parents, each row would have all checked again. */
+  get areMany(): boolean {
+    return this.#checks.size > MANY + 2 * this.#left;
+  }
 
   get size(): number {
     return this.#checks.size;
@@ -70,12 +84,12 @@ export class ForeignKeyChecks {
   /** A schema statement has run, which may have dropped or renamed what these are about. `newId`: for the statements of a table that is looked up. */
   async lookAgain(connection: ServerConnection, newId: () => string): Promise<void> {
     const now = new Map<string, Pick<ForeignKeyCheck, 'table' | 'placed'> | undefined>();
-    for (const [key, { table, placed, values }] of this.#checks) {
+    for (const [key, { table, placed, ...rest }] of this.#checks) {
       const { oid } = placed.foreignKey;
       if (!now.has(oid)) now.set(oid, await findAgain(connection, table, oid, newId));
       const found = now.get(oid);
       if (found === undefined) this.#checks.delete(key);
-      else this.#checks.set(key, { ...found, values });
+      else this.#checks.set(key, { ...found, ...rest });
     }
   }
 
@@ -83,6 +97,12 @@ export class ForeignKeyChecks {
   keepOnly(checks: readonly ForeignKeyCheck[]): void {
     const kept = new Set(checks);
     this.#checks = new Map([...this.#checks].filter(([, check]) => kept.has(check)));
+    this.#left = this.#checks.size;
+  }
+
+  /** The rows of these tables are gone, and need no parents. */
+  emptied(tables: readonly string[]): void {
+    for (const [key, { table }] of this.#checks) if (tables.includes(table.name)) this.#checks.delete(key);
   }
 
   /** The origin has checked what is remembered so far. */
@@ -112,7 +132,7 @@ export class ForeignKeyChecks {
       const values = keyOf(placed, change);
       if (values === undefined) continue;
       if (answer === 'unknown' && !late) before.push(table.keyOrParent(placed, change, values));
-      else this.#remember({ table, placed, values });
+      else this.#remember({ table, placed, values, isNew: answer === 'yes' });
     }
     return before;
   }
@@ -122,8 +142,17 @@ export class ForeignKeyChecks {
     // Lengths keep keys apart whose values hold the separator.
     const parts = values.map((value) => (value === null ? 'null' : `${value.length}:${value.toString('latin1')}`));
     const key = `${table.name} ${placed.foreignKey.name} ${parts.join(',')}`;
-    if (!this.#checks.has(key)) this.#checks.set(key, check);
+    if (check.isNew || !this.#checks.has(key)) this.#checks.set(key, check);
   }
+}
+
+const SKIPS_CHECKS = `SELECT FROM pg_catalog.pg_proc p
+  WHERE p.oid >= 16384 AND p.pronamespace IS DISTINCT FROM pg_catalog.to_regnamespace('multimaster')
+    AND pg_catalog.concat(p.prosrc, p.proconfig) ~* 'session_replication_role' LIMIT 1`;
+
+/** Whether some function can switch the checks off and on again, which the origin's session neither sees nor tells. */
+export async function functionsMaySkipChecks(connection: ServerConnection): Promise<boolean> {
+  return (await connection.query(SKIPS_CHECKS)).length > 0;
 }
 
 const TABLE_OF = `SELECT n.nspname, c.relname FROM pg_catalog.pg_constraint k

@@ -1,7 +1,7 @@
 import { statedOrdinal } from '../../catalog/ddl-message.ts';
 import { NOTIFY_PREFIX } from '../../catalog/sql/notifications.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { literal, quote } from '../../runtime/sql-text.ts';
+import { quote } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../wire/connection.ts';
 import { Message, readLogicalMessage, readRelationId, readTruncate, type Relation } from '../pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
@@ -9,9 +9,16 @@ import { BulkChanges, type Together } from './bulk/bulk-changes.ts';
 import { SESSION_PREFIX, type ClientSession } from './client-session.ts';
 import { ExtensionScripts } from './extension-scripts.ts';
 import { FilledViews } from './filled-views.ts';
-import { ForeignKeyChecks, foreignKeyViolation, type ForeignKeyCheck } from './foreign-key-checks.ts';
+import {
+  ForeignKeyChecks,
+  foreignKeyViolation,
+  functionsMaySkipChecks,
+  type ForeignKeyCheck,
+} from './foreign-key-checks.ts';
 import { decodeLocks, LOCKS_RECORD, type Locks, type RowLocks } from '../row-locks/lock-record.ts';
 import type { StatementPipeline } from './pipeline.ts';
+import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES, PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
+import { lockedRelation, lockRows, lockTable } from './replayed-locks.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../transaction-records.ts';
 import { SchemaNames, type SchemaRename } from './schema-names.ts';
 import { ROWS_PREFIX, SentRows } from './sent-rows.ts';
@@ -32,9 +39,6 @@ const UNCHECKED_PREFIX = 'pgmm:unchecked';
 const CHECKED_PREFIX = 'pgmm:checked';
 const CHECK_NAMES = `SELECT multimaster.check_names(pg_catalog.convert_from($1::pg_catalog.bytea, 'UTF8')::pg_catalog.jsonb)`;
 
-/** Distinct foreign keys that are remembered before they are checked on the way. */
-const MAX_CHECKS = 10_000;
-
 const BEGIN: Statement = { key: 'begin', sql: 'BEGIN', parameters: [] };
 const EMIT = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.text)';
 
@@ -43,18 +47,6 @@ const CHECK_DEFERRED = `DO $$ BEGIN
   SET CONSTRAINTS ALL IMMEDIATE;
 EXCEPTION WHEN unique_violation OR exclusion_violation THEN
 END $$`;
-
-/** The session plans for few values at a time, and in the order in which they come; see apply-session.ts. */
-const MANY_VALUES = 'SET LOCAL plan_cache_mode = force_custom_plan';
-const FEW_VALUES = 'SET LOCAL plan_cache_mode = force_generic_plan';
-/** Without nested loops, which the planner takes where statistics call a full table empty. */
-const IN_ANY_ORDER = planning({ hashjoin: true, nestloop: false });
-const IN_ORDER = planning({ hashjoin: false, nestloop: true });
-/** What checks the data of a whole table, as a new foreign key does, is to be planned like anywhere else; rows are found by their key. */
-const PLAN_FREELY = planning({ seqscan: true, hashjoin: true, mergejoin: true });
-const PLAN_BY_KEY = planning({ seqscan: false, hashjoin: false, mergejoin: false });
-
-const GONE = 'undefined_table OR invalid_schema_name OR wrong_object_type';
 
 const UNDEFINED_TABLE = '42P01';
 
@@ -327,7 +319,7 @@ export class TransactionReplay {
   }
 
   #afterRow(): Promise<void> | undefined {
-    if (this.#checks.size > MAX_CHECKS) return this.#checkOnTheWay();
+    if (this.#checks.areMany) return this.#checkOnTheWay();
     return this.#context.pipeline.full ? this.#context.pipeline.room() : undefined;
   }
 
@@ -338,7 +330,6 @@ export class TransactionReplay {
       if (found !== rows) this.doubt ??= `${found} rows instead of ${rows} to change in table ${table.name}`;
     };
     this.#context.client.write(table.name, 'update', () => {
-      // Planned each time: a plan from when the table had a few rows compares every row with every value.
       pipeline.once(MANY_VALUES);
       if (allRows) {
         pipeline.once(IN_ANY_ORDER);
@@ -371,46 +362,33 @@ export class TransactionReplay {
       if (this.#tables.get(id)?.info.isView === true) this.#views.open(tableName(relation));
       names.push(tableName(relation));
     }
+    this.#checks.emptied(names);
     const options = `${restartIdentity ? ' RESTART IDENTITY' : ''}${cascade ? ' CASCADE' : ''}`;
     if (names.length > 0) this.#context.pipeline.once(truncate(names, options));
   }
 
   /**
-   * What the origin had locked without changing it, so that nobody here can have what excludes it. A row that is not here has been
-   * removed by a transaction that the origin has not heard of yet, and that its own replay there will meet; a table that is not
-   * here, or is something else, has been renamed or dropped by this transaction, whose replay holds what that takes. Renaming a
-   * schema takes nothing of its tables, and the origin calls them by the names that others know.
+   * What the origin had locked without changing it, so that nobody here can have what excludes it. Renaming a schema
+   * takes nothing of its tables, and the origin calls them by the names that others know.
    */
   async #lock({ tables, rows }: Locks): Promise<void> {
-    const { pipeline } = this.#context;
-    for (const { schema, table, mode } of tables) {
-      const name = tableName({ schema: this.#schemas.now(schema), name: table });
-      const statement = `LOCK TABLE ONLY ${name} IN ${mode} MODE`;
-      pipeline.once(`DO ${literal(`BEGIN ${statement}; EXCEPTION WHEN ${GONE} THEN NULL; END`)}`);
-    }
-    for (const locked of rows) {
-      const table = await this.#lockedTable(locked);
-      for (const row of locked.rows) {
-        pipeline.prepared(table.lock(row.map(toBuffer), locked.byKey, locked.mode));
-        if (pipeline.full) await pipeline.room();
-      }
-    }
+    const { pipeline, client } = this.#context;
+    client.leave();
+    for (const { schema, table, mode } of tables)
+      pipeline.once(lockTable(tableName({ schema: this.#schemas.now(schema), name: table }), mode));
+    for (const locked of rows) await lockRows(pipeline, await this.#lockedTable(locked), locked);
   }
 
-  async #lockedTable({ schema: before, table, columns, byKey }: RowLocks): Promise<TableStatements> {
+  async #lockedTable(locked: RowLocks): Promise<TableStatements> {
+    const { schema: before, table, columns, byKey } = locked;
     const { cache, connection } = this.#context;
     const schema = this.#schemas.now(before);
     const key = `locks ${JSON.stringify([schema, table, byKey, columns])}`;
     const known = cache.statements.get(key);
     if (known !== undefined) return known;
-    this.#context.client.leave();
     await this.#settled();
     const info = await loadTableInfo(connection, schema, table);
-    const relation: Relation = {
-      ...{ id: 0, schema, name: table, identity: byKey ? 'd' : 'f' },
-      columns: columns.map((name) => ({ name, key: byKey, typeOid: 0 })),
-    };
-    const statements = new TableStatements(relation, info, String(++cache.lookups));
+    const statements = new TableStatements(lockedRelation(schema, locked), info, String(++cache.lookups));
     cache.statements.set(key, statements);
     return statements;
   }
@@ -426,7 +404,8 @@ export class TransactionReplay {
   #onMessage(bytes: Buffer): Promise<void> | undefined {
     const { prefix, content } = readLogicalMessage(bytes);
     if (prefix === GID_PREFIX) return undefined;
-    this.#flushInserts();
+    // A trigger may notify between any two rows, which then would be replayed one by one.
+    if (prefix !== NOTIFY_PREFIX) this.#flushInserts();
     if (prefix === ROWS_PREFIX) {
       this.#sent.message(content);
       return undefined;
@@ -501,7 +480,9 @@ export class TransactionReplay {
     if (this.#careful || this.#large) {
       await this.#settled();
       if (this.doubt !== undefined) return;
-      for (const check of await this.#missingParents()) await this.#refuseIfChildIsLeft(check);
+      const missing = (await this.#missingParents()).filter(({ isNew }) => isNew);
+      if (missing.length > 0 && !(await functionsMaySkipChecks(this.#context.connection)))
+        for (const check of missing) await this.#refuseIfChildIsLeft(check);
     } else {
       for (const { table, placed, values } of this.#checks)
         pipeline.prepared(table.parent(placed, values), this.#onParent);
@@ -553,15 +534,6 @@ export class TransactionReplay {
     if (error !== undefined) throw error;
   }
 }
-
-function planning(methods: Readonly<Record<string, boolean>>): string {
-  const settings = Object.entries(methods).map(
-    ([name, on]) => `pg_catalog.set_config('enable_${name}', '${on}', true)`,
-  );
-  return `SELECT ${settings.join(', ')}`;
-}
-
-const toBuffer = (value: Uint8Array | null) => (value === null ? null : Buffer.from(value));
 
 /** This node's data is not what the origin's was: an operator has to know. */
 export function divergence(what: string): PgError {

@@ -30,6 +30,8 @@ const nameOf = ({ schema, table }: { readonly schema: string; readonly table: st
 const CHUNK = 512 * 1024;
 /** Rows that are looked up by one statement, and that one record names. */
 const ROWS_AT_ONCE = 1000;
+/** Bytes of rows without a key that one record names instead: the other nodes read their whole table for each. */
+const KEYLESS_SIZE = 4 * 1024 * 1024;
 
 const KEPT = (slot: string) => `SELECT restart_lsn FROM pg_catalog.pg_replication_slots WHERE slot_name = '${slot}'`;
 
@@ -118,7 +120,7 @@ export class LockSurvey {
     return new LockSurvey(connection, BigInt(segment ?? 0), slot);
   }
 
-  /** Records for the end of its changes; empty if it locked nothing more. `progress` is called after each piece of the WAL. */
+  /** Records for the end of its changes; empty if it locked nothing more. `progress` is called after each piece of the WAL, and each record. */
   async look(question: LockQuestion, progress: () => void = () => undefined): Promise<Buffer[]> {
     const [found, tables] = await Promise.all([this.#readLocks(question, progress), this.#tables(question)]);
     const records: Buffer[] = [];
@@ -127,8 +129,10 @@ export class LockSurvey {
     for (const file of found.locked()) {
       const target = await this.#describe(file);
       if (target === undefined || covered.has(nameOf(target))) continue;
-      for await (const rows of this.#rows(target, file, found.xids))
+      for await (const rows of this.#rows(target, file, found.xids)) {
         records.push(encodeLocks({ tables: [], rows: [rows] }));
+        progress();
+      }
     }
     return records;
   }
@@ -194,17 +198,26 @@ export class LockSurvey {
    */
   async *#rows(target: LockedTable, { rows }: LockedFile, xids: ReadonlySet<number>): AsyncIterable<RowLocks> {
     for (const [strength, places] of await this.#byStrength(rows, xids)) {
-      for (let at = 0; at < places.length; at += ROWS_AT_ONCE) {
-        const found = await this.#keys(target, places.slice(at, at + ROWS_AT_ONCE));
-        if (found.length > 0) yield { ...target, mode: MODES[strength], rows: found };
+      const found: (Buffer | null)[][] = [];
+      for (let at = 0, size = 0; at < places.length; at += ROWS_AT_ONCE) {
+        for (const row of await this.#keys(target, places.slice(at, at + ROWS_AT_ONCE))) {
+          found.push(row);
+          for (const value of row) size += 8 + (value?.length ?? 0);
+        }
+        if (!target.byKey && size < KEYLESS_SIZE && at + ROWS_AT_ONCE < places.length) continue;
+        size = 0;
+        if (found.length > 0) yield { ...target, mode: MODES[strength], rows: found.splice(0) };
       }
     }
   }
 
   async #byStrength(rows: readonly RowLock[], xids: ReadonlySet<number>): Promise<Map<LockStrength, string[]>> {
     const places = new Map<LockStrength, string[]>();
+    const shared = new Map<number, LockStrength | undefined>();
     for (const { block, offset, lock } of rows) {
-      const strength = 'strength' in lock ? lock.strength : await this.#memberStrength(lock.multixact, xids);
+      if ('multixact' in lock && !shared.has(lock.multixact))
+        shared.set(lock.multixact, await this.#memberStrength(lock.multixact, xids));
+      const strength = 'strength' in lock ? lock.strength : shared.get(lock.multixact);
       if (strength === undefined) continue;
       const list = places.get(strength) ?? [];
       list.push(`"(${block},${offset})"`);

@@ -2,7 +2,7 @@ import { readRowChange, type RowChange, type Tuple } from '../../pgoutput/tuples
 import { CopyText } from '../copy-text.ts';
 import { sameValue, type TableStatements } from '../statements.ts';
 import { ArrayText } from './array-text.ts';
-import { changeByImage, columnInfo } from './many-rows.ts';
+import { changeByImage, columnInfo, indexedColumn } from './many-rows.ts';
 import { MANY, type BulkSink, type Gathering } from './sink.ts';
 
 /** A row that was there before what is gathered here (`old`), and what has become of it. A new row has no old one, a deleted one is nothing now. */
@@ -94,11 +94,10 @@ export class KeylessChanges implements Gathering {
       columns.forEach((i, at) => arrays[written.length + at].value(old[i] ?? null));
       arrays[arrays.length - 1].value(Buffer.from(String(count)));
     }
-    // An index finds no NULLs by a list of values.
-    const indexed = columns.find((i) => {
-      const info = columnInfo(this.table, i);
-      return info?.indexed === true && info.array !== null && fates.every(({ old }) => Buffer.isBuffer(old?.[i]));
-    });
+    const indexed = indexedColumn(
+      this.table,
+      fates.map(({ old = [] }) => old),
+    );
     const sql = changeByImage(this.table, written, indexed);
     const parameters = arrays.map((array) => array.take());
     this.#sink.many(this.table, { key: sql, sql, parameters }, fates.length, true);

@@ -1,4 +1,5 @@
 import { quote } from '../../../runtime/sql-text.ts';
+import type { Tuple } from '../../pgoutput/tuples.ts';
 import type { TableStatements } from '../statements.ts';
 import type { ColumnInfo } from '../table-info.ts';
 
@@ -44,29 +45,58 @@ export function changeByKey(table: TableStatements, written: readonly number[], 
   return `UPDATE ONLY ${table.name} t SET ${set.join(', ')} FROM ${found}`;
 }
 
+const image = (values: readonly string[]): string =>
+  `ROW(${values.join(', ')})::pg_catalog.text COLLATE pg_catalog."C"`;
+
+/** A column by which an index finds all these rows. It finds no NULLs by a list of values. */
+export function indexedColumn(table: TableStatements, rows: readonly Tuple[]): number | undefined {
+  return table.writtenColumns.find((i) => {
+    const info = columnInfo(table, i);
+    return info?.indexed === true && info.array !== null && rows.every((row) => Buffer.isBuffer(row[i]));
+  });
+}
+
+/** The condition for that index. `before`: parameters before the arrays of the rows. */
+function lookup(table: TableStatements, indexed: number | undefined, before: number): string {
+  if (indexed === undefined) return 'true';
+  const { equals, array } = columnInfo(table, indexed) ?? {};
+  const parameter = before + table.writtenColumns.indexOf(indexed) + 1;
+  return `t.${quoted(table, indexed)} ${equals ?? '='} ANY ($${parameter}::${array ?? ''})`;
+}
+
 /**
- * The same for rows without a key: those with these images as text, of equal ones as many as are wanted. The table is read once, or what an index finds by `indexed`, whose
+ * Changes or deletes rows without a key: those with these images as text, of equal ones as many as are wanted. The table is read once, or what an index finds by `indexed`, whose
  * values come first among the parameters of the old rows. Parameters: an array for each written column, for each column of the old rows, and which of equal rows it is.
  */
 export function changeByImage(table: TableStatements, written: readonly number[], indexed: number | undefined): string {
   const columns = table.writtenColumns;
   const arrays = sent(table, written, [...columns.map(() => 'pg_catalog.text[]'), 'pg_catalog.int4[]']);
-  const image = (values: readonly string[]) => `ROW(${values.join(', ')})::pg_catalog.text COLLATE pg_catalog."C"`;
   const old = image(columns.map((_, at) => `s.v${written.length + at + 1}`));
   const here = image(columns.map((i) => `t.${quoted(table, i)}`));
   const last = written.length + columns.length + 1;
-  const lookup =
-    indexed === undefined
-      ? ''
-      : `WHERE t.${quoted(table, indexed)} ${columnInfo(table, indexed)?.equals ?? '='} ANY ($${written.length + columns.indexOf(indexed) + 1}::${columnInfo(table, indexed)?.array ?? ''})`;
   const set = written.map((i, at) => `${quoted(table, i)} = ${value(table, i, at, 'w')}`);
   return `WITH wanted AS MATERIALIZED (
       SELECT s.*, pg_catalog.hashtextextended(s.image, 0) AS hash FROM (SELECT s.*, ${old} AS image FROM ${arrays}) s),
     here AS MATERIALIZED (
       SELECT x.at, x.hash, pg_catalog.row_number() OVER (PARTITION BY x.hash) AS n
-      FROM (SELECT t.ctid AS at, pg_catalog.hashtextextended(${here}, 0) AS hash FROM ONLY ${table.name} t ${lookup} OFFSET 0) x
+      FROM (SELECT t.ctid AS at, pg_catalog.hashtextextended(${here}, 0) AS hash FROM ONLY ${table.name} t
+        WHERE ${lookup(table, indexed, written.length)} OFFSET 0) x
       WHERE x.hash IN (SELECT hash FROM wanted)),
     found AS MATERIALIZED (SELECT w.*, h.at FROM wanted w JOIN here h ON h.hash = w.hash AND h.n = w.v${last})
     ${set.length === 0 ? `DELETE FROM ONLY ${table.name} t USING found w` : `UPDATE ONLY ${table.name} t SET ${set.join(', ')} FROM found w`}
     WHERE t.ctid = w.at AND ${here} = w.image`;
+}
+
+/** Locks all rows with these images, and reads the table once for that. Parameters: an array for each column. */
+export function lockByImage(table: TableStatements, indexed: number | undefined, mode: string): string {
+  const columns = table.writtenColumns;
+  const arrays = sent(
+    table,
+    [],
+    columns.map(() => 'pg_catalog.text[]'),
+  );
+  const wanted = image(columns.map((_, at) => `s.v${at + 1}`));
+  const here = image(columns.map((i) => `t.${quoted(table, i)}`));
+  return `SELECT FROM ONLY ${table.name} t
+    WHERE ${here} IN (SELECT ${wanted} FROM ${arrays}) AND ${lookup(table, indexed, 0)} FOR ${mode} OF t`;
 }

@@ -1,0 +1,46 @@
+import { literal } from '../../runtime/sql-text.ts';
+import type { Relation } from '../pgoutput/messages.ts';
+import type { RowLocks } from '../row-locks/lock-record.ts';
+import { ArrayText } from './bulk/array-text.ts';
+import { indexedColumn, lockByImage } from './bulk/many-rows.ts';
+import { MANY } from './bulk/sink.ts';
+import type { StatementPipeline } from './pipeline.ts';
+import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES } from './planning.ts';
+import type { TableStatements } from './statements.ts';
+
+const GONE = 'undefined_table OR invalid_schema_name OR wrong_object_type';
+
+/** A table that is not here, or is something else, was renamed or dropped by the transaction, which locks it for that. */
+export function lockTable(name: string, mode: string): string {
+  return `DO ${literal(`BEGIN LOCK TABLE ONLY ${name} IN ${mode} MODE; EXCEPTION WHEN ${GONE} THEN NULL; END`)}`;
+}
+
+/** The table of locked rows, as if the origin had described it with the columns that they are found by. */
+export function lockedRelation(schema: string, { table, columns, byKey }: RowLocks): Relation {
+  return {
+    ...{ id: 0, schema, name: table, identity: byKey ? 'd' : 'f' },
+    columns: columns.map((name) => ({ name, key: byKey, typeOid: 0 })),
+  };
+}
+
+/** A row that is not here was removed by a transaction whose own replay will meet the lock at the origin. */
+export async function lockRows(pipeline: StatementPipeline, table: TableStatements, locked: RowLocks): Promise<void> {
+  const { byKey, mode } = locked;
+  const rows = locked.rows.map((row) => row.map((value) => value && Buffer.from(value)));
+  if (byKey || rows.length < MANY || table.writtenColumns.length === 0) {
+    for (const row of rows) {
+      pipeline.prepared(table.lock(row, byKey, mode));
+      if (pipeline.full) await pipeline.room();
+    }
+    return;
+  }
+  const parameters = table.writtenColumns.map((i) => {
+    const array = new ArrayText();
+    for (const row of rows) array.value(row[i]);
+    return array.take();
+  });
+  for (const sql of [MANY_VALUES, IN_ANY_ORDER]) pipeline.once(sql);
+  pipeline.once(lockByImage(table, indexedColumn(table, rows), mode), parameters);
+  for (const sql of [IN_ORDER, FEW_VALUES]) pipeline.once(sql);
+  await pipeline.room();
+}
