@@ -418,7 +418,9 @@ export class Proxy {
   #createListener(log: Logger, registry: VictimRegistry): Listener {
     const { listen, postgres, cluster, session, keepalive } = this.#config;
     const messages = new DdlMessages(cluster.secret);
-    const mailboxes = new Mailboxes((database) => connect(this.#config, database, `${APPLICATION_NAME} mailbox`));
+    const mailboxes = new Mailboxes((database) =>
+      connect(this.#config, this.#databases.nameOf(database), `${APPLICATION_NAME} mailbox`),
+    );
     return createListener({
       listen: { host: listen.host, port: listen.port },
       server: sessionServer({ postgres }, log),
@@ -438,7 +440,7 @@ export class Proxy {
         }),
         sequences: this.#sequences,
         sharedObjects: (database) =>
-          findSharedObjects(() => connect(this.#config, database, `${APPLICATION_NAME} roles`)),
+          findSharedObjects(() => connect(this.#config, this.#databases.nameOf(database), `${APPLICATION_NAME} roles`)),
       },
       locks: {
         position: (database) => this.#replica.database(database)?.received ?? ZERO_LSN,

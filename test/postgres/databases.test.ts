@@ -43,6 +43,13 @@ describe('databases', () => {
     expect((await cluster.refusal(2, 'CREATE DATABASE "größe"'))?.code).toBe('42P04');
   });
 
+  it('take DO blocks that make roles or commit, as the first one does', async () => {
+    await within(1, 'größe', 'DO $$ BEGIN CREATE ROLE inside; GRANT CONNECT ON DATABASE "größe" TO inside; END $$');
+    expect(await cluster.rows(`SELECT to_regrole('inside')`)).toEqual([['inside']]);
+    await within(1, 'größe', 'CREATE TABLE steps (n int)', 'DO $$ BEGIN INSERT INTO steps VALUES (1); COMMIT; END $$');
+    expect(await within(2, 'größe', 'TABLE steps')).toEqual([[1]]);
+  });
+
   it('keep no node from writing while they are created, though its connections to PostgreSQL are ended', async () => {
     const direct = new pg.Client({ connectionString: cluster.cluster.node(2).postgresUri });
     await direct.connect();

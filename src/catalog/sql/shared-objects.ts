@@ -166,7 +166,8 @@ BEGIN
       UNION SELECT x.grantee FROM aclexplode(one.acl) x) p (grantee), multimaster.grantee_name(p.grantee) g (name) WHERE g.name IS NOT NULL;
     PERFORM multimaster.run_on_others(format('GRANT %s ON DATABASE %I TO %s%s', x.privilege_type, one.datname, multimaster.grantee_name(x.grantee),
       CASE WHEN x.is_grantable THEN ' WITH GRANT OPTION' END))
-    FROM aclexplode(one.acl) x;
+    -- Once for all its grantors, in the order of the list.
+    FROM aclexplode(one.acl) WITH ORDINALITY x GROUP BY x.grantee, x.privilege_type, x.is_grantable ORDER BY min(x.ordinality);
   END LOOP;
 END
 $function$;
