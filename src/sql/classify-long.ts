@@ -3,7 +3,7 @@ import { classify } from './classify.ts';
 import type { Statement } from './classify.ts';
 import { countCharacters } from './encodings.ts';
 import type { Charset } from './grammar.ts';
-import { MAYBE, WRITE, changesReads, locksTables } from './kinds.ts';
+import { MAYBE, WRITE, isPlainWrite } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 import { examine } from './lexer.ts';
 import type { NameHashes } from './names.ts';
@@ -127,5 +127,4 @@ const isCertain = ({ kind }: Statement): boolean => kind.type === 'write' && kin
 
 const isPlain = ({ kind, setsReads }: Statement): boolean => !setsReads && isMergeable(kind);
 
-const isMergeable = (kind: StatementKind): boolean =>
-  kind.type === 'write' && !kind.copyIn && !locksTables(kind) && !changesReads(kind);
+const isMergeable = (kind: StatementKind): boolean => isPlainWrite(kind) && !kind.copyIn;

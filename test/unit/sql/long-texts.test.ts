@@ -34,6 +34,13 @@ describe('a long text', () => {
     expect(judge(`${sql}; ROLLBACK`)).toEqual([`ddl: ${sql}`, 'rollback: ROLLBACK']);
   });
 
+  it.each(['NOTIFY a', 'LISTEN a', 'CREATE TEMP TABLE t (a int)'])(
+    'keeps %s apart, as another text runs for it',
+    (sql) => {
+      expect(judge(`DELETE FROM t; ${sql}`)).toEqual(['write: DELETE FROM t', `write: ${sql}`]);
+    },
+  );
+
   it('is refused as a whole where a part of it has a syntax error', () => {
     expect(judge('BEGIN; INSERT INTO t VALUES (1,); COMMIT')).toBeUndefined();
     expect(judge('BEGIN; INSERT INTO t VALUES (1); COMMIT; SELEC 1')).toBeUndefined();
