@@ -19,6 +19,7 @@ export function insteadError(message: Buffer, { own }: Instead, offset: number):
   return editError(
     message,
     (code, value) => {
+      if (code === 'P' && own === undefined) return null;
       if (code === 'W') return own === undefined ? null : clientsPart(value);
       return (code === 'q' || code === 'p') && (own === undefined || isOwn) ? null : undefined;
     },

@@ -8,7 +8,7 @@ import { UNKNOWN, type Prepared } from './statements.ts';
 import { readParse } from '../wire/frontend-fields.ts';
 import type { ParseFields } from '../wire/frontend-fields.ts';
 import { withDenials } from '../sql/advisory.ts';
-import { changesReads, mayCommit } from '../sql/kinds.ts';
+import { changesReads, insteadOf, mayCommit } from '../sql/kinds.ts';
 
 export interface Announced {
   readonly prepared: Prepared;
@@ -44,11 +44,13 @@ function announce(
   { kind, text, locks, query, setsReads }: ParsedText,
 ): Announced {
   const { name, nameEnd, textStart, textEnd } = fields;
+  // The other nodes run what this one does.
+  const kept = kind.type === 'ddl' ? (kind.instead?.sql ?? text) : text;
   const prepared: Prepared = {
     ...{
       name,
       kind,
-      text: kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) ? context.clientText(text ?? '') : undefined,
+      text: kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) ? context.clientText(kept ?? '') : undefined,
     },
     locks,
     asks: asks(bytes, textStart, textEnd),
@@ -74,8 +76,7 @@ function replacementText(context: Context, { kind }: Prepared, text: Buffer | un
     return kind.locks.calls.some(({ effect }) => effect === 'try')
       ? withDenials(text === undefined ? '' : context.decode(text, 0, text.length), kind.locks)
       : undefined;
-  if (kind.type === 'write') return kind.instead?.sql;
   if (kind.type === 'begin') return kind.readWrite;
-  if (kind.type !== 'show-read-only' || kind.name !== 'default_transaction_read_only') return undefined;
+  if (kind.type !== 'show-read-only' || kind.name !== 'default_transaction_read_only') return insteadOf(kind)?.sql;
   return `SELECT '${context.link.clientReadOnly ? 'on' : 'off'}'::pg_catalog.text AS ${kind.name}`;
 }

@@ -1,4 +1,5 @@
 import type { Forgets } from '../sql/kinds.ts';
+import { RULE_COLUMN } from '../sql/notify.ts';
 import {
   isFatal,
   parameterStatus,
@@ -6,6 +7,7 @@ import {
   readErrorFields,
   readParameterStatus,
   readReady,
+  textRow,
 } from '../wire/backend-messages.ts';
 import { Backend } from '../wire/codes.ts';
 import type { TransactionStatus } from '../wire/codes.ts';
@@ -19,6 +21,8 @@ import type { Segment } from './segments.ts';
 import type { Statements } from './statements.ts';
 
 const READ_ONLY_SETTING = 'default_transaction_read_only';
+/** Of the RowDescription that a rule's NOTIFY leaves in the answer to a Query: no other one has to be looked at. */
+const RULE_RESULT_LENGTH = textRow(RULE_COLUMN, '').description.length;
 
 export interface LinkEvents {
   /** What an error of the client's statement becomes: other bytes, the same (undefined), or nothing. Without one: what ends the session. */
@@ -101,7 +105,8 @@ export class ServerLink implements ServerSink {
     return last?.closed === false ? last : undefined;
   }
 
-  wants(type: number): boolean {
+  wants(type: number, length: number): boolean {
+    if (type === Backend.rowDescription && length === RULE_RESULT_LENGTH) return true;
     switch (type) {
       case Backend.error:
       case Backend.ready:
@@ -144,6 +149,9 @@ export class ServerLink implements ServerSink {
         this.toClient.push(filtered);
         return false;
       }
+      case Backend.rowDescription:
+        if (message.length === RULE_RESULT_LENGTH && message.includes(RULE_COLUMN)) return false;
+        return this.queue[0].wants(type) ? this.queue[0].whole(type, message) : this.stream(type);
       default: {
         const segment = this.queue[0];
         if (type === Backend.closeComplete) this.#acknowledgeClose(segment);

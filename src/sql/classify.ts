@@ -6,7 +6,7 @@ import { clusterJob, reindexJob, vacuumJob } from './jobs.ts';
 import { asJob, COPY_IN, LOCAL, MAYBE, OF_SESSION, READ, TRUNCATE, WRITE, mayCall, unsupported } from './kinds.ts';
 import { listenLater, unlistenLater } from './listening.ts';
 import { LARGE_OBJECT_FUNCTIONS } from './names.ts';
-import { notify, notifyingBody } from './notify.ts';
+import { notify, withoutNotify } from './notify.ts';
 import type { Charset } from './grammar.ts';
 import { child, descendants, firstEntry, flag, list, parseBytes, text } from './parser.ts';
 import type { Node, RawStatement } from './parser.ts';
@@ -126,15 +126,15 @@ function classifyStatement(
   const { name, node } = statement;
   const kind = byRule(name, node);
   if (kind === TEMPORARY) return temporaryRelation(textOf(statement, sql, charset)) ?? kind;
+  const instead = withoutNotify(statement, () => textOf(statement, sql, charset));
   if (kind.type === 'ddl' && namesTemporarySchema(node))
-    return temporaryFunction(textOf(statement, sql, charset)) ?? OF_SESSION;
-  const notifying = notifyingBody(statement, () => textOf(statement, sql, charset));
-  if (!mayCall(kind)) return notifying ?? kind;
+    return temporaryFunction(instead?.sql ?? textOf(statement, sql, charset)) ?? OF_SESSION;
+  if (kind.type === 'ddl' && instead !== undefined) return { ...kind, instead };
+  if (!mayCall(kind)) return kind;
   const calling = (hidden === undefined ? undefined : classifyLocks(statement, sql, charset, hidden)) ?? kind;
   if (calling.type !== 'write' && calling.type !== 'locking') return calling;
   const mayCommit = name === 'CallStmt' || (name === 'DoStmt' && mayEndTransactions(textOf(statement, sql, charset)));
-  if (mayCommit) return { ...calling, mayCommit };
-  return calling === kind ? (notifying ?? kind) : calling;
+  return { ...calling, ...(mayCommit && { mayCommit }), ...(instead !== undefined && { instead }) };
 }
 
 function byRule(name: string, node: Node): StatementKind {

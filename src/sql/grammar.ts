@@ -9,6 +9,9 @@ export type Charset = 'utf8' | 'latin1';
 /** The parser could not tell what a text is: neither that it is right, nor that PostgreSQL's grammar refuses it. */
 export class GrammarFailure extends Error {}
 
+/** A fault of the text, such as a quote that does not end, which PostgreSQL's own lexer will find as well. */
+export class LexicalError extends GrammarFailure {}
+
 export interface RawTree {
   readonly stmts?: readonly {
     readonly stmt?: Readonly<Record<string, unknown>>;
@@ -82,7 +85,7 @@ export class Grammar {
       return (JSON.parse(escaped) as { tokens: RawToken[] }).tokens;
     } catch {
       // The answer is the lexer's complaint, such as a quote that does not end: no fault of the instance's.
-      throw new GrammarFailure(`the text cannot be divided into words: ${answer.slice(0, 100)}`);
+      throw new LexicalError(`the text cannot be divided into words: ${answer.slice(0, 100)}`);
     }
   }
 

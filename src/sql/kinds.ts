@@ -70,9 +70,9 @@ export type StatementKind =
   /** Takes advisory locks of the whole cluster, or lets go of them. */
   | { readonly type: 'lock'; readonly locks: LockStatement }
   /** May take such locks of its own accord, which shows when it has run. `byOid`: their keys may be made of the object ids of tables. */
-  | { readonly type: 'locking'; readonly byOid: boolean; readonly mayCommit?: true }
+  | { readonly type: 'locking'; readonly byOid: boolean; readonly mayCommit?: true; readonly instead?: Instead }
   /** Replayed on the other nodes as a statement. */
-  | { readonly type: 'ddl' }
+  | { readonly type: 'ddl'; readonly instead?: Instead }
   /** Takes no transaction: every node runs it for itself, and the client waits for all. */
   | { readonly type: 'job'; readonly job: JobStatement }
   /**
@@ -161,6 +161,8 @@ type Write = Extract<StatementKind, { type: 'write' }>;
 /** It may change rows, and the server is given the client's own text. */
 export const isPlainWrite = (kind: StatementKind): kind is Write =>
   kind.type === 'write' && !locksTables(kind) && kind.instead === undefined && kind.temporary === undefined;
+
+export const insteadOf = (kind: StatementKind): Instead | undefined => ('instead' in kind ? kind.instead : undefined);
 
 export const mayCommit = (kind: StatementKind): boolean => 'mayCommit' in kind;
 

@@ -1,6 +1,6 @@
 import { plainLiteral } from '../runtime/sql-text.ts';
-import { GrammarFailure } from './grammar.ts';
-import type { StatementKind } from './kinds.ts';
+import { LexicalError } from './grammar.ts';
+import type { Instead, StatementKind } from './kinds.ts';
 import { child, descendants, flag, list, parse, scan, text } from './parser.ts';
 import type { Node, RawStatement, Token } from './parser.ts';
 
@@ -8,7 +8,7 @@ import type { Node, RawStatement, Token } from './parser.ts';
 export const BEFORE_STATEMENT: ReadonlySet<string> = new Set([';', 'begin', 'then', 'else', 'loop']);
 
 const MAY_NOTIFY = /\bnotify\b/i;
-const MAX_LENGTH = 256 * 1024;
+const MAY_HOLD_NOTIFY = ['notify', 'execute', 'do', 'create'];
 /** How the text begins that EXECUTE makes a NOTIFY of. */
 const BUILDS_NOTIFY = /^execute\s*(?:(?:format|concat)?\s*\(\s*)?(?:e?'|\$\w*\$)\s*notify\s/i;
 /** Arguments of regexp_replace() for such a text. The channel stays an identifier, and the payload a literal. */
@@ -23,29 +23,74 @@ const BUILT_AS_CALL = [
 const callOf = (node: Node): string =>
   `pg_catalog.pg_notify(${['conditionname', 'payload'].map((key) => plainLiteral(text(node, key))).join(', ')})`;
 
-const asBlock = (body: string, tag: string): StatementKind => ({
+/** Only pg_notify() reaches the other nodes, and lets its transaction be prepared: catalog/sql/notifications.ts. */
+export const notify = (node: Node): StatementKind => ({
   ...{ type: 'write', certain: true, copyIn: false },
-  instead: { sql: `DO ${plainLiteral(body)}`, tag },
+  instead: { sql: `DO ${plainLiteral(`BEGIN PERFORM ${callOf(node)}; END`)}`, tag: 'NOTIFY' },
 });
 
-/** Only pg_notify() reaches the other nodes, and lets its transaction be prepared: catalog/sql/notifications.ts. */
-export const notify = (node: Node): StatementKind => asBlock(`BEGIN PERFORM ${callOf(node)}; END`, 'NOTIFY');
-
-/** What runs in place of a DO block or a CREATE FUNCTION with NOTIFY in its body; undefined for any other statement. */
-export function notifyingBody({ name, node }: RawStatement, written: () => string): StatementKind | undefined {
+/** What runs in place of a DO block, a CREATE FUNCTION or a CREATE RULE with NOTIFY in it; undefined for any other. */
+export function withoutNotify({ name, node }: RawStatement, written: () => string): Instead | undefined {
+  if (name === 'RuleStmt') return ruleWithoutNotify(node, written());
   if (name !== 'DoStmt' && name !== 'CreateFunctionStmt') return undefined;
   const { body = '', language } = bodyIn(node);
   const calling = withNotifyCalls(body, language);
   if (calling === body) return undefined;
-  if (name === 'DoStmt') return language === 'plpgsql' ? asBlock(calling, 'DO') : undefined;
+  if (name === 'DoStmt') return language === 'plpgsql' ? { sql: `DO ${plainLiteral(calling)}`, tag: 'DO' } : undefined;
   const statement = written();
   const constant = scan(statement).find(
     (token, at, all) => token.tokenName === 'SCONST' && wordAt(all, at - 1) === 'as',
   );
   if (constant === undefined) return undefined;
-  const creating = `${statement.slice(0, constant.start)} ${plainLiteral(calling)} ${statement.slice(constant.end)}`;
-  const tag = flag(node, 'is_procedure') ? 'CREATE PROCEDURE' : 'CREATE FUNCTION';
-  return asBlock(`BEGIN EXECUTE ${plainLiteral(creating)}; END`, tag);
+  return {
+    sql: `${statement.slice(0, constant.start)} ${plainLiteral(calling)} ${statement.slice(constant.end)}`,
+    tag: flag(node, 'is_procedure') ? 'CREATE PROCEDURE' : 'CREATE FUNCTION',
+  };
+}
+
+/** The column of the query that a rule has for its NOTIFY, by which the session keeps that empty result from clients. */
+export const RULE_COLUMN = 'pgmm: in the place of NOTIFY';
+
+/** The subquery runs once for a statement, however many rows that has, as a rule's NOTIFY does. It is never null. */
+const asAction = (node: Node): string => `SELECT 1 AS "${RULE_COLUMN}" WHERE (SELECT ${callOf(node)}) IS NULL`;
+
+function ruleWithoutNotify(node: Node, statement: string): Instead | undefined {
+  // PostgreSQL refuses NOTIFY in these, and would take a query.
+  if (!MAY_NOTIFY.test(statement) || 'whereClause' in node || text(node, 'event') === 'CMD_SELECT') return undefined;
+  // WITH and COPY would take such a query for the statement itself, where they refuse a NOTIFY.
+  if (flag(node, 'instead') && list(node, 'actions').length === 1) return undefined;
+  const sql = replaced(statement, notifyActions(scan(statement)), (action) => {
+    const parsed = parse(action)?.at(0);
+    return parsed?.name === 'NotifyStmt' ? asAction(parsed.node) : undefined;
+  });
+  return sql === statement ? undefined : { sql, tag: 'CREATE RULE' };
+}
+
+function* notifyActions(words: readonly Token[]): Iterable<Place> {
+  let first = words.findIndex((_, at) => wordAt(words, at) === 'do' && wordAt(words, at - 1) !== '.') + 1;
+  if (['also', 'instead'].includes(wordAt(words, first))) first++;
+  if (wordAt(words, first) === '(') first++;
+  for (let at = first; at < words.length; at++) {
+    if (wordAt(words, at) !== 'notify' || (at > first && wordAt(words, at - 1) !== ';')) continue;
+    const { start } = words[at];
+    while (![';', ')'].includes(wordAt(words, at + 1))) at++;
+    yield { start, end: words[at].end };
+  }
+}
+
+interface Place {
+  readonly start: number;
+  readonly end: number;
+}
+
+function replaced(source: string, places: Iterable<Place>, change: (part: string) => string | undefined): string {
+  let [result, copied] = ['', 0];
+  for (const { start, end } of places) {
+    const part = source.slice(start, end);
+    result += source.slice(copied, start) + (change(part) ?? part);
+    copied = end;
+  }
+  return result + source.slice(copied);
 }
 
 /** Of DO or CREATE FUNCTION. */
@@ -60,28 +105,22 @@ export function bodyIn(node: Node): { readonly body: string | undefined; readonl
 
 /** A body that does the same on any PostgreSQL, with pg_notify() for each NOTIFY. */
 export function withNotifyCalls(body: string, language: string): string {
-  if (!['plpgsql', 'sql'].includes(language) || body.length > MAX_LENGTH || !MAY_NOTIFY.test(body)) return body;
-  let [calling, copied] = ['', 0];
-  for (const { start, end } of candidates(wordsOf(body), language)) {
-    const call = asCall(body.slice(start, end), language);
-    if (call === undefined) continue;
-    calling += body.slice(copied, start) + call;
-    copied = end;
-  }
-  return calling + body.slice(copied);
+  if (!['plpgsql', 'sql'].includes(language) || !MAY_NOTIFY.test(body)) return body;
+  return replaced(body, candidates(wordsOf(body), language), (statement) => asCall(statement, language));
 }
 
-/** None where a quote does not end, which PostgreSQL has its own error for. */
+/** None of a body that cannot run: PostgreSQL tells the client why. A failure of the scanner itself is thrown. */
 function wordsOf(body: string): Token[] {
   try {
     return scan(body);
   } catch (error) {
-    if (error instanceof GrammarFailure) return [];
+    if (error instanceof LexicalError) return [];
     throw error;
   }
 }
 
 function asCall(statement: string, language: string): string | undefined {
+  if (!MAY_NOTIFY.test(statement)) return undefined;
   if (BUILDS_NOTIFY.test(statement)) {
     const hasClauses = scan(statement).some((token) => /^(?:using|into)$/i.test(token.text));
     return hasClauses
@@ -89,13 +128,14 @@ function asCall(statement: string, language: string): string | undefined {
       : `EXECUTE pg_catalog.regexp_replace(${statement.slice('execute'.length)}, ${BUILT_AS_CALL})`;
   }
   const parsed = parse(statement)?.at(0);
-  if (parsed?.name !== 'NotifyStmt') return undefined;
+  if (parsed === undefined) return undefined;
+  if (parsed.name !== 'NotifyStmt') return withoutNotify(parsed, () => statement)?.sql;
   // Unlike PERFORM, IF leaves FOUND as it is.
   return language === 'sql' ? `SELECT ${callOf(parsed.node)}` : `IF ${callOf(parsed.node)} IS NULL THEN END IF`;
 }
 
-/** The statements that begin with NOTIFY or EXECUTE. `notify boolean;` among declarations is none, nor is a rule's action. */
-function* candidates(words: readonly Token[], language: string): Iterable<{ start: number; end: number }> {
+/** The statements that may be or hold a NOTIFY. `notify boolean;` among declarations is none, nor is a rule's action. */
+function* candidates(words: readonly Token[], language: string): Iterable<Place> {
   let [depth, declares] = [0, false];
   let start: number | undefined;
   for (const [at, token] of words.entries()) {
@@ -103,9 +143,8 @@ function* candidates(words: readonly Token[], language: string): Iterable<{ star
     depth += Number(word === '(') - Number(word === ')');
     if (word === 'declare' && before !== '.') declares = language === 'plpgsql';
     if (word === 'begin' && [';', 'declare'].includes(before)) declares = false;
-    if (depth === 0 && !declares && BEFORE_STATEMENT.has(before) && ['notify', 'execute'].includes(word))
-      start = token.start;
-    if (start === undefined || wordAt(words, at + 1) !== ';') continue;
+    if (depth === 0 && !declares && BEFORE_STATEMENT.has(before) && MAY_HOLD_NOTIFY.includes(word)) start = token.start;
+    if (start === undefined || depth > 0 || wordAt(words, at + 1) !== ';') continue;
     yield { start, end: token.end };
     start = undefined;
   }

@@ -31,7 +31,7 @@ export class ProcedureText {
   readonly #steps: Step[] = [];
 
   constructor(source: string) {
-    this.#text = withNotifyCalls(source, 'plpgsql');
+    this.#text = source.length > MAX_LENGTH ? source : withNotifyCalls(source, 'plpgsql');
     if (!mayEndTransactions(source)) return;
     for (const at of this.#tokens.keys()) {
       const step = at === 0 || BEFORE_STATEMENT.has(this.#word(at - 1)) ? this.#stepAt(at) : undefined;

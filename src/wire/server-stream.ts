@@ -12,8 +12,8 @@ export interface ServerSink {
   whole(type: number, message: Buffer): boolean;
   /** Bytes for the client, in order: a range of what was pushed. */
   forward(bytes: Buffer, start: number, end: number): void;
-  /** Which types are to come as `whole`. Asked once a message. */
-  wants(type: number): boolean;
+  /** Which messages are to come as `whole`; `length` counts all their bytes. Asked once a message. */
+  wants(type: number, length: number): boolean;
 }
 
 /**
@@ -48,7 +48,7 @@ export class ServerStream {
       const end = at + 1 + lengthAt(chunk, at + 1);
       const type = chunk[at];
       if (end < at + HEADER) throw new MalformedMessage(type);
-      if (this.#sink.wants(type)) {
+      if (this.#sink.wants(type, end - at)) {
         if (end > chunk.length) return this.#keep(chunk.subarray(at));
         if (this.#sink.whole(type, chunk.subarray(at, end))) this.#sink.forward(chunk, at, end);
       } else {
@@ -102,7 +102,7 @@ export class ServerStream {
     const length = 1 + lengthAt(head, 1);
     const type = head[0];
     if (length < HEADER) throw new MalformedMessage(type);
-    if (!this.#sink.wants(type)) {
+    if (!this.#sink.wants(type, length)) {
       this.#forget();
       this.#forwarding = this.#sink.stream(type);
       if (this.#forwarding) this.#sink.forward(head, 0, head.length);

@@ -122,6 +122,27 @@ describe.each(servers)('pgmm check on $name', ({ bin }) => {
     expect((await check(configFor(server, '', 'postgres', 'firing'))).get(title)?.status).toBe('ok');
   });
 
+  it('names functions and rules with NOTIFY, and the statements that define them again', async () => {
+    await (await server.connect()).query('CREATE DATABASE notifying');
+    const client = await server.connect({ database: 'notifying' });
+    await client.query(`
+      CREATE TABLE t (notify boolean);
+      CREATE FUNCTION "it's"(int) RETURNS void LANGUAGE plpgsql AS 'BEGIN NOTIFY t; END';
+      CREATE FUNCTION harmless() RETURNS boolean LANGUAGE sql AS 'SELECT notify FROM t';
+      CREATE RULE tell AS ON UPDATE TO t DO ALSO NOTIFY t`);
+    const result = (await check(configFor(server, '', 'postgres', 'notifying'))).get('NOTIFY in notifying');
+    expect([result?.status, result?.found.split(':')[0]]).toEqual(['warning', `"it's"(integer), rule tell of t`]);
+    const definitions: string[] = [];
+    for (const line of result?.cure?.split('\n').slice(1) ?? [])
+      definitions.push(
+        (await client.query<string[]>({ text: line.replace('\\gexec', ''), rowMode: 'array' })).rows[0][0],
+      );
+    expect(definitions).toEqual([
+      expect.stringMatching(/^CREATE OR REPLACE FUNCTION public."it's"/),
+      expect.stringMatching(/^CREATE OR REPLACE RULE tell /),
+    ]);
+  });
+
   it("finds others' prepared transactions", async () => {
     const client = await server.connect();
     await client.query(`BEGIN; CREATE TABLE p (x int); PREPARE TRANSACTION 'it''s mine'`);

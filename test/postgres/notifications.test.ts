@@ -1,5 +1,6 @@
 import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { RULE_COLUMN } from '../../src/sql/notify.ts';
 import { TestCluster } from '../support/cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -120,6 +121,38 @@ describe('notifications', () => {
     await nodes[1].query({ name: 'do', text: `DO $$ BEGIN DELETE FROM told; NOTIFY jobs, 'do'; END $$` });
     await nodes[1].query(`DO $$ BEGIN NOTIFY jobs, 'undone'; ROLLBACK; NOTIFY jobs, 'inner'; COMMIT; END $$`);
     await all([`jobs it's \\`, `Grüße ');\n\\1`, 'jobs ', 'Grüße ', 'jobs do', 'jobs inner']);
+  });
+
+  it('come from rules, with no result of their own, and also where no row is changed', async () => {
+    await nodes[0].query('CREATE TABLE ruled (a int); CREATE TABLE copied (a int)');
+    await nodes[0].query(
+      `CREATE RULE i AS ON INSERT TO ruled DO (NOTIFY jobs, 'insert'; INSERT INTO copied VALUES (new.a))`,
+    );
+    await nodes[0].query({ name: 'rule', text: `CREATE RULE u AS ON UPDATE TO ruled DO ALSO NOTIFY jobs, 'update'` });
+    await nodes[0].query(`DO $$ BEGIN CREATE RULE d AS ON DELETE TO ruled DO NOTIFY "Grüße"; END $$;
+      SET LOCAL synchronous_commit = remote_apply`);
+    expect(await nodes[1].query('INSERT INTO ruled VALUES (1), (2)')).toMatchObject({ rowCount: 2, fields: [] });
+    expect(await nodes[1].query('UPDATE ruled SET a = 0 WHERE a = $1', [3])).toMatchObject({ rowCount: 0, fields: [] });
+    expect((await nodes[1].query('DELETE FROM ruled RETURNING a')).rows).toEqual([{ a: 1 }, { a: 2 }]);
+    const asLong = 'x'.repeat(RULE_COLUMN.length);
+    expect((await nodes[1].query(`SELECT count(*)::int AS ${asLong} FROM copied`)).rows).toEqual([{ [asLong]: 2 }]);
+    await all(['jobs insert', 'jobs update', 'Grüße ']);
+  });
+
+  it.each([
+    ['speaks of a commit', `NOTIFY jobs, '%'; /* commit */`],
+    ['takes an advisory lock', `PERFORM pg_advisory_xact_lock(1); NOTIFY jobs, '%';`],
+    ['holds another one', `DO $i$ BEGIN NOTIFY jobs, '%'; END $i$;`],
+    [
+      'makes and calls a procedure',
+      `CREATE OR REPLACE PROCEDURE p() LANGUAGE sql AS $i$ NOTIFY jobs, '%' $i$; CALL p();`,
+    ],
+  ])('come from a DO block that %s', async (name, body) => {
+    const block = (payload: string): string => `DO $$ BEGIN ${body.replace('%', payload)} END $$`;
+    await nodes[0].query(block('simple'));
+    await nodes[0].query({ name, text: block('extended') });
+    await nodes[0].query(`BEGIN; ${block('in a block')}; COMMIT`);
+    await all(['jobs simple', 'jobs extended', 'jobs in a block']);
   });
 
   it('fail as on one server', async () => {

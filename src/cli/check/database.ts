@@ -2,10 +2,8 @@ import pg from 'pg';
 import { clientConfig } from '../../config/client-config.ts';
 import { findFiringOnReplay, findLoginTriggers } from '../../catalog/firing.ts';
 import type { Config } from '../../config/schema.ts';
-import { literal } from '../../runtime/sql-text.ts';
-import { withNotifyCalls } from '../../sql/notify.ts';
-import { loadParser } from '../../sql/parser.ts';
 import { connectionCure, hbaLine, quoteIdentifier } from './connection.ts';
+import { checkNotify } from './notify.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
 
@@ -53,22 +51,6 @@ async function checkTriggers(config: Config, name: string): Promise<CheckResult[
   } finally {
     await client.end();
   }
-}
-
-/** Functions that no proxy has seen being made. */
-async function checkNotify(client: pg.Client, database: string): Promise<CheckResult[]> {
-  const { rows } = await client.query<{ name: string; body: string; language: string }>(
-    `SELECT p.oid::pg_catalog.regprocedure AS name, p.prosrc AS body, l.lanname AS language
-     FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang WHERE p.prosrc ~* '[[:<:]]notify[[:>:]]'`,
-  );
-  if (rows.length > 0) await loadParser();
-  const names = rows.filter(({ body, language }) => withNotifyCalls(body, language) !== body).map(({ name }) => name);
-  if (names.length === 0) return [];
-  const again = names.map((name) => `SELECT pg_get_functiondef(${literal(name)}::regprocedure) \\gexec`);
-  const found = `${names.join(', ')}: their NOTIFY is refused in a transaction that writes`;
-  return [
-    warning(`functions of ${database}`, found, `Define them again, in psql through a proxy:\n${again.join('\n')}`),
-  ];
 }
 
 /** pg_hba.conf treats a logical replication connection as one to its database. */

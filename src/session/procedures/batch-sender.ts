@@ -1,3 +1,4 @@
+import type { Instead } from '../../sql/kinds.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { SYNC } from '../injected.ts';
@@ -49,8 +50,10 @@ export class BatchSender {
     return this.segment;
   }
 
-  forward(bytes: Buffer, start: number, end: number): void {
-    this.open();
+  /** `instead`: of an Execute between two cuts, whose Parse was given another text. */
+  forward(bytes: Buffer, start: number, end: number, instead?: Instead): void {
+    const segment = this.open();
+    if (instead !== undefined && segment instanceof ClientSegment) segment.instead = instead;
     this.#context.link.toServer.range(bytes, start, end);
   }
 

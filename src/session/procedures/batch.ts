@@ -1,6 +1,6 @@
 import type { JobStatement } from '../../sql/jobs.ts';
-import { isSetting, locksTables, mayCommit, needsTransaction } from '../../sql/kinds.ts';
-import type { Instead, LockStatement, StatementKind } from '../../sql/kinds.ts';
+import { insteadOf, isSetting, locksTables, mayCommit, needsTransaction } from '../../sql/kinds.ts';
+import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
@@ -178,7 +178,7 @@ export class Batch {
     this.#context.mayLock(prepared.locks, isSetting(kind));
     if (prepared.setsReads) this.#context.reads.touch();
     else if (!needsTransaction(kind)) this.#context.reads.control();
-    const forward = (): void => this.#sender.forward(bytes, start, end);
+    const forward = (): void => this.#sender.forward(bytes, start, end, insteadOf(kind));
     switch (kind.type) {
       case 'commit':
         return yield* this.#block.commit(kind.chain, forward);
@@ -376,16 +376,14 @@ export class Batch {
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     if (locksTables(kind)) this.#context.stand();
     noteOfSession(this.#context, kind);
-    if (kind.instead !== undefined) yield* this.#instead(kind.instead, forward);
+    if (kind.instead !== undefined) yield* this.#alone(forward);
     else if (kind.copyIn) yield* this.#copyIn(forward);
     else forward();
   }
 
-  /** Its Parse had another text; what was done by that has a tag of its own. */
-  *#instead(instead: Instead, forward: Forward): Procedure {
+  /** In a segment of its own. */
+  *#alone(forward: Forward): Procedure {
     if (!(yield* this.#sender.cut())) return;
-    const segment = this.#sender.open();
-    if (segment instanceof ClientSegment) segment.instead = instead;
     forward();
     yield* this.#sender.cut();
   }

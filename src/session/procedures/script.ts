@@ -5,6 +5,7 @@ import { countCharacters } from '../../sql/encodings.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
 import {
   changesReads,
+  insteadOf,
   isPlain,
   isSetting,
   locksTables,
@@ -96,8 +97,7 @@ export class Script {
       const [part] = this.#parts;
       const { kind, locks } = part;
       const offset = this.#before(part);
-      const instead = kind.type === 'write' ? kind.instead : undefined;
-      const text = instead === undefined ? this.#sql(part) : context.encode(instead.sql);
+      const [text, instead] = [this.#sqlToRun(part), insteadOf(kind)];
       yield* exclusive(context, { text, instead, offset, isDdl: kind.type === 'ddl', locks });
     } else if (!(yield* this.#committingCall())) {
       yield* this.#each();
@@ -214,6 +214,11 @@ export class Script {
     return this.#text.subarray(start, end);
   }
 
+  #sqlToRun(part: Part): Buffer {
+    const instead = insteadOf(part.kind);
+    return instead === undefined ? this.#sql(part) : this.#context.encode(instead.sql);
+  }
+
   /** The server counts positions from the beginning of what it is given. */
   #before({ before, start }: Part): number {
     return before ?? countCharacters(this.#text, 0, start, this.#context.link.encoding);
@@ -227,9 +232,7 @@ export class Script {
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
     const segment = this.#segment(part);
     if (part.kind.type === 'write') noteOfSession(this.#context, part.kind);
-    const instead = part.kind.type === 'write' ? part.kind.instead : undefined;
-    segment.instead = instead;
-    yield* this.#send(segment, instead?.sql ?? this.#sql(part));
+    yield* this.#send(segment, this.#sqlToRun(part));
     if (part.kind.type !== 'local') return;
     this.#context.statements.forget(part.kind.forgets);
     if (part.kind.forgets.what === 'everything') this.#context.advisory.discarded();
@@ -256,7 +259,9 @@ export class Script {
   }
 
   #segment(part: Part): ClientSegment {
-    return this.#context.clientSegment({ offset: this.#before(part) });
+    const segment = this.#context.clientSegment({ offset: this.#before(part) });
+    segment.instead = insteadOf(part.kind);
+    return segment;
   }
 
   #forward(segment: ClientSegment, sql: Buffer | string): void {
@@ -304,7 +309,7 @@ export class Script {
   *#ddl(part: Part): Procedure {
     this.#ensureBlock();
     this.#context.mayLock(part.locks);
-    const sql = this.#sql(part);
+    const sql = this.#sqlToRun(part);
     yield* this.#block.ddl(this.#context.clientText(sql), () => this.#forward(this.#segment(part), sql));
   }
 

@@ -1,4 +1,5 @@
-import { beforeAll, expect, it } from 'vitest';
+import { beforeAll, expect, it, vi } from 'vitest';
+import { Grammar, GrammarFailure } from '../../../src/sql/grammar.ts';
 import { withNotifyCalls } from '../../../src/sql/notify.ts';
 import { loadParser } from '../../../src/sql/parser.ts';
 
@@ -7,7 +8,8 @@ beforeAll(loadParser);
 it.each([
   'DECLARE a int; notify boolean; BEGIN notify := CASE WHEN a = 1 THEN notify ELSE notify END; END',
   "BEGIN RAISE '; NOTIFY a;'; /* ; NOTIFY a; */ END",
-  'BEGIN CREATE RULE r AS ON INSERT TO t DO (NOTIFY a; NOTIFY b; NOTIFY c); END',
+  'BEGIN CREATE RULE r AS ON INSERT TO t WHERE true DO (NOTIFY a; NOTIFY b; NOTIFY c); END',
+  'BEGIN CREATE RULE r AS ON INSERT TO t DO INSERT INTO u (notify) SELECT notify a FROM v; END',
   "BEGIN EXECUTE 'NOTIFY a, $1' USING 1; END",
   "BEGIN NOTIFY a, 'no end; END",
 ])('leaves %s as it is', (body) => {
@@ -18,4 +20,11 @@ it('changes nothing around a NOTIFY, control characters included', () => {
   expect(withNotifyCalls("SELECT 'ä\x01'; /* \f */ NOTIFY A -- end", 'sql')).toBe(
     "SELECT 'ä\x01'; /* \f */ SELECT pg_catalog.pg_notify('a', '') -- end",
   );
+});
+
+it('does not take a failure of the scanner for a body without NOTIFY', () => {
+  vi.spyOn(Grammar.prototype, 'scan').mockImplementationOnce(() => {
+    throw new GrammarFailure('out of memory');
+  });
+  expect(() => withNotifyCalls('NOTIFY a', 'sql')).toThrow('out of memory');
 });

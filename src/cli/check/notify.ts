@@ -1,0 +1,30 @@
+import type pg from 'pg';
+import { withoutNotify } from '../../sql/notify.ts';
+import { loadParser, parse } from '../../sql/parser.ts';
+import { warning } from './result.ts';
+import type { CheckResult } from './result.ts';
+
+const MAY_NOTIFY = `
+SELECT p.oid::pg_catalog.regprocedure::pg_catalog.text AS name, pg_catalog.pg_get_functiondef(p.oid) AS definition,
+  pg_catalog.format('SELECT pg_get_functiondef(%L::regprocedure)', p.oid::pg_catalog.regprocedure) AS again
+FROM pg_catalog.pg_proc p WHERE p.prosrc ~* '[[:<:]]notify[[:>:]]'
+UNION ALL
+SELECT pg_catalog.format('rule %I of %s', r.rulename, r.ev_class::pg_catalog.regclass), pg_catalog.pg_get_ruledef(r.oid),
+  pg_catalog.format($$SELECT 'CREATE OR REPLACE' || substr(pg_get_ruledef(oid), 7) FROM pg_rewrite $$
+    || 'WHERE rulename = %L AND ev_class = %L::regclass', r.rulename, r.ev_class::pg_catalog.regclass)
+FROM pg_catalog.pg_rewrite r WHERE r.ev_action::pg_catalog.text LIKE '%{NOTIFY%'
+ORDER BY 1`;
+
+/** Functions and rules with a NOTIFY statement that no proxy has seen being made. */
+export async function checkNotify(client: pg.Client, database: string): Promise<CheckResult[]> {
+  const { rows } = await client.query<{ name: string; definition: string; again: string }>(MAY_NOTIFY);
+  if (rows.length > 0) await loadParser();
+  const notifying = rows.filter(({ definition }) => {
+    const statement = parse(definition)?.at(0);
+    return statement !== undefined && withoutNotify(statement, () => definition) !== undefined;
+  });
+  if (notifying.length === 0) return [];
+  const found = `${notifying.map(({ name }) => name).join(', ')}: their NOTIFY is refused in a transaction that writes`;
+  const cure = ['Define them again, in psql through a proxy:', ...notifying.map(({ again }) => `${again} \\gexec`)];
+  return [warning(`NOTIFY in ${database}`, found, cure.join('\n'))];
+}
