@@ -8,6 +8,7 @@ import {
   moveDatabaseJob,
   renameDatabaseJob,
 } from './databases.ts';
+import { alterEventTrigger } from './event-triggers.ts';
 import { createIndexJob, detachJob, dropIndexJob } from './jobs.ts';
 import { asJob, DDL, LOCAL, TRUNCATE, unsupported, WRITE } from './kinds.ts';
 import { dropOfOwn } from './own-objects.ts';
@@ -18,10 +19,6 @@ import type { Node } from './parser.ts';
 export const TEMPORARY = unsupported(
   'temporary objects are not supported in a coordinated database',
   'A transaction that touches a temporary object cannot be prepared. Use a permanent table, or a WITH query.',
-);
-const ALWAYS_TRIGGER = unsupported(
-  'event triggers that fire on replay are not supported',
-  'What they do would be done once more on every other node. Use ALTER EVENT TRIGGER … ENABLE.',
 );
 const LOGIN_TRIGGER = unsupported(
   'event triggers on login are not supported',
@@ -130,7 +127,7 @@ export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   /** Each server has a configuration of its own, as it has a machine of its own. */
   AlterSystemStmt: LOCAL,
   CreateEventTrigStmt: (node) => (text(node, 'eventname') === 'login' ? LOGIN_TRIGGER : DDL),
-  AlterEventTrigStmt: (node) => (/[AR]/.test(text(node, 'tgenabled')) ? ALWAYS_TRIGGER : DDL),
+  AlterEventTrigStmt: alterEventTrigger,
   CreatePublicationStmt: DDL,
   AlterPublicationStmt: DDL,
   CreateSubscriptionStmt: (node) => (isOff(node, 'connect') ? DDL : SUBSCRIPTION),

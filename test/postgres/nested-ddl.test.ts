@@ -144,6 +144,44 @@ describe('schema statements inside others', () => {
     await c.expectSame();
   });
 
+  const eventTriggers = (): Promise<string[]> =>
+    rows(`SELECT evtname, evtenabled FROM pg_event_trigger WHERE evtname !~ 'multimaster' ORDER BY 1`);
+
+  it('from event triggers that are ENABLE ALWAYS, once, and from none that is ENABLE REPLICA', async () => {
+    await c.each(
+      'CREATE TABLE fired (tag text, chance float8 DEFAULT random())',
+      `CREATE FUNCTION fire() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO fired VALUES (tg_tag); END'`,
+      'CREATE EVENT TRIGGER "Always" ON ddl_command_end EXECUTE FUNCTION fire()',
+      'CREATE EVENT TRIGGER replica ON ddl_command_end EXECUTE FUNCTION fire()',
+    );
+    for (const query of [
+      { text: 'ALTER EVENT TRIGGER "Always" ENABLE ALWAYS' },
+      { text: 'ALTER EVENT TRIGGER replica ENABLE REPLICA', name: 'prepared' },
+    ])
+      expect((await c.client(1).query(query)).command).toBe('ALTER');
+    await c.on(2, 'CREATE TABLE fires (a int)');
+    await c.on(3, 'SET LOCAL session_replication_role = replica', 'DROP TABLE fires');
+    expect(await rows('SELECT tag FROM fired ORDER BY 1')).toEqual(['CREATE TABLE', 'DROP TABLE']);
+    expect(await eventTriggers()).toEqual(['Always|O', 'replica|D']);
+    await c.expectSame();
+    await c.run('DROP FUNCTION fire() CASCADE');
+  });
+
+  it('about event triggers themselves, but for those of the proxy', async () => {
+    const create = (name: string): string =>
+      `CREATE EVENT TRIGGER ${name} ON sql_drop WHEN TAG IN ('DROP TABLE', 'DROP VIEW') EXECUTE FUNCTION idle();`;
+    await c.run(block(`CREATE FUNCTION idle() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'; ${create('a')}`));
+    await c.run(block(`${create('b')} ALTER EVENT TRIGGER a ENABLE REPLICA; ALTER EVENT TRIGGER b ENABLE ALWAYS;`));
+    expect(await eventTriggers()).toEqual(['a|D', 'b|O']);
+    await c.run(create('passing'), block('DROP EVENT TRIGGER passing, a; ALTER EVENT TRIGGER b RENAME TO c;'));
+    expect(await eventTriggers()).toEqual(['c|O']);
+    await c.expectSame();
+    await c.run(block('DROP EVENT TRIGGER c;'));
+    expect(await eventTriggers()).toEqual([]);
+    const disable = 'ALTER EVENT TRIGGER multimaster_60_end DISABLE;';
+    for (const sql of [disable, block(disable)]) expect((await c.refusal(1, sql))?.code).toBe('42501');
+  });
+
   it('but nobody can make up one that others would run', async () => {
     await c.run('CREATE ROLE thief LOGIN');
     for (const attempt of [

@@ -1,6 +1,4 @@
-import { EVENT_TRIGGERS } from './triggers.ts';
-
-const OURS = EVENT_TRIGGERS.map(({ name }) => `'${name}'`).join(', ');
+import { TRIGGER_NAMES } from './triggers.ts';
 
 /**
  * What fires where another node's transaction is replayed (ENABLE ALWAYS and ENABLE REPLICA), and the statement that makes it fire on the origin
@@ -21,7 +19,7 @@ FROM pg_catalog.pg_rewrite r JOIN pg_catalog.pg_class c ON c.oid = r.ev_class
 WHERE r.ev_enabled IN ('A', 'R') AND c.relpersistence <> 't'
 UNION ALL
 SELECT pg_catalog.format('event trigger %I', e.evtname), pg_catalog.format('ALTER EVENT TRIGGER %I ENABLE', e.evtname)
-FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled IN ('A', 'R') AND e.evtname NOT IN (${OURS})
+FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled IN ('A', 'R') AND e.evtname NOT IN (${TRIGGER_NAMES})
 ORDER BY 1`;
 
 /**

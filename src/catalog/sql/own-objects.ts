@@ -1,6 +1,4 @@
-import { EVENT_TRIGGERS } from './triggers.ts';
-
-const TRIGGER_NAMES = EVENT_TRIGGERS.map(({ name }) => `'${name}'`).join(', ');
+import { TRIGGER_NAMES } from './triggers.ts';
 
 /** What PostgreSQL itself keeps as one and leaves out of dumps: an extension that every database has. */
 const EXTENSION = `(SELECT x.oid FROM pg_catalog.pg_extension x WHERE x.extname = 'plpgsql')`;

@@ -24,6 +24,7 @@ CREATE OR REPLACE FUNCTION multimaster.shared_objects() RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT jsonb_build_object(
     'roles', (SELECT jsonb_object_agg(a.oid, a.rolname) FROM pg_authid a),
+    'event triggers', (SELECT coalesce(jsonb_object_agg(e.oid, e.evtname), '{}') FROM pg_event_trigger e),
     'members', (SELECT coalesce(jsonb_agg(jsonb_build_array(m.roleid, m.member, m.grantor)), '[]') FROM pg_auth_members m),
     'settings', (SELECT coalesce(jsonb_agg(jsonb_build_array(s.setdatabase, s.setrole)), '[]') FROM pg_db_role_setting s),
     'comments', (SELECT coalesce(jsonb_agg(jsonb_build_array(d.classoid, d.objoid)), '[]') FROM pg_shdescription d),
@@ -200,6 +201,7 @@ BEGIN
       USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and the like as statements of their own.';
   END IF;
   PERFORM multimaster.tell_roles(known), multimaster.tell_members(known), multimaster.tell_settings(known), multimaster.tell_comments(known);
+  PERFORM multimaster.tell_event_triggers(known);
   IF known IS NOT NULL THEN PERFORM multimaster.tell_database_privileges(known); END IF;
 END
 $function$;

@@ -23,3 +23,6 @@ export const EVENT_TRIGGERS: readonly EventTrigger[] = [
   { name: 'multimaster_50_check', event: 'ddl_command_end', calls: 'on_ddl_check', always: false },
   { name: 'multimaster_60_end', event: 'ddl_command_end', calls: 'on_ddl_end', always: true },
 ];
+
+/** As a list in SQL. */
+export const TRIGGER_NAMES = EVENT_TRIGGERS.map(({ name }) => `'${name}'`).join(', ');

@@ -15,9 +15,9 @@ const LARGE_OBJECT_ROWS = TOTAL(...LARGE_OBJECTS);
 
 /**
  * pg_authid, pg_auth_members, pg_db_role_setting, pg_database, pg_tablespace, pg_parameter_acl, pg_shdescription, pg_shseclabel: system oids never
- * change.
+ * change. And pg_event_trigger, which is each database's own, but as little seen.
  */
-const SHARED = [1260, 1261, 2964, 1262, 1213, 6243, 2396, 3592];
+const SHARED = [1260, 1261, 2964, 1262, 1213, 6243, 2396, 3592, 3466];
 const SHARED_ROWS = TOTAL(...SHARED);
 
 /** Above 0 where the functions below may find something; the first is 0 in most transactions, and asks less. */
@@ -72,7 +72,7 @@ BEGIN
       SELECT xmin FROM pg_database UNION ALL SELECT xmin FROM pg_tablespace UNION ALL SELECT xmin FROM pg_parameter_acl
       UNION ALL SELECT xmin FROM pg_shseclabel
     ) r (maker) WHERE ${madeByOwn('r.maker')}
-  );
+  ) OR multimaster.changed_event_triggers(own) IS NOT NULL;
 END
 $function$;
 
@@ -99,7 +99,7 @@ $function$;
 
 /** After PRIVILEGES_SQL: every session that commits asks. */
 export const UNSEEN_CHANGES_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.tell_large_objects(), multimaster.shared_rows(),
+GRANT EXECUTE ON FUNCTION multimaster.tell_large_objects(), multimaster.shared_rows(), multimaster.changed_event_triggers(bigint),
   multimaster.changed_shared_objects(bigint), multimaster.unseen_change(bigint), multimaster.switch_triggers(text),
   multimaster.refuse_long_rows(bigint, bigint), multimaster.refuse_locked_types() TO PUBLIC;
 `;

@@ -144,7 +144,6 @@ const REFUSED = [
   'alter subscription s enable',
   'alter subscription s refresh publication',
   'create event trigger e on login execute function f()',
-  'alter event trigger e enable always',
   "prepare transaction 'x'",
   "commit prepared 'x'",
   "rollback prepared 'x'",

@@ -1,0 +1,78 @@
+import { keptAsNotice } from '../../sql/event-triggers.ts';
+import { madeByOwn } from './own-rows.ts';
+import { TRIGGER_NAMES } from './triggers.ts';
+
+/** Event trigger `e` comes and goes with an extension, whose script runs on every node. */
+const IS_MEMBER = `EXISTS (
+  SELECT FROM pg_depend m WHERE m.classid = 'pg_event_trigger'::regclass AND m.objid = e.oid AND m.deptype = 'e')`;
+
+/**
+ * Run by the other nodes; the arguments of format() are the names that the origin has, and those that it has given up.
+ * A name that came and went within the transaction only they still know.
+ */
+const DROP_GONE = `
+DECLARE
+  own bigint := pg_current_xact_id()::text::bigint;
+  gone name;
+BEGIN
+  FOR gone IN
+    SELECT e.evtname FROM pg_event_trigger e
+    WHERE e.evtname <> ALL (%L::name[]) AND (e.evtname = ANY (%L::name[]) OR ${madeByOwn('e.xmin')}) AND NOT ${IS_MEMBER}
+  LOOP
+    EXECUTE 'DROP EVENT TRIGGER ' || quote_ident(gone);
+  END LOOP;
+END`;
+
+/**
+ * Statements about event triggers fire none. Where a function or a DO block runs them, the other nodes are told what
+ * has come of it, together with roles: see shared-objects.ts, also for `known`.
+ */
+export const USER_EVENT_TRIGGERS_SQL = `
+-- Those that the transaction has made, changed or dropped. DROP leaves a lock on what is gone.
+CREATE OR REPLACE FUNCTION multimaster.changed_event_triggers(own bigint) RETURNS oid[]
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT array_agg(c.oid) FROM (
+    SELECT e.oid FROM pg_event_trigger e WHERE ${madeByOwn('e.xmin')}
+    UNION SELECT l.objid FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_event_trigger'::regclass
+      AND l.mode = 'AccessExclusiveLock'
+  ) c
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_event_triggers(known jsonb) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  changed oid[] := multimaster.changed_event_triggers(pg_current_xact_id_if_assigned()::text::bigint);
+  former name[] := ARRAY(SELECT k.value FROM jsonb_each_text(known -> 'event triggers') k WHERE k.key::oid = ANY (changed));
+  one record;
+BEGIN
+  IF changed IS NULL THEN RETURN; END IF;
+  IF former && ARRAY[${TRIGGER_NAMES}]::name[] THEN PERFORM multimaster.refuse_own('ALTER EVENT TRIGGER'); END IF;
+  PERFORM multimaster.run_on_others(format('DO %L',
+    format($gone$${DROP_GONE}$gone$, ARRAY(SELECT e.evtname FROM pg_event_trigger e), former)));
+  FOR one IN
+    SELECT e.*, ${IS_MEMBER} AS is_member, CASE WHEN e.evtenabled IN ('O', 'A') THEN 'ENABLE' ELSE 'DISABLE' END AS clause
+    FROM pg_event_trigger e WHERE e.oid = ANY (changed) ORDER BY e.oid
+  LOOP
+    IF one.evtname IN (${TRIGGER_NAMES}) THEN PERFORM multimaster.refuse_own('ALTER EVENT TRIGGER'); END IF;
+    IF one.evtevent = 'login' AND one.clause = 'ENABLE' THEN
+      RAISE EXCEPTION 'event triggers on login are not supported' USING ERRCODE = 'feature_not_supported',
+        HINT = 'What they write at a connection to one node would reach no other.';
+    END IF;
+    IF one.evtenabled IN ('A', 'R') THEN
+      EXECUTE format('ALTER EVENT TRIGGER %I %s', one.evtname, one.clause);
+      ${keptAsNotice('one.evtname', 'one.clause')};
+    END IF;
+    IF NOT one.is_member THEN
+      PERFORM multimaster.run_on_others(format('DROP EVENT TRIGGER IF EXISTS %1$I; '
+        'CREATE EVENT TRIGGER %1$I ON %2$I %3$s EXECUTE FUNCTION %4$s; COMMENT ON EVENT TRIGGER %1$I IS %5$L',
+        one.evtname, one.evtevent,
+        (SELECT 'WHEN TAG IN (' || string_agg(quote_literal(t), ', ') || ')' FROM unnest(one.evttags) t),
+        one.evtfoid::regprocedure, obj_description(one.oid, 'pg_event_trigger')));
+    END IF;
+    PERFORM multimaster.run_on_others(format('ALTER EVENT TRIGGER %1$I %2$s; ALTER EVENT TRIGGER %1$I OWNER TO %3$I',
+      one.evtname, one.clause, pg_get_userbyid(one.evtowner)));
+  END LOOP;
+END
+$function$;
+`;
