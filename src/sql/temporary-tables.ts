@@ -1,4 +1,4 @@
-import { plainLiteral } from '../runtime/sql-text.ts';
+import { plainLiteral, quote } from '../runtime/sql-text.ts';
 import { OF_SESSION, WRITE } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 import { child, firstEntry, flag, list, parse, text, tokens } from './parser.ts';
@@ -21,7 +21,14 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
       const { relation, rest } = named(child(node, 'relation'), source);
       const clause = text(node, 'oncommit');
       const at = rest.tokens.findLastIndex((_, i) => rest.is(i, 'on') && rest.is(i + 1, 'commit'));
-      return table(relation, flag(node, 'if_not_exists'), withoutClause(rest, clause, at), clause, 'CREATE TABLE');
+      const made = table(
+        relation,
+        flag(node, 'if_not_exists'),
+        withoutClause(rest, clause, at),
+        clause,
+        'CREATE TABLE',
+      );
+      return 'inhRelations' in node ? asHeir(made, node, rest) : made;
     }
     case 'CreateTableAsStmt': {
       const into = child(node, 'into');
@@ -55,6 +62,20 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
     default:
       return undefined;
   }
+}
+
+/** Only PostgreSQL's own kind of temporary table keeps its rows from other sessions that read a permanent parent. */
+function asHeir(made: StatementKind, node: Node, rest: Source): StatementKind {
+  if (made.type !== 'write' || made.instead === undefined) return made;
+  const parents = list(node, 'inhRelations').map((wrapped) => {
+    const names = ['schemaname', 'relname'].map((key) => text(child(wrapped, 'RangeVar'), key));
+    return `pg_catalog.to_regclass(${plainLiteral(names.filter(Boolean).map(quote).join('.'))})`;
+  });
+  const name = quote(text(child(node, 'relation'), 'relname'));
+  const create = `CREATE TEMPORARY TABLE ${flag(node, 'if_not_exists') ? 'IF NOT EXISTS ' : ''}${name} ${rest.between(0)}`;
+  const body = `BEGIN IF multimaster.has_other_kind(ARRAY[${parents.join(', ')}])
+    THEN EXECUTE ${plainLiteral(create)}; ELSE ${made.instead.sql}; END IF; END`;
+  return { ...made, instead: { ...made.instead, sql: `DO ${plainLiteral(body)}` } };
 }
 
 /** Words of the client's, and the characters before them. */

@@ -63,6 +63,34 @@ describe('temporary tables', () => {
     await waitFor('nothing is left of them', async () => (await cluster.rows(left)).length === 0);
   });
 
+  it('inherit from permanent ones, unseen by other sessions, but have no permanent heirs', async () => {
+    const { run, client } = await session();
+    await run('CREATE TABLE ancestor (a int)');
+    await run('CREATE TEMP TABLE descendant () INHERITS (ancestor)');
+    await run('INSERT INTO descendant VALUES (1)');
+    await run('INSERT INTO ancestor SELECT a + 1 FROM ancestor');
+    await run('UPDATE ancestor SET a = a * 10');
+    await run('ALTER TABLE ancestor ADD chance float8 DEFAULT random()');
+    expect(await run('SELECT a FROM ancestor ORDER BY a')).toEqual([10, 20]);
+    await cluster.expectSame();
+    expect(await cluster.rows('SELECT a FROM ancestor')).toEqual([['20']]);
+    await run('CREATE TEMP TABLE ancestor (b text)');
+    await expect(run('CREATE TABLE misled () INHERITS (ancestor)')).rejects.toMatchObject({ code: '42809' });
+    await run('DROP TABLE public.ancestor CASCADE');
+    await client.end();
+  });
+
+  it('are emptied at COMMIT together where they refer to each other, and without their heirs', async () => {
+    const { run, client } = await session();
+    await run('CREATE TEMP TABLE head (a int PRIMARY KEY) ON COMMIT DELETE ROWS');
+    await run('CREATE TEMP TABLE line (a int REFERENCES head) ON COMMIT DELETE ROWS');
+    await run('CREATE TEMP TABLE lasting () INHERITS (head)');
+    await client.query('INSERT INTO head VALUES (1); INSERT INTO line VALUES (1); INSERT INTO lasting VALUES (2)');
+    expect(await run('TABLE head UNION ALL TABLE line')).toEqual([2]);
+    await expect(run('CREATE TEMP TABLE orphan (a int REFERENCES head)')).rejects.toThrow('unsupported ON COMMIT');
+    await client.end();
+  });
+
   it('are dropped at COMMIT with their heirs, and the others emptied', async () => {
     const { run, client } = await session();
     await run('BEGIN');
@@ -113,7 +141,6 @@ describe('temporary tables', () => {
       [5],
     ]);
     expect([await run('TABLE alike'), await run('TABLE placed')]).toEqual([[], []]);
-    await expect(run('CREATE TEMP TABLE heir () INHERITS (kept)')).rejects.toMatchObject({ code: '0A000' });
     await expect(run('CREATE TEMP TABLE public.wrong (a int)')).rejects.toMatchObject({ code: '42P16' });
     await run('CREATE TEMP TABLE divided (a int) PARTITION BY LIST (a)');
     await run('CREATE TEMP TABLE divided_1 PARTITION OF divided FOR VALUES IN (1)');

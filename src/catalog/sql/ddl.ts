@@ -325,6 +325,9 @@ BEGIN
       PERFORM multimaster.align_sequence(touched.relation);
     ELSE
       IF touched.relkind = 'r' THEN
+        IF current_setting('multimaster.has_temporary', true) = 'on' THEN
+          PERFORM multimaster.refuse_temporary_parent(touched.relation);
+        END IF;
         PERFORM multimaster.fix_unreadable(touched.relation);
         PERFORM multimaster.fix_identity(touched.relation), multimaster.fix_deferrable(touched.relation);
       END IF;

@@ -68,6 +68,25 @@ BEGIN
 END
 $function$;
 
+-- Whether one of the tables is permanent, or of PostgreSQL's own temporary kind.
+CREATE OR REPLACE FUNCTION multimaster.has_other_kind(tables regclass[]) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (
+    SELECT FROM pg_class c WHERE c.oid = ANY (tables::oid[]) AND (c.relnamespace <> pg_my_temp_schema() OR c.relpersistence = 't'))
+$function$;
+
+-- The other nodes would find no parent of that name, or another one.
+CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_parent(relation oid) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  parent name;
+BEGIN
+  SELECT p.relname INTO parent FROM pg_inherits i JOIN pg_class p ON p.oid = i.inhparent
+  WHERE i.inhrelid = relation AND p.relnamespace = pg_my_temp_schema();
+  IF FOUND THEN RAISE EXCEPTION 'cannot inherit from temporary relation "%"', parent USING ERRCODE = 'wrong_object_type'; END IF;
+END
+$function$;
+
 -- A view of temporary tables is temporary, whatever it was made as.
 CREATE OR REPLACE FUNCTION multimaster.place_view(made oid) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -219,14 +238,26 @@ CREATE OR REPLACE FUNCTION multimaster.end_temporary_tables() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
 DECLARE
   ended regclass;
+  emptied regclass[];
+  reference record;
 BEGIN
   FOR ended IN SELECT t FROM multimaster.temporary_tables('multimaster.drop_at_commit') t LOOP
     -- It may have gone with one before.
     IF pg_table_is_visible(ended) IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP TABLE %s CASCADE', ended)); END IF;
   END LOOP;
-  FOR ended IN SELECT t FROM multimaster.temporary_tables('multimaster.empty_at_commit') t WHERE pg_relation_size(t) > 0 LOOP
-    PERFORM multimaster.execute_quietly(format('TRUNCATE %s', ended));
-  END LOOP;
+  emptied := ARRAY(SELECT multimaster.temporary_tables('multimaster.empty_at_commit'));
+  -- By the triggers of foreign keys, as pg_constraint has no index on what they refer to.
+  SELECT c.relname AS child, p.relname AS parent INTO reference
+  FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint AND k.confrelid = t.tgrelid
+    JOIN pg_class c ON c.oid = k.conrelid JOIN pg_class p ON p.oid = k.confrelid
+  WHERE t.tgrelid = ANY (emptied::oid[]) AND k.conrelid <> ALL (emptied::oid[]);
+  IF FOUND THEN
+    RAISE EXCEPTION 'unsupported ON COMMIT and foreign key combination' USING ERRCODE = 'feature_not_supported',
+      DETAIL = format('Table "%s" references "%s", but they do not have the same ON COMMIT setting.', reference.child, reference.parent);
+  END IF;
+  -- CASCADE reaches only tables that are to be emptied too. Heirs have a clause of their own.
+  PERFORM multimaster.execute_quietly(format('TRUNCATE %s CASCADE', string_agg('ONLY ' || t::text, ', ')))
+  FROM unnest(emptied) t WHERE pg_relation_size(t) > 0 HAVING count(*) > 0;
 END
 $function$;
 
@@ -241,6 +272,7 @@ $function$;
 /** Behind those of everything else. */
 export const TEMPORARY_TABLES_PRIVILEGES_SQL = `
 GRANT EXECUTE ON FUNCTION multimaster.open_temporary_schema(), multimaster.enter_temporary_schema(), multimaster.leave_temporary_schema(),
+  multimaster.has_other_kind(regclass[]),
   multimaster.create_temporary_table(text, text, text, text, text), multimaster.create_temporary_sequence(text, text, text),
   multimaster.create_temporary_view(text, text, text, text), multimaster.has_own_temporary(), multimaster.has_temporary_parent(), multimaster.open_view_workshop(text, boolean),
   multimaster.close_view_workshop(text), multimaster.refuse_mixed(oid), multimaster.end_temporary_tables(), multimaster.changes_only_temporary() TO PUBLIC;
