@@ -95,7 +95,10 @@ export class JobCenter implements ClusterJobs {
   readonly #options: JobCenterOptions;
   readonly #queues = new Map<string, JobQueue>();
   readonly #writers = new Map<string, CoordinatedWriter>();
-  readonly #waiting = new Map<string, { readonly database: string; readonly wait: Waiting; isOrdered: boolean }>();
+  readonly #waiting = new Map<
+    string,
+    { readonly database: string; readonly orderedIn: string; readonly wait: Waiting; isOrdered: boolean }
+  >();
   readonly #known = new Map<string, readonly Job[]>();
 
   constructor(options: JobCenterOptions) {
@@ -123,7 +126,7 @@ export class JobCenter implements ClusterJobs {
     const id = this.#options.commits.allocate(this.#placeOf(queue));
     const wait = new Waiting(wake, () => void this.#cancel(queue, id, job));
     if (this.#options.version() < SINCE) wait.finish(TOO_EARLY);
-    else void this.#order(id, queue, { ...as, ...this.#prepare(database, id, job, wait) }, wait);
+    else void this.#order(id, queue, database, { ...as, ...this.#prepare(database, id, job, wait) }, wait);
     return wait;
   }
 
@@ -147,10 +150,16 @@ export class JobCenter implements ClusterJobs {
     return queue === OF_SERVER ? this.#options.home : queue;
   }
 
-  async #order(id: Gid, database: string, order: JobCommand, wait: Waiting): Promise<void> {
+  /** Of what keeps a tablespace from being dropped, PostgreSQL names only the objects of the database it is asked in. */
+  #workplaceOf(queue: string, job: Job | undefined): string {
+    const drops = job?.goal === 'do' && job.command.job.action === 'drop-tablespace';
+    return (drops ? this.#waiting.get(job.id)?.orderedIn : undefined) ?? this.#placeOf(queue);
+  }
+
+  async #order(id: Gid, database: string, orderedIn: string, order: JobCommand, wait: Waiting): Promise<void> {
     if (isOver(wait)) return;
     const { job } = order;
-    const waiting = { database, wait, isOrdered: false };
+    const waiting = { database, orderedIn, wait, isOrdered: false };
     this.#waiting.set(id, waiting);
     try {
       const named =
@@ -250,7 +259,7 @@ export class JobCenter implements ClusterJobs {
       const { self, registry, members, log, objects: server } = this.#options;
       queue = new JobQueue({
         ...{ name: database, database, self, registry, server, members, log, writer: this.#writer(database) },
-        connect: (purpose) => this.#connect(this.#placeOf(database), purpose),
+        connect: (purpose, job) => this.#connect(this.#workplaceOf(database, job), purpose),
         awaited: () => [...this.#waiting].filter(([, one]) => one.database === database).map(([id]) => id),
         looked: (jobs) => this.#looked(database, jobs),
         notice: (id, notice) => this.#waiting.get(id)?.wait.notice(notice),

@@ -17,7 +17,7 @@ export interface JobQueueOptions {
   readonly database: string;
   readonly server: ServerObjects;
   readonly self: NodeId;
-  readonly connect: (purpose: string) => ControlClient;
+  readonly connect: (purpose: string, job?: Job) => ControlClient;
   readonly writer: CoordinatedWriter;
   readonly registry: VictimRegistry;
   readonly members: () => ReadonlySet<NodeId>;
@@ -164,7 +164,7 @@ export class JobQueue {
     const { connect, registry, server, log, notice, self } = this.#options;
     log.info({ job: job.number, statement: job.command.statement, goal: job.goal }, 'a job begins');
     const work = new Work(job, {
-      ...{ registry, server, table, log, connect: () => connect('job') },
+      ...{ registry, server, table, log, connect: () => connect('job', job) },
       notice: (message) => {
         if (job.origin === self) notice(job.id, message);
       },

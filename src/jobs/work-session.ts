@@ -137,7 +137,7 @@ export function asPgError(error: unknown): PgError {
   if (error instanceof PgError) return error;
   if (!(error instanceof pg.DatabaseError)) return new PgError('08006', (error as Error).message);
   const { code = 'XX000', message, detail, hint, position, schema, table, column, dataType, constraint } = error;
-  const fields = Object.entries({ s: schema, t: table, c: column, d: dataType, n: constraint });
+  const fields = Object.entries({ s: schema, t: table, c: column, d: dataType, n: constraint, W: error.where });
   return new PgError(code, message, {
     ...{ detail, hint, position: position === undefined ? undefined : Number(position) },
     fields: Object.fromEntries(fields.filter((field): field is [string, string] => field[1] !== undefined)),

@@ -50,6 +50,20 @@ describe('databases', () => {
     expect(await within(2, 'größe', 'TABLE steps')).toEqual([[1]]);
   });
 
+  it('tell of a job that fails what one server would', async () => {
+    const run = (...statements: string[]): Promise<unknown[][]> => within(1, 'größe', ...statements);
+    await run('SET allow_in_place_tablespaces = on', `CREATE TABLESPACE used LOCATION ''`);
+    await run('CREATE TABLE parted (a int) PARTITION BY LIST (a) TABLESPACE used');
+    await expect(run('DROP TABLESPACE used')).rejects.toMatchObject({ detail: 'tablespace for table parted' });
+    await run('DROP TABLE parted', 'DROP TABLESPACE used');
+    await run(
+      `CREATE FUNCTION fails(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END'`,
+    );
+    await expect(run('CREATE INDEX CONCURRENTLY ON t (fails(id))')).rejects.toMatchObject({
+      where: expect.stringContaining('fails(integer) line 1 at RAISE') as string,
+    });
+  });
+
   it('keep no node from writing while they are created, though its connections to PostgreSQL are ended', async () => {
     const direct = new pg.Client({ connectionString: cluster.cluster.node(2).postgresUri });
     await direct.connect();
