@@ -133,9 +133,14 @@ function classifyStatement(
   if (!mayCall(kind)) return kind;
   const calling = (hidden === undefined ? undefined : classifyLocks(statement, sql, charset, hidden)) ?? kind;
   if (calling.type !== 'write' && calling.type !== 'locking') return calling;
+  if (calling.type === 'write' && QUERIES.has(name) && asksReadOnly(textOf(statement, sql, charset)))
+    return { ...calling, asksReadOnly: true };
   const mayCommit = name === 'CallStmt' || (name === 'DoStmt' && mayEndTransactions(textOf(statement, sql, charset)));
   return { ...calling, ...(mayCommit && { mayCommit }), ...(instead !== undefined && { instead }) };
 }
+
+/** What set_config() does to that setting the session learns from the server's report, which must not be masked. */
+const asksReadOnly = (sql: string): boolean => /'default_transaction_read_only'/i.test(sql) && !/set_config/i.test(sql);
 
 function byRule(name: string, node: Node): StatementKind {
   const rule = RULES[name] ?? DDL_RULES[name];

@@ -52,6 +52,8 @@ export type StatementKind =
       readonly temporary?: { readonly actsAtCommit: boolean };
       /** LISTEN or UNLISTEN; see listening.ts. */
       readonly listens?: true;
+      /** It asks for default_transaction_read_only, of which the server has another value than the client. */
+      readonly asksReadOnly?: true;
       /** A CALL or DO that may end transactions itself. */
       readonly mayCommit?: true;
     }
@@ -160,7 +162,11 @@ type Write = Extract<StatementKind, { type: 'write' }>;
 
 /** It may change rows, and the server is given the client's own text. */
 export const isPlainWrite = (kind: StatementKind): kind is Write =>
-  kind.type === 'write' && !locksTables(kind) && kind.instead === undefined && kind.temporary === undefined;
+  kind.type === 'write' &&
+  !locksTables(kind) &&
+  kind.instead === undefined &&
+  kind.temporary === undefined &&
+  kind.asksReadOnly === undefined;
 
 export const insteadOf = (kind: StatementKind): Instead | undefined => ('instead' in kind ? kind.instead : undefined);
 

@@ -35,6 +35,8 @@ const WRITE_FIRST = hashes('insert', 'update', 'delete', 'merge');
 const CHANGING = hashes('insert', 'update', 'delete', 'merge', 'share');
 const ANALYZE = hashes('analyze', 'analyse', 'execute');
 const HIDDEN_SETTINGS = hashes('default_transaction_read_only', 'transaction_read_only');
+/** As current_setting() and pg_settings are asked for it. */
+const READ_ONLY_CONSTANT = Buffer.from(`'default_transaction_read_only'`);
 const INTO = hashName('into');
 const FOR = hashName('for');
 const KEY = hashName('key');
@@ -134,8 +136,9 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
       }
       at++;
     } else if (c === QUOTE) {
+      const from = at;
       at = skipString(bytes, at, end);
-      if (at < 0) return 'parse';
+      if (at < 0 || (at - from === READ_ONLY_CONSTANT.length && isReadOnlyConstant(bytes, from))) return 'parse';
     } else if (c === 0x24) {
       at = skipDollar(bytes, at, end);
       if (at < 0) return 'parse';
@@ -158,6 +161,9 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
   if (statements !== 1) return 'parse';
   return locking ? 'locking' : 'plain';
 }
+
+const isReadOnlyConstant = (bytes: Uint8Array, from: number): boolean =>
+  READ_ONLY_CONSTANT.every((byte, i) => LOWER[bytes[from + i]] === byte);
 
 /** From the opening quote to after the closing one; -1 when there is none. A doubled quote stands for one. */
 function skipString(bytes: Uint8Array, from: number, end: number): number {

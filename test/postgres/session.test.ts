@@ -165,6 +165,24 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       raw.destroy();
     });
 
+    it('tells current_setting() and pg_settings the default_transaction_read_only of the client', async () => {
+      const client = await proxy.connect();
+      const sql = `SELECT current_setting(name) || setting AS v FROM pg_settings WHERE name = 'default_transaction_read_only'`;
+      for (const [before, v] of [
+        ['SELECT', 'offoff'],
+        ['BEGIN', 'offoff'],
+        ['SET default_transaction_read_only = on', 'onon'],
+        ['ROLLBACK', 'offoff'],
+      ]) {
+        await client.query(before);
+        for (const query of [{ text: sql }, { text: sql, name: 'asks' }])
+          expect((await client.query(query)).rows).toEqual([{ v }]);
+      }
+      await expect(client.query(`${sql} AND setting::int = 1`)).rejects.toMatchObject({ code: '22P02' });
+      await client.query('SELECT hidden_write(1)');
+      expect(proxy.commits.prepared).toHaveLength(1);
+    });
+
     it('hides that reads run read-only', async () => {
       const client = await proxy.connect();
       const raw = await RawClient.connect(proxy.port);

@@ -134,7 +134,8 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
       const left =
         'SELECT name FROM pg_cursors UNION SELECT proname FROM pg_proc WHERE pronamespace = pg_my_temp_schema()';
       expect(await run(left)).toEqual([]);
-      expect(await run(`SELECT current_setting('default_transaction_read_only')`)).toEqual(['on']);
+      // By a name that is put together, for the server's own value.
+      expect(await run(`SELECT current_setting('default_transaction' || '_read_only')`)).toEqual(['on']);
     });
 
     it('keep what was committed before an error, which names their own lines', async () => {

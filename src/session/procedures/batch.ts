@@ -377,6 +377,7 @@ export class Batch {
     if (locksTables(kind)) this.#context.stand();
     noteOfSession(this.#context, kind);
     if (kind.instead !== undefined) yield* this.#alone(forward);
+    else if (kind.asksReadOnly === true) yield* this.#block.withClientsDefault(this.#alone(forward));
     else if (kind.copyIn) yield* this.#copyIn(forward);
     else forward();
   }

@@ -4,10 +4,11 @@ import type { LockStatement } from '../../sql/kinds.ts';
 import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { takeLocks } from '../advisory/taking.ts';
 import { beginUnforeseen, claimUnforeseen } from '../advisory/unforeseen.ts';
+import { answered } from '../context.ts';
 import type { ClientText, Context, Procedure } from '../context.ts';
 import type { Style } from '../injected.ts';
 import type { InjectedSegment } from '../segments.ts';
-import { rollBack } from './commit.ts';
+import { failureOf, rollBack } from './commit.ts';
 import { announceDdl, endDdl } from './ddl.ts';
 import { beginChained, commitExplicit, endDoomed, keepModes } from './explicit.ts';
 import { failTransaction, undo } from './fail.ts';
@@ -195,6 +196,25 @@ export class Block {
     protocol.discard();
     if (this.state === 'explicit') yield* undo(context, error);
     protocol.fail(errorResponse(error));
+  }
+
+  /** Lets a query see the client's default_transaction_read_only. SET LOCAL can't reach a read that is passed on. */
+  *withClientsDefault(run: Procedure): Procedure {
+    const { link } = this.#context;
+    if (!(yield* this.#protocol.cut())) return;
+    if (link.clientReadOnly || link.status === 'E') return yield* run;
+    if (!(yield* this.#setDefault('off'))) return;
+    yield* run;
+    if (yield* this.#protocol.cut()) yield* this.#setDefault('on');
+  }
+
+  *#setDefault(value: 'on' | 'off'): Procedure<boolean> {
+    const set = this.#context.injectFixed(this.#protocol.style, `SET LOCAL default_transaction_read_only = ${value}`);
+    yield* answered(set);
+    if (set.failed === undefined) return true;
+    this.#protocol.discard();
+    this.#protocol.fail(failureOf(this.#context, set.failed));
+    return false;
   }
 
   /** An error of the session's own, with the effect that one of the server's has. */

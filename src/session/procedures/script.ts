@@ -232,7 +232,8 @@ export class Script {
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
     const segment = this.#segment(part);
     if (part.kind.type === 'write') noteOfSession(this.#context, part.kind);
-    yield* this.#send(segment, this.#sqlToRun(part));
+    const run = this.#send(segment, this.#sqlToRun(part));
+    yield* 'asksReadOnly' in part.kind ? this.#block.withClientsDefault(run) : run;
     if (part.kind.type !== 'local') return;
     this.#context.statements.forget(part.kind.forgets);
     if (part.kind.forgets.what === 'everything') this.#context.advisory.discarded();
