@@ -236,7 +236,7 @@ session:
   # for functions whose work goes beyond their transaction, as that happens in each attempt, or whose NOTICEs are wanted while they run, as they come at
   # the end. See docs/performance.md, "Many clients, few rows".
   statement_retries: 100
-  # Has no effect: the cache of classified statements has a fixed size.
+  # Parsed statements of up to 8 kB remembered for each database. Ordinary queries are not parsed.
   statement_cache: 5000
   # How long a client may take to log in: 1s to 1h.
   startup_timeout: 60s

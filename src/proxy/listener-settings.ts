@@ -44,6 +44,7 @@ export function sessionLimits(session: Config['session']): NonNullable<ListenerO
     get retryBytes() {
       return session.retryBuffer;
     },
+    statementCache: session.statementCache,
     get statementRetries() {
       return session.statementRetries;
     },

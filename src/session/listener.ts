@@ -40,6 +40,8 @@ interface ListenerLimits {
   readonly retryBytes: number;
   /** How often a statement that is the whole of an implicit transaction is run again after a conflict. */
   readonly statementRetries: number;
+  /** Texts of each database of which the parser's judgement is kept. */
+  readonly statementCache?: number;
 }
 
 const DEFAULT_LIMITS: ListenerLimits = {
@@ -369,6 +371,7 @@ class ClientListener implements Listener {
     const classifier = new Classifier(
       () => this.#options.safety(database),
       this.#options.commits.advisoryLocks !== undefined,
+      this.#limits.statementCache,
     );
     this.#classifiers.set(database, classifier);
     return classifier;

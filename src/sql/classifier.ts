@@ -29,6 +29,11 @@ export type Classified =
 /** A bounded set of texts, least recently used first out. */
 class Lru<Value> {
   readonly #entries = new Map<string, Value>();
+  readonly #capacity: number;
+
+  constructor(capacity: number) {
+    this.#capacity = capacity;
+  }
 
   get(key: string): Value | undefined {
     const value = this.#entries.get(key);
@@ -40,7 +45,8 @@ class Lru<Value> {
   }
 
   set(key: string, value: Value): void {
-    if (this.#entries.size >= MAX_CACHED) {
+    if (this.#capacity === 0) return;
+    if (this.#entries.size >= this.#capacity) {
       const oldest = this.#entries.keys().next();
       if (oldest.done !== true) this.#entries.delete(oldest.value);
     }
@@ -66,14 +72,15 @@ export class Classifier {
   readonly #number = ++count;
   readonly #safety: () => SafetyNames;
   readonly #followLocks: boolean;
-  readonly #parsed = new Lru<Classified>();
+  readonly #parsed: Lru<Classified>;
   /** Texts that looked like reads and turned out to write. */
-  readonly #writing = new Lru<true>();
+  readonly #writing = new Lru<true>(MAX_CACHED);
   #hashedFrom: SafetyNames | undefined;
   #hashes: NameHashes | undefined;
 
   /** `safety` may answer another object at any time; the same object means the same names. `followLocks`: advisory locks are the cluster's. */
-  constructor(safety: () => SafetyNames, followLocks = false) {
+  constructor(safety: () => SafetyNames, followLocks = false, cacheSize = MAX_CACHED) {
+    this.#parsed = new Lru(cacheSize);
     this.#safety = safety;
     this.#followLocks = followLocks;
   }
