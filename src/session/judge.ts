@@ -7,6 +7,7 @@ import {
   READ,
   WRITE,
   changesReads,
+  insteadOf,
   isHarmlessLocal,
   isPlain,
   isPlainWrite,
@@ -74,12 +75,11 @@ export function judge(context: Context, bytes: Buffer, start: number, end: numbe
   const text = bytes.subarray(start, end);
   const changed = readable(text, reading);
   if (changed === text) return judgeReadable(context, bytes, start, end);
-  const judgement = judgeReadable(context, asBuffer(changed), 0, changed.length);
-  // What is sent on is the client's own.
-  return 'text' in judgement ? { ...judgement, text } : judgement;
+  return judgeReadable(context, asBuffer(changed), 0, changed.length, text);
 }
 
-function judgeReadable(context: Context, bytes: Buffer, start: number, end: number): Judgement {
+/** `own`: the client's text, which is what is sent on, where the readable one differs. */
+function judgeReadable(context: Context, bytes: Buffer, start: number, end: number, own?: Buffer): Judgement {
   const verdict = context.classifier.examine(bytes, start, end);
   if (verdict === 'read') return READING;
   if (verdict !== 'parse') {
@@ -92,7 +92,7 @@ function judgeReadable(context: Context, bytes: Buffer, start: number, end: numb
   const classified = context.classifier.classify(text, context.link);
   if (classified.type === 'later') return classified;
   if (classified.type === 'syntax-error') return notUnderstood(text);
-  return judgeStatements(context, classified.statements, text);
+  return judgeStatements(context, classified.statements, own ?? text);
 }
 
 /**
@@ -142,8 +142,21 @@ function notUnderstood(text: Buffer): Judged {
 function judgeStatements(context: Context, statements: readonly Statement[], text: Buffer): Judged {
   if (!statements.every((statement) => isExecutable(context, statement)))
     return { type: 'refused', error: NOT_BY_EXECUTE };
+  if (statements.some((statement) => isMisread(context, statement, text))) return { type: 'refused', error: MISREAD };
   context.holdsCursors ||= statements.some(({ kind }) => kind.type === 'local' && kind.holdsCursor === true);
   return summarise(statements, text);
+}
+
+const MISREAD = refused(
+  'this statement is not supported with backslashes in non-standard strings, or with these characters in this client_encoding',
+  `Write such strings as E'...', or set client_encoding to UTF8.`,
+);
+
+/** The text that would run in its place was made of the readable one, in which some of the client's bytes are blanked. */
+function isMisread({ link }: Context, { kind, start, end }: Statement, text: Buffer): boolean {
+  if (insteadOf(kind) === undefined) return false;
+  const own = text.subarray(start, end);
+  return !own.equals(readable(own, link));
 }
 
 /**

@@ -155,6 +155,14 @@ describe('notifications', () => {
     await all(['jobs simple', 'jobs extended', 'jobs in a block']);
   });
 
+  it('are refused rather than garbled where a backslash escapes in ordinary strings', async () => {
+    await nodes[0].query('SET standard_conforming_strings = off');
+    await expect(nodes[0].query(String.raw`NOTIFY jobs, 'a\tb'`)).rejects.toMatchObject({ code: '0A000' });
+    await nodes[0].query(String.raw`NOTIFY jobs, E'a\tb'`);
+    await nodes[0].query('RESET standard_conforming_strings');
+    await all(['jobs a\tb']);
+  });
+
   it('fail as on one server', async () => {
     const refusal = (sql: string) => nodes[0].query(sql).then(() => 'nothing', String);
     expect(await refusal(`SELECT pg_notify('', 'x')`)).toContain('channel name cannot be empty');
