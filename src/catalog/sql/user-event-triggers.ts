@@ -37,6 +37,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_event_trigger'::regclass
       AND l.mode = 'AccessExclusiveLock'
   ) c
+  WHERE pg_stat_get_xact_tuples_inserted('pg_event_trigger'::regclass) + pg_stat_get_xact_tuples_updated('pg_event_trigger'::regclass)
+    + pg_stat_get_xact_tuples_deleted('pg_event_trigger'::regclass) > 0 OR current_setting('track_counts') <> 'on'
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_event_triggers(known jsonb) RETURNS void
