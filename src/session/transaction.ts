@@ -1,4 +1,5 @@
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
+import type { InjectedSegment } from './segments.ts';
 
 /** What a session knows of its transaction in progress. Replaced whole at its end, so nothing reaches the next one. */
 export class Transaction {
@@ -16,6 +17,8 @@ export class Transaction {
   mustBeHeld = false;
   /** It holds LISTEN or UNLISTEN; see procedures/listening.ts. */
   listens = false;
+  /** The statement that has carried out the ON COMMIT clauses of temporary tables. */
+  onCommit: InjectedSegment | undefined;
   /** Position in the WAL before its first statement. */
   runsSince: Lsn | undefined;
   /** It has run something else than SET, so that it may have written, and may have a snapshot. */

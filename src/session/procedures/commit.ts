@@ -19,7 +19,8 @@ import { tellSharedObjects } from './shared-objects.ts';
 
 /** Sends the question whether the open transaction wrote; to be given to `commitTransaction`. */
 export function askWhetherWritten(context: Context, style: Style, chain = false): InjectedSegment {
-  if (context.temporary.actsAtCommit) context.injectFixed(style, 'SELECT multimaster.end_temporary_tables()');
+  if (context.temporary.actsAtCommit)
+    context.transaction.onCommit = context.injectFixed(style, 'SELECT multimaster.end_temporary_tables()');
   const { sharedRows, savepoints } = context.transaction;
   const { setsSequences, ddl } = context;
   const isOrdinary = !chain && !savepoints && !setsSequences && sharedRows === undefined;
@@ -85,7 +86,8 @@ export function* commitTransaction(context: Context, style: Style, asked: Inject
   yield* answered(asked);
   const row = asked.rows.at(0);
   if (context.aborted !== undefined) return yield* giveUp(context, style, takeAbort(context));
-  if (asked.failed !== undefined || row === undefined) return yield* giveUp(context, style, asked.failed);
+  if (asked.failed !== undefined || row === undefined)
+    return yield* giveUp(context, style, context.transaction.onCommit?.failed ?? asked.failed);
   if (row.length === 1) return yield* commitOrdinary(context, style, row[0]);
   const claims = readClaims(row[0]);
   if (claims !== undefined) return yield* commitClaims(context, style, claims);
