@@ -52,6 +52,8 @@ export type StatementKind =
       readonly temporary?: { readonly actsAtCommit: boolean };
       /** LISTEN or UNLISTEN; see listening.ts. */
       readonly listens?: true;
+      /** It asks for default_transaction_read_only, of which the server has another value than the client. */
+      readonly asksReadOnly?: true;
       /** A CALL or DO that may end transactions itself. */
       readonly mayCommit?: true;
     }
@@ -70,9 +72,9 @@ export type StatementKind =
   /** Takes advisory locks of the whole cluster, or lets go of them. */
   | { readonly type: 'lock'; readonly locks: LockStatement }
   /** May take such locks of its own accord, which shows when it has run. `byOid`: their keys may be made of the object ids of tables. */
-  | { readonly type: 'locking'; readonly byOid: boolean; readonly mayCommit?: true }
+  | { readonly type: 'locking'; readonly byOid: boolean; readonly mayCommit?: true; readonly instead?: Instead }
   /** Replayed on the other nodes as a statement. */
-  | { readonly type: 'ddl' }
+  | { readonly type: 'ddl'; readonly instead?: Instead }
   /** Takes no transaction: every node runs it for itself, and the client waits for all. */
   | { readonly type: 'job'; readonly job: JobStatement }
   /**
@@ -160,7 +162,13 @@ type Write = Extract<StatementKind, { type: 'write' }>;
 
 /** It may change rows, and the server is given the client's own text. */
 export const isPlainWrite = (kind: StatementKind): kind is Write =>
-  kind.type === 'write' && !locksTables(kind) && kind.instead === undefined && kind.temporary === undefined;
+  kind.type === 'write' &&
+  !locksTables(kind) &&
+  kind.instead === undefined &&
+  kind.temporary === undefined &&
+  kind.asksReadOnly === undefined;
+
+export const insteadOf = (kind: StatementKind): Instead | undefined => ('instead' in kind ? kind.instead : undefined);
 
 export const mayCommit = (kind: StatementKind): boolean => 'mayCommit' in kind;
 

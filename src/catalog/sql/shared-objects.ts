@@ -24,6 +24,7 @@ CREATE OR REPLACE FUNCTION multimaster.shared_objects() RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT jsonb_build_object(
     'roles', (SELECT jsonb_object_agg(a.oid, a.rolname) FROM pg_authid a),
+    'event triggers', (SELECT coalesce(jsonb_object_agg(e.oid, e.evtname), '{}') FROM pg_event_trigger e),
     'members', (SELECT coalesce(jsonb_agg(jsonb_build_array(m.roleid, m.member, m.grantor)), '[]') FROM pg_auth_members m),
     'settings', (SELECT coalesce(jsonb_agg(jsonb_build_array(s.setdatabase, s.setrole)), '[]') FROM pg_db_role_setting s),
     'comments', (SELECT coalesce(jsonb_agg(jsonb_build_array(d.classoid, d.objoid)), '[]') FROM pg_shdescription d),
@@ -166,7 +167,8 @@ BEGIN
       UNION SELECT x.grantee FROM aclexplode(one.acl) x) p (grantee), multimaster.grantee_name(p.grantee) g (name) WHERE g.name IS NOT NULL;
     PERFORM multimaster.run_on_others(format('GRANT %s ON DATABASE %I TO %s%s', x.privilege_type, one.datname, multimaster.grantee_name(x.grantee),
       CASE WHEN x.is_grantable THEN ' WITH GRANT OPTION' END))
-    FROM aclexplode(one.acl) x;
+    -- Once for all its grantors, in the order of the list.
+    FROM aclexplode(one.acl) WITH ORDINALITY x GROUP BY x.grantee, x.privilege_type, x.is_grantable ORDER BY min(x.ordinality);
   END LOOP;
 END
 $function$;
@@ -199,6 +201,7 @@ BEGIN
       USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and the like as statements of their own.';
   END IF;
   PERFORM multimaster.tell_roles(known), multimaster.tell_members(known), multimaster.tell_settings(known), multimaster.tell_comments(known);
+  PERFORM multimaster.tell_event_triggers(known);
   IF known IS NOT NULL THEN PERFORM multimaster.tell_database_privileges(known); END IF;
 END
 $function$;
