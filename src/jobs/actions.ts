@@ -171,7 +171,7 @@ const ACTIONS: Readonly<Record<JobAction, Action>> = {
 };
 
 export function actionOf({ job }: JobCommand): Action {
-  const action = ACTIONS[job.action] as Action | undefined;
+  const action = (ACTIONS as Partial<Record<string, Action>>)[job.action];
   if (action === undefined) throw new PgError('0A000', `this node does not know jobs of the kind "${job.action}" yet`);
   return action;
 }

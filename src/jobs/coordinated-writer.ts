@@ -73,14 +73,7 @@ export class CoordinatedWriter {
       await connection.query('ROLLBACK').catch(() => undefined); // a lost connection is known by the next attempt
       return error as PgError;
     }
-    const prepared = connection.query(`PREPARE TRANSACTION ${literal(gid)}`);
-    const pending = commits.begin(gid, this.#database, 'on');
-    prepared.then(
-      () => pending.prepared(undefined),
-      (error: unknown) => pending.prepared(error as PgError),
-    );
-    const outcome = await pending.outcome;
-    return outcome.type === 'committed' ? undefined : outcome.error;
+    return await prepareAndCommit(connection, commits, gid, this.#database);
   }
 
   async #connect(): Promise<ServerConnection> {
@@ -103,6 +96,23 @@ export class CoordinatedWriter {
     );
     this.#connection = undefined;
   }
+}
+
+/** Ends a transaction of the proxy's own as a client's is ended. Answers the error, if any. */
+export async function prepareAndCommit(
+  connection: ServerConnection,
+  commits: Pick<Commits, 'begin'>,
+  gid: Gid,
+  database: string,
+): Promise<PgError | undefined> {
+  const prepared = connection.query(`PREPARE TRANSACTION ${literal(gid)}`);
+  const pending = commits.begin(gid, database, 'on');
+  prepared.then(
+    () => pending.prepared(undefined),
+    (error: unknown) => pending.prepared(error as PgError),
+  );
+  const outcome = await pending.outcome;
+  return outcome.type === 'committed' ? undefined : outcome.error;
 }
 
 /** What a role, a database or the server may have set, and what must not end the work of the proxy. */

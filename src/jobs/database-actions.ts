@@ -67,11 +67,15 @@ export const createDatabase: Action = {
 
 /** What PostgreSQL would refuse, before anything is done that can't be taken back. */
 async function checkDrop(session: WorkSession, name: string): Promise<void> {
-  const [found] = await session.runAsClient<{ owned: boolean; template: boolean }>(
-    `SELECT pg_catalog.pg_has_role(datdba, 'USAGE') AS owned, datistemplate AS template FROM pg_catalog.pg_database WHERE datname = ${inHex(name)}`,
+  const [found] = await session.runAsClient<{ owned: boolean; template: boolean; subscribes: boolean }>(
+    `SELECT pg_catalog.pg_has_role(datdba, 'USAGE') AS owned, datistemplate AS template,
+       EXISTS (SELECT FROM pg_catalog.pg_subscription s WHERE s.subdbid = d.oid) AS subscribes
+     FROM pg_catalog.pg_database d WHERE datname = ${inHex(name)}`,
   );
   if (!found.owned) throw new PgError('42501', `must be owner of database ${name}`);
   if (found.template) throw new PgError('42809', 'cannot drop a template database');
+  if (found.subscribes)
+    throw new PgError('55006', `database "${name}" is being used by logical replication subscription`);
 }
 
 const inHex = (name: string): string =>

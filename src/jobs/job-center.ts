@@ -60,7 +60,7 @@ const TOO_EARLY = new PgError('0A000', 'this statement is not supported until al
 const CANCELLED: JobFailure = { sqlstate: '57014', message: 'canceling statement due to user request' };
 
 /** One session's waiting. */
-class Waiting implements JobWait {
+export class Waiting implements JobWait {
   readonly #wake: () => void;
   readonly #cancel: () => void;
   #notices: PgError[] = [];

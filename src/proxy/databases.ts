@@ -20,6 +20,7 @@ import type { LocalReplica } from '../replication/local-replica.ts';
 import { dropUnusedOrigins, dropUnusedSlots, removeUnusedNotes } from '../replication/leftovers.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
+import type { FoundSubscription } from '../subscriptions/subscriptions.ts';
 import { connect } from './adopt.ts';
 
 /** Parts of the proxy that are connected to databases, by key. */
@@ -40,6 +41,11 @@ export interface DatabasesOptions {
 /** Milliseconds for which a client waits for a database that is being created, dropped or copied. */
 const HOLD_LIMIT = 60_000;
 const NO_SUCH_DATABASE = '3D000';
+const SUBSCRIPTIONS = {
+  name: 'pgmm_subscriptions',
+  text: `SELECT s.oid, s.subname AS name, s.xmin, d.datname AS database
+    FROM pg_catalog.pg_subscription s JOIN pg_catalog.pg_database d ON d.oid = s.subdbid`,
+};
 
 /** The databases of the cluster on this node, as they come and go. */
 export class Databases implements ServerObjects {
@@ -266,6 +272,15 @@ export class Databases implements ServerObjects {
     } finally {
       this.#isLooking = false;
     }
+  }
+
+  /** Of the databases that are in use. */
+  async subscriptions(): Promise<FoundSubscription[]> {
+    const { rows } = await this.#ask((client) => client.ask<FoundSubscription>(SUBSCRIPTIONS));
+    return rows.flatMap((row) => {
+      const database = this.keyOf(row.database);
+      return database === undefined || this.#aside.has(database) ? [] : [{ ...row, database }];
+    });
   }
 
   /** By name, for operators. */

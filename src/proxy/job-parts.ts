@@ -7,6 +7,7 @@ import type { Config } from '../config/schema.ts';
 import { JobCenter } from '../jobs/job-center.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim, VictimRegistry } from '../session/ports.ts';
+import { Subscriptions, type SubscriptionsOptions } from '../subscriptions/subscriptions.ts';
 import type { ConnectionOptions } from '../wire/connection.ts';
 import type { Databases } from './databases.ts';
 
@@ -44,6 +45,20 @@ export function createJobs(config: Config, { node, commits, registry, databases,
     ...{ self: config.node, server: localServer(config), commits, registry, log },
     messages: new DdlMessages(config.cluster.secret),
     members: () => new Set(node.core.logState.members.keys()),
+    version: () => node.core.logState.version,
+  });
+}
+
+export function createSubscriptions(
+  config: Config,
+  { node, databases, ...parts }: JobParts & Pick<SubscriptionsOptions, 'jobs' | 'sequences'>,
+): Subscriptions {
+  return new Subscriptions({
+    ...{ ...parts, server: localServer(config), objects: databases },
+    nameOf: (key) => databases.nameOf(key),
+    find: () => databases.subscriptions(),
+    isSubscriber: () =>
+      node.core.refusal === undefined && Math.min(...node.core.logState.members.keys()) === config.node,
     version: () => node.core.logState.version,
   });
 }

@@ -43,6 +43,7 @@ import { createListener, type Listener } from '../session/listener.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import { loadParser } from '../sql/parser.ts';
 import { withoutRows } from '../sql/without-rows.ts';
+import type { Subscriptions } from '../subscriptions/subscriptions.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import { createDoorkeeper } from './doorkeeper.ts';
 import { readTls, sessionLimits, sessionServer } from './listener-settings.ts';
@@ -58,7 +59,7 @@ import {
   ownClientAddress,
   startingVoters,
 } from './parts.ts';
-import { createJobs, localServer, victimRegistry } from './job-parts.ts';
+import { createJobs, createSubscriptions, localServer, victimRegistry } from './job-parts.ts';
 import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './maintenance.ts';
 import { createNode } from './node-parts.ts';
@@ -95,6 +96,7 @@ export class Proxy {
   readonly #maintenance: Maintenance;
   readonly #listener: Listener;
   readonly #jobs: JobCenter;
+  readonly #subscriptions: Subscriptions;
   readonly #admin: AdminServer;
   readonly #status: NodeStatusSource;
   readonly #compaction: LogCompaction;
@@ -169,7 +171,7 @@ export class Proxy {
       ...{ config, log },
       isDroppedElsewhere: (database) => history.isDropped(database, this.#node.core.committed),
       replica: () => this.#replica,
-      tenants: () => [this.#jobs, this.#sequences],
+      tenants: () => [this.#subscriptions, this.#jobs, this.#sequences],
     });
     this.#replica = this.#createReplica(log, spool, victims);
     this.#catchUp = this.#createCatchUp(log, history, spool);
@@ -199,13 +201,8 @@ export class Proxy {
       complete: () => over("a copy of another node's data takes the place of this node's"),
     });
     const registry = victimRegistry(victims);
-    this.#jobs = createJobs(config, {
-      node: this.#node,
-      commits: this.#commits,
-      registry,
-      databases: this.#databases,
-      log,
-    });
+    const jobParts = { node, commits, registry, databases: this.#databases, log };
+    this.#jobs = createJobs(config, jobParts);
     this.#sequences = new SequenceKeeper({
       nodes: () => dataNodes(config).map(({ id }) => id),
       ...{ commits: this.#commits, log },
@@ -214,6 +211,7 @@ export class Proxy {
       carry: (gid, claims) => new SequenceMessages(config.cluster.secret).encode(gid, claims),
       connect: (database) => connect(config, this.#databases.nameOf(database), `${APPLICATION_NAME} sequences`),
     });
+    this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
     this.#doorkeeper = createDoorkeeper(config, log);
     this.#maintenance = new Maintenance({ config, log, listener: () => this.#listener });
     this.#listener = this.#createListener(log, registry);
@@ -279,6 +277,8 @@ export class Proxy {
     services.add(this.#jobs);
     services.add(this.#recloner);
     services.add(this.#sequences);
+    services.add(this.#subscriptions);
+    services.every(1000, () => this.#subscriptions.look());
     // Before all that waits for PostgreSQL, which may not answer: until it has left, the others wait for this node.
     services.add({ stop: () => this.#departure.leave() });
     services.add({
@@ -430,7 +430,7 @@ export class Proxy {
       tls: readTls(this.#config),
       commits: this.#commits,
       ddl: {
-        jobs: this.#jobs,
+        jobs: this.#subscriptions,
         temporaryTables: true,
         held: (xid, gid) => encodeHeld(cluster.secret, xid, gid),
         mailbox: (database) => mailboxes.open(database),

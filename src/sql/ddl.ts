@@ -14,6 +14,7 @@ import { asJob, DDL, LOCAL, TRUNCATE, unsupported, WRITE } from './kinds.ts';
 import { dropOfOwn } from './own-objects.ts';
 import { child, descendants, firstEntry, flag, list, text } from './parser.ts';
 import type { Node } from './parser.ts';
+import { alterSubscription, createSubscription, dropSubscription } from './subscriptions.ts';
 
 /** But a statement of its own makes them in another way: temporary-tables.ts. */
 export const TEMPORARY = unsupported(
@@ -27,11 +28,6 @@ const LOGIN_TRIGGER = unsupported(
 const LABEL = unsupported(
   'security labels of large objects are not replicated',
   'Large objects have their owner, privileges and comment on all nodes.',
-);
-/** What a subscription brings is written by a worker of its server, past the proxy. */
-const SUBSCRIPTION = unsupported(
-  'a subscription would bring its rows to one node only',
-  'Create it WITH (connect = false), as dumps do, to keep its definition. For the rows, let a program read the publication and write through the proxy.',
 );
 
 /** What ALTER, GRANT and COMMENT may name and the other nodes are not given as a statement: they hear of large objects at the end of the transaction (catalog/sql/large-objects.ts). */
@@ -130,9 +126,9 @@ export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   AlterEventTrigStmt: alterEventTrigger,
   CreatePublicationStmt: DDL,
   AlterPublicationStmt: DDL,
-  CreateSubscriptionStmt: (node) => (isOff(node, 'connect') ? DDL : SUBSCRIPTION),
+  CreateSubscriptionStmt: createSubscription,
   AlterSubscriptionStmt: alterSubscription,
-  DropSubscriptionStmt: DDL,
+  DropSubscriptionStmt: dropSubscription,
   CreateAmStmt: DDL,
   CreateForeignTableStmt: (node) => createTable(child(node, 'base')),
   CreateForeignServerStmt: DDL,
@@ -173,21 +169,6 @@ function moveAll(node: Node): StatementKind {
   const of = owners.length === 0 ? 'NULL' : `ARRAY[${owners.join(', ')}]::pg_catalog.text[]`;
   const sql = `DO ${plainLiteral(`BEGIN PERFORM multimaster.move_all(${plainLiteral(command)}, ${names.join(', ')}, ${of}, ${flag(node, 'nowait')}); END`)}`;
   return { ...TRUNCATE, instead: { sql, tag: command } };
-}
-
-function alterSubscription(node: Node): StatementKind {
-  const enables = text(node, 'kind') === 'ALTER_SUBSCRIPTION_ENABLED' && !isOff(node, 'enabled');
-  return enables || text(node, 'kind') === 'ALTER_SUBSCRIPTION_REFRESH' ? SUBSCRIPTION : DDL;
-}
-
-/** Whether an option is given as false, in one of the ways that PostgreSQL has for that. */
-function isOff(node: Node, name: string): boolean {
-  const option = list(node, 'options')
-    .map((wrapped) => child(wrapped, 'DefElem'))
-    .find((element) => text(element, 'defname') === name);
-  if (option === undefined) return false;
-  const [type, value] = firstEntry(child(option, 'arg'));
-  return type === 'Boolean' ? !flag(value, 'boolval') : /^(false|off|0)?$/i.test(text(value, 'sval'));
 }
 
 const isTemporary = (relation: Node): boolean =>

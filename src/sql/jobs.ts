@@ -3,6 +3,7 @@ import { child, flag, list, text } from './parser.ts';
 import type { Node } from './parser.ts';
 import { quote } from '../runtime/sql-text.ts';
 import type { SharedObject } from './databases.ts';
+import type { SubscriptionStatement } from './subscriptions.ts';
 
 /**
  * What PostgreSQL runs in no transaction block, or commits on its way, and what rewrites tables: no such statement can be prepared, so each node runs
@@ -33,7 +34,8 @@ export interface Sweep {
 }
 
 export interface JobStatement {
-  readonly action: JobAction;
+  /** A statement about a subscription reaches no queue: its client's node does it for all. */
+  readonly action: JobAction | 'subscription';
   /** Of CommandComplete. */
   readonly tag: string;
   /** What it names, quoted and with its schema where it has one: the table, or the index of DROP INDEX; of DETACH the parent. */
@@ -46,6 +48,7 @@ export interface JobStatement {
   readonly sweep?: Sweep;
   /** Where it concerns a database or a tablespace as a whole. */
   readonly shared?: SharedObject;
+  readonly subscription?: SubscriptionStatement;
   /** In a transaction block PostgreSQL runs it like any other schema statement. */
   readonly inBlocks: boolean;
 }

@@ -274,17 +274,17 @@ describe('replay of schema changes', () => {
     expect(await rows(`SELECT to_regclass('half')`)).toEqual(['']);
   });
 
-  it.each([
-    ['CREATE EVENT TRIGGER x ON login EXECUTE FUNCTION f()'],
-    [`CREATE SUBSCRIPTION r CONNECTION 'host=none' PUBLICATION p`],
-  ])('refuses with a hint, and leaves nothing behind: %s', async (sql) => {
-    await c.run('CREATE TABLE IF NOT EXISTS refused (id int PRIMARY KEY, v text)');
-    await c.run(`INSERT INTO refused VALUES (1, 'x') ON CONFLICT DO NOTHING`);
-    for (const node of [1, 2]) {
-      const error = await c.refusal(node, ...(node === 1 ? [sql] : [`UPDATE refused SET v = 'lost'`, sql]));
-      expect([error?.code, error?.hint]).toEqual(['0A000', expect.stringMatching(/\w/)]);
-    }
-    expect(await rows(`SELECT to_regclass('r'), v FROM refused`)).toEqual(['|x']);
-    await c.expectSame();
-  });
+  it.each([['CREATE EVENT TRIGGER x ON login EXECUTE FUNCTION f()'], [`SECURITY LABEL ON LARGE OBJECT 1 IS 'x'`]])(
+    'refuses with a hint, and leaves nothing behind: %s',
+    async (sql) => {
+      await c.run('CREATE TABLE IF NOT EXISTS refused (id int PRIMARY KEY, v text)');
+      await c.run(`INSERT INTO refused VALUES (1, 'x') ON CONFLICT DO NOTHING`);
+      for (const node of [1, 2]) {
+        const error = await c.refusal(node, ...(node === 1 ? [sql] : [`UPDATE refused SET v = 'lost'`, sql]));
+        expect([error?.code, error?.hint]).toEqual(['0A000', expect.stringMatching(/\w/)]);
+      }
+      expect(await rows(`SELECT to_regclass('r'), v FROM refused`)).toEqual(['|x']);
+      await c.expectSame();
+    },
+  );
 });

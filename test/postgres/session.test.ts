@@ -307,7 +307,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       await expect(client.query(extended(sql))).rejects.toMatchObject({ code: '0A000' });
       await client.query('BEGIN');
       await client.query('INSERT INTO t VALUES (1)');
-      await expect(client.query("CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p")).rejects.toMatchObject({
+      await expect(client.query("SECURITY LABEL ON LARGE OBJECT 1 IS 'x'")).rejects.toMatchObject({
         code: '0A000',
       });
       await expect(client.query('SELECT 1')).rejects.toMatchObject({ code: '25P02' });

@@ -22,6 +22,8 @@ export const EVENT_TRIGGERS: readonly EventTrigger[] = [
   { name: 'multimaster_47_rows', event: 'ddl_command_end', calls: 'on_rows', always: false },
   { name: 'multimaster_50_check', event: 'ddl_command_end', calls: 'on_ddl_check', always: false },
   { name: 'multimaster_60_end', event: 'ddl_command_end', calls: 'on_ddl_end', always: true },
+  { name: 'multimaster_70_subscription', event: 'ddl_command_start', calls: 'on_subscription', always: true },
+  { name: 'multimaster_71_subscription', event: 'ddl_command_end', calls: 'on_subscription', always: true },
 ];
 
 /** As a list in SQL. */

@@ -4,7 +4,7 @@ import type { LogCommand } from './types.ts';
  * What this program can read in a decision log and in its peers' messages. A number stands for all that one release added; docs/upgrade.md names the
  * first commit of each. Whoever adds a kind of entry or message raises it, and says here what needs it.
  */
-export const PROTOCOL_VERSION = 4;
+export const PROTOCOL_VERSION = 5;
 
 /** Since when a transaction's changes may hold schema statements that ran inside functions (replication/transaction-records.ts). */
 export const NESTED_DDL = 2;
@@ -20,6 +20,9 @@ export const FIRST_VERSION = 1;
 
 /** From here on every node replays what a transaction says of sequences (catalog/sequence-message.ts). */
 export const SEQUENCE_BLOCKS_VERSION = 2;
+
+/** Since when every node keeps the state of subscriptions (catalog/sql/subscriptions.ts). */
+export const SUBSCRIPTIONS_SINCE = 5;
 
 /** Several transactions under one name (docs/groups.md): in the log, and among peers. */
 export const GROUPS_SINCE = 2;

@@ -56,7 +56,7 @@ export interface ApplySessionOptions {
 }
 
 /** Waiting is looked at from outside. Nothing that a database or a role sets may change what is written. */
-const SETTINGS = {
+export const APPLY_SETTINGS = {
   session_replication_role: 'replica',
   deadlock_timeout: '50ms',
   synchronous_commit: 'on',
@@ -118,7 +118,7 @@ export class ApplySession {
   }
 
   static async connect(options: ApplySessionOptions): Promise<ApplySession> {
-    const connection = await connectForText({ ...options.connection, settings: SETTINGS });
+    const connection = await connectForText({ ...options.connection, settings: APPLY_SETTINGS });
     await options.holdOrigin(connection, options.origin);
     return new ApplySession(options, connection);
   }

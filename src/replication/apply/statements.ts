@@ -39,6 +39,8 @@ export class TableStatements {
   readonly relation: Relation;
   readonly info: TableInfo;
   readonly name: string;
+  /** The table without its heirs, as FROM has it. */
+  readonly only: string;
   readonly foreignKeys: readonly PlacedForeignKey[];
   /** Positions of the columns that replay writes: what the server generates, it generates here too. */
   readonly writtenColumns: readonly number[];
@@ -54,6 +56,7 @@ export class TableStatements {
     this.relation = relation;
     this.info = info;
     this.name = tableName(relation);
+    this.only = info.isPartitioned === true ? this.name : `ONLY ${this.name}`;
     this.#prefix = `${id} `;
     const places = relation.columns.map((_, i) => i);
     this.writtenColumns = places.filter((i) => this.#column(i)?.generated !== true);
@@ -96,6 +99,10 @@ export class TableStatements {
     return this.#update(old ?? row, row, byKey, careful);
   }
 
+  get copySql(): string {
+    return `COPY ${this.name} (${this.writtenColumns.map((i) => this.#quoted(i)).join(', ')}) FROM STDIN`;
+  }
+
   #insert(row: Tuple): Statement {
     const columns = this.writtenColumns;
     const parameters = columns.map((i) => row[i] ?? null);
@@ -122,8 +129,8 @@ export class TableStatements {
       const where = [condition(), ...unchanged].join(' AND ');
       const set = written.map((i, at) => `${this.#quoted(i)} = ${this.#newValue(i, sent[at])}`);
       // Only an identity column is left: the row itself stays as it is, but it has to be there.
-      if (set.length === 0) return `SELECT FROM ONLY ${this.name} WHERE ${where} FOR UPDATE`;
-      return `UPDATE ONLY ${this.name} SET ${set.join(', ')} WHERE ${where}`;
+      if (set.length === 0) return `SELECT FROM ${this.only} WHERE ${where} FOR UPDATE`;
+      return `UPDATE ${this.only} SET ${set.join(', ')} WHERE ${where}`;
     });
   }
 
@@ -150,16 +157,20 @@ export class TableStatements {
     });
     const unsent = columns.filter((i) => row[i] === undefined);
     return this.#statement(`r${unsent.join(',')};${shape}`, parameters.values, () => {
-      const names = columns.map((i) => this.#quoted(i)).join(', ');
-      return `WITH d AS (DELETE FROM ONLY ${this.name} WHERE ${condition()} RETURNING *)
-        INSERT INTO ${this.name} (${names}) OVERRIDING SYSTEM VALUE SELECT ${values.join(', ')} FROM d`;
+      // A subscriber's table may have more columns than its publisher's.
+      const others = [...this.info.columns.values()]
+        .filter(({ name, generated }) => !generated && !this.relation.columns.some((sent) => sent.name === name))
+        .map(({ name }) => quote(name));
+      const names = [...columns.map((i) => this.#quoted(i)), ...others].join(', ');
+      return `WITH d AS (DELETE FROM ${this.only} WHERE ${condition()} RETURNING *)
+        INSERT INTO ${this.name} (${names}) OVERRIDING SYSTEM VALUE SELECT ${[...values, ...others].join(', ')} FROM d`;
     });
   }
 
   #delete(before: Tuple, byKey: boolean, careful: boolean): Statement {
     const parameters = new Parameters();
     const { condition, shape } = this.match(before, byKey, parameters, careful);
-    return this.#statement(`d${shape}`, parameters.values, () => `DELETE FROM ONLY ${this.name} WHERE ${condition()}`);
+    return this.#statement(`d${shape}`, parameters.values, () => `DELETE FROM ${this.only} WHERE ${condition()}`);
   }
 
   /**
@@ -177,7 +188,7 @@ export class TableStatements {
     return this.#statement(`k${placed.foreignKey.name};${shape}`, parameters.values, () => {
       const columns = placed.foreignKey.columns.map(quote).join(', ');
       const image = placed.key(sent).join(', ');
-      return `SELECT WHERE CASE WHEN EXISTS (SELECT FROM ONLY ${this.name} WHERE ${condition()}
+      return `SELECT WHERE CASE WHEN EXISTS (SELECT FROM ${this.only} WHERE ${condition()}
           AND ROW(${columns})::record OPERATOR(pg_catalog.*=) ROW(${image})::record) THEN true
         ELSE EXISTS (${parentSql(placed, sent)}) END`;
     });
@@ -200,7 +211,7 @@ export class TableStatements {
     return this.#statement(
       `l${mode};${shape}`,
       parameters.values,
-      () => `SELECT FROM ONLY ${this.name} WHERE ${condition()} FOR ${mode}`,
+      () => `SELECT FROM ${this.only} WHERE ${condition()} FOR ${mode}`,
     );
   }
 
@@ -210,7 +221,7 @@ export class TableStatements {
     return this.#statement(`c${placed.foreignKey.name}`, values, () => {
       const key = placed.key(values.map((_, at) => `$${at + 1}`));
       const conditions = columns.map((name, at) => `${quote(name)} ${childOperators[at]} ${key[at]}`);
-      return `SELECT FROM ONLY ${this.name} WHERE ${conditions.join(' AND ')} LIMIT 1`;
+      return `SELECT FROM ${this.only} WHERE ${conditions.join(' AND ')} LIMIT 1`;
     });
   }
 
@@ -263,12 +274,12 @@ export class TableStatements {
     });
     // Two bare row constructors would be compared column by column, with each type's own `*=`.
     const [here, sent] = [`ROW(${names.join(', ')})::record`, `ROW(${values.join(', ')})::record`];
-    const found = (image: string) =>
-      `(SELECT t.ctid FROM ONLY ${this.name} t WHERE ${[...lookups, image].join(' AND ')} LIMIT 1)`;
+    const found = (image: string, place = 't.ctid') =>
+      `(SELECT ${place} FROM ${this.only} t WHERE ${[...lookups, image].join(' AND ')} LIMIT 1)`;
     const same = found(`${here} OPERATOR(pg_catalog.*=) ${sent}`);
-    if (!careful) return `ctid = ${same}`;
-    const text = found(`${here}::pg_catalog.text OPERATOR(pg_catalog.=) ${sent}::pg_catalog.text`);
-    return `ctid = COALESCE(${same}, ${text})`;
+    const text = `${here}::pg_catalog.text OPERATOR(pg_catalog.=) ${sent}::pg_catalog.text`;
+    if (this.info.isPartitioned === true) return `(tableoid, ctid) = ${found(text, 't.tableoid, t.ctid')}`;
+    return careful ? `ctid = COALESCE(${same}, ${found(text)})` : `ctid = ${same}`;
   }
 
   #statement(kind: string, parameters: readonly (Buffer | null)[], write: () => string): Statement {

@@ -55,6 +55,8 @@ export interface TableInfo {
   readonly deferrable: boolean;
   /** A materialized view. */
   readonly isView: boolean;
+  /** Only a subscription brings rows for such a table: other nodes send those of its partitions. */
+  readonly isPartitioned?: boolean;
   /** Has triggers of the user that fire on replay, and may look at anything. */
   readonly hasTriggers: boolean;
   /** All of the above as it was read, to be compared with a later reading. */
@@ -155,6 +157,7 @@ SELECT pg_catalog.json_build_object(
     SELECT pg_catalog.min(k.conname::pg_catalog.text) ${DEFERRABLE} AND t.tgenabled NOT IN ('A', 'R')),
   'deferrable', EXISTS (SELECT ${DEFERRABLE}),
   'isView', c.relkind = 'm',
+  'isPartitioned', c.relkind = 'p',
   'hasTriggers', EXISTS (
     SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R'))
 )::pg_catalog.text
@@ -173,6 +176,7 @@ export async function loadTableInfo(connection: ServerConnection, schema: string
     uncheckedConstraint: string | null;
     deferrable: boolean;
     isView: boolean;
+    isPartitioned: boolean;
     hasTriggers: boolean;
   };
   return {
@@ -181,6 +185,7 @@ export async function loadTableInfo(connection: ServerConnection, schema: string
     uncheckedConstraint: found.uncheckedConstraint,
     deferrable: found.deferrable,
     isView: found.isView,
+    isPartitioned: found.isPartitioned,
     hasTriggers: found.hasTriggers,
     text,
   };

@@ -1,7 +1,6 @@
 import { statedOrdinal } from '../../catalog/ddl-message.ts';
 import { NOTIFY_PREFIX } from '../../catalog/sql/notifications.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { quote } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../wire/connection.ts';
 import { Message, readLogicalMessage, readRelationId, readTruncate, type Relation } from '../pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
@@ -35,7 +34,7 @@ const END_PREFIX = 'pgmm:end';
 /** What a schema statement has made, by the names that PostgreSQL chose; see catalog/sql/names.ts. */
 const NAMES_PREFIX = 'pgmm:names';
 /** The client's session fired no triggers for the rows since the last message of either kind, so nobody has checked their foreign keys either. */
-const UNCHECKED_PREFIX = 'pgmm:unchecked';
+export const UNCHECKED_PREFIX = 'pgmm:unchecked';
 const CHECKED_PREFIX = 'pgmm:checked';
 const CHECK_NAMES = `SELECT multimaster.check_names(pg_catalog.convert_from($1::pg_catalog.bytea, 'UTF8')::pg_catalog.jsonb)`;
 
@@ -343,9 +342,7 @@ export class TransactionReplay {
   }
 
   #sendCopy(table: TableStatements, data: Buffer): void {
-    const columns = table.writtenColumns.map((i) => quote(table.relation.columns[i].name));
-    const sql = `COPY ${table.name} (${columns.join(', ')}) FROM STDIN`;
-    this.#context.client.write(table.name, 'insert', () => this.#context.pipeline.copy(sql, data));
+    this.#context.client.write(table.name, 'insert', () => this.#context.pipeline.copy(table.copySql, data));
   }
 
   #flushInserts(): void {

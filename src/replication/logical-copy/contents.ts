@@ -89,10 +89,20 @@ const SEQUENCE_BLOCKS: SourceTable = {
   query: `SELECT sequence, node, held, used FROM multimaster.sequence_block WHERE sequence IN (SELECT oid FROM pg_catalog.pg_class)`,
 };
 
-/** A node of a version that has no blocks has no place for them either; there are none while such a node may ask. */
+const SUBSCRIPTIONS = Object.entries({
+  subscription: ['key', 'name', 'enabled', 'tables'],
+  subscription_progress: ['key', 'part', 'position'],
+}).map(([name, columns]): SourceTable => ({
+  ...{ schema: 'multimaster', name, kind: 'table', size: 0, isLockable: false, columns },
+  query: `SELECT ${columns.join(', ')} FROM multimaster.${name}`,
+}));
+
+/** A node of a version without blocks or subscriptions has no tables for them; those are empty while such a node may ask. */
 export async function readNotes(connection: ServerConnection): Promise<readonly SourceTable[]> {
-  const found = await connection.query('SELECT FROM multimaster.sequence_block LIMIT 1');
-  return found.length === 0 ? NOTES : [...NOTES, SEQUENCE_BLOCKS];
+  const notes = [...NOTES];
+  for (const table of [SEQUENCE_BLOCKS, ...SUBSCRIPTIONS])
+    if ((await connection.query(`SELECT FROM multimaster.${table.name} LIMIT 1`)).length > 0) notes.push(table);
+  return notes;
 }
 
 /** Statements that put the sequences where they are now: that is never behind where they were when the copy was begun. */

@@ -17,8 +17,8 @@ export interface SchemaDump {
 /** Bytes of a dump that can be taken; and milliseconds that pg_dump waits for a lock. */
 const MAX_OUTPUT = 512 * 1024 * 1024;
 const LOCK_WAIT = 5000;
-/** What is every node's own: the proxy's objects are installed anew, and a subscription would receive twice. */
-const LEFT_OUT = ['--no-tablespaces', '--no-subscriptions'];
+/** What is every node's own. */
+const LEFT_OUT = ['--no-tablespaces'];
 
 /**
  * Dumps the schema of a database as it is in a snapshot, which must be held open meanwhile. `signal` ends it. Rejects with what the tools say.

@@ -39,10 +39,24 @@ async function named(client: ControlClient, suffix: string): Promise<string[]> {
   return rows.map(({ name }) => name);
 }
 
+/** PostgreSQL drops no database that has some, and DROP SUBSCRIPTION would take the publisher's slot from the cluster. */
+const FORGET_SUBSCRIPTIONS = `
+WITH gone AS (
+  DELETE FROM pg_catalog.pg_subscription s USING pg_catalog.pg_database d
+  WHERE d.oid = s.subdbid AND d.datname = $1 AND NOT s.subenabled RETURNING s.oid
+), owned AS (
+  DELETE FROM pg_catalog.pg_shdepend p USING gone
+  WHERE p.classid = 'pg_catalog.pg_subscription'::pg_catalog.regclass AND p.objid = gone.oid
+)
+SELECT pg_catalog.pg_replication_origin_drop(o.roname) FROM gone JOIN pg_catalog.pg_replication_origin o ON o.roname = 'pg_' || gone.oid`;
+
 /** Removes what is left of a copy that is not complete: its databases, and the roles that were made for them. */
 export async function dropCopies(server: TargetServer): Promise<void> {
   await within(server, server.maintenance, async (client) => {
-    for (const name of await named(client, copyName(''))) await client.ask(`DROP DATABASE ${quote(name)} WITH (FORCE)`);
+    for (const name of await named(client, copyName(''))) {
+      await client.ask(FORGET_SUBSCRIPTIONS, [name]);
+      await client.ask(`DROP DATABASE ${quote(name)} WITH (FORCE)`);
+    }
     const { rows } = await client.ask<{ name: string }>(
       `SELECT rolname AS name FROM pg_catalog.pg_roles WHERE pg_catalog.shobj_description(oid, 'pg_authid') = $1`,
       [UNFINISHED],
@@ -178,6 +192,7 @@ export async function dropFormer(
     const suffix = oldName('', time);
     for (const former of await named(client, suffix)) {
       const name = former.slice(0, -suffix.length);
+      await client.ask(FORGET_SUBSCRIPTIONS, [former]);
       if (keepOld)
         left.push(`the former contents of database "${name}" are in "${former}", which takes no connections`);
       else await client.ask(`DROP DATABASE ${quote(former)}`);

@@ -111,7 +111,6 @@ const REPLAYED = [
   'drop event trigger e',
   'create publication p',
   'alter publication p add table t',
-  'drop subscription s',
   'create access method m type index handler h',
   'create foreign table f (a int) server s',
   'create server s foreign data wrapper w',
@@ -140,9 +139,6 @@ const REPLAYED = [
 const REFUSED = [
   "declare c cursor with hold for select lo_put(1, 0, 'b')",
   "security label on large object 1 is 'x'",
-  "create subscription s connection '' publication p",
-  'alter subscription s enable',
-  'alter subscription s refresh publication',
   'create event trigger e on login execute function f()',
   "prepare transaction 'x'",
   "commit prepared 'x'",
@@ -150,7 +146,16 @@ const REFUSED = [
 ];
 
 /** What they do in detail stands in jobs.test.ts. */
-const JOBS = ['create database d', 'drop database d', "create tablespace s location '/s'", 'drop tablespace s'];
+const JOBS = [
+  'create database d',
+  'drop database d',
+  "create tablespace s location '/s'",
+  'drop tablespace s',
+  "create subscription s connection '' publication p",
+  'alter subscription s enable',
+  'alter subscription s refresh publication',
+  'drop subscription s',
+];
 
 const LOCAL = [
   ...['vacuum', 'analyze t', 'checkpoint'],

@@ -1,0 +1,90 @@
+import { plainLiteral, quote } from '../runtime/sql-text.ts';
+import { asJob, DDL, unsupported, type StatementKind } from './kinds.ts';
+import { child, firstEntry, flag, list, text, type Node } from './parser.ts';
+
+/** A statement that starts a subscription, or needs its publisher: the client's proxy does that part (src/subscriptions). */
+export interface SubscriptionStatement {
+  readonly verb: 'create' | 'enable' | 'refresh' | 'drop';
+  readonly name: string;
+  /** The rest, which PostgreSQL does without the publisher. */
+  readonly sql: string;
+  readonly copiesData?: boolean;
+  readonly createsSlot?: boolean;
+  readonly hasFailover?: boolean;
+  readonly enables?: boolean;
+}
+
+type Option = readonly [name: string, value: string];
+
+const BOOLEAN = /^(true|false|on|off|1|0)$/i;
+const PUBLICATION_CHANGE = /^ALTER_SUBSCRIPTION_(SET|ADD|DROP)_PUBLICATION$/;
+
+export function createSubscription(node: Node): StatementKind {
+  const options = optionsOf(node);
+  if (!isOn(options, 'connect')) return DDL;
+  const name = text(node, 'subname');
+  const [enables, createsSlot, copiesData] = ['enabled', 'create_slot', 'copy_data'].map((one) => isOn(options, one));
+  // PostgreSQL refuses that by itself.
+  if ((enables || createsSlot) && new Map(options).get('slot_name') === 'none') return DDL;
+  const sql = `CREATE SUBSCRIPTION ${quote(name)} CONNECTION ${plainLiteral(text(node, 'conninfo'))}
+    ${publications(node)} ${switchedOff(options, ['connect', 'enabled', 'create_slot', 'copy_data'])}`;
+  const hasFailover = new Map(options).has('failover') && isOn(options, 'failover');
+  return job('CREATE', { verb: 'create', name, sql, enables, createsSlot, copiesData, hasFailover });
+}
+
+export function alterSubscription(node: Node): StatementKind {
+  const [name, kind, options] = [text(node, 'subname'), text(node, 'kind'), optionsOf(node)];
+  const alter = `ALTER SUBSCRIPTION ${quote(name)}`;
+  const copiesData = isOn(options, 'copy_data');
+  if (kind === 'ALTER_SUBSCRIPTION_ENABLED')
+    return isOn(options, 'enabled') ? job('ALTER', { verb: 'enable', name, sql: `${alter} ENABLE` }) : DDL;
+  if (kind === 'ALTER_SUBSCRIPTION_REFRESH') {
+    const wrong = options.find(([option, value]) => option !== 'copy_data' || !BOOLEAN.test(value));
+    if (wrong === undefined) return job('ALTER', { verb: 'refresh', name, sql: `${alter} ENABLE`, copiesData });
+    const hint = 'REFRESH PUBLICATION takes copy_data, with a Boolean value.';
+    return { ...unsupported(`unrecognized subscription parameter: "${wrong[0]}"`, hint), sqlstate: '42601' };
+  }
+  const change = PUBLICATION_CHANGE.exec(kind)?.[1];
+  if (change === undefined || !isOn(options, 'refresh')) return DDL;
+  const sql = `${alter} ${change} ${publications(node)} ${switchedOff(options, ['refresh'])}`;
+  return job('ALTER', { verb: 'refresh', name, sql, copiesData });
+}
+
+export function dropSubscription(node: Node): StatementKind {
+  const name = text(node, 'subname');
+  const sql = `DROP SUBSCRIPTION ${flag(node, 'missing_ok') ? 'IF EXISTS ' : ''}${quote(name)}`;
+  return job('DROP', { verb: 'drop', name, sql });
+}
+
+/** In a block PostgreSQL refuses what needs the publisher, and catalog/sql/subscriptions.ts what would start a worker. */
+const job = (command: string, subscription: SubscriptionStatement): StatementKind =>
+  asJob({ action: 'subscription', tag: `${command} SUBSCRIPTION`, subscription, inBlocks: true });
+
+const strings = (node: Node, key: string): string[] => list(node, key).map((one) => text(child(one, 'String'), 'sval'));
+
+const publications = (node: Node): string => `PUBLICATION ${strings(node, 'publication').map(quote).join(', ')}`;
+
+function optionsOf(node: Node): Option[] {
+  return list(node, 'options')
+    .map((wrapped) => child(wrapped, 'DefElem'))
+    .map((option) => [text(option, 'defname'), valueOf(child(option, 'arg'))]);
+}
+
+/** The grammar takes a bare word, such as `off`, for the name of a type. */
+function valueOf(argument: Node): string {
+  const [type, value] = firstEntry(argument);
+  if (type === '') return 'true';
+  if (type === 'Boolean') return String(flag(value, 'boolval'));
+  if (type === 'Integer') return String(Number(value['ival'] ?? 0));
+  return type === 'TypeName' ? strings(value, 'names').join('.') : text(value, 'sval') + text(value, 'fval');
+}
+
+const isOn = (options: readonly Option[], name: string): boolean =>
+  !/^(false|off|0)$/i.test(new Map(options).get(name) ?? '');
+
+/** The clause WITH. A value that is no Boolean stays, for PostgreSQL to refuse. */
+function switchedOff(options: readonly Option[], names: readonly string[]): string {
+  const kept = options.filter(([name, value]) => !names.includes(name) || !BOOLEAN.test(value));
+  const given = kept.map(([name, value]) => `${quote(name)} = ${/^\d+$/.test(value) ? value : plainLiteral(value)}`);
+  return `WITH (${[...given, ...names.map((name) => `${name} = false`)].join(', ')})`;
+}

@@ -1,0 +1,165 @@
+import { isDeepStrictEqual } from 'node:util';
+import { tableName } from '../replication/apply/statements.ts';
+import { copyIn, copyOut } from '../replication/logical-copy/copy-stream.ts';
+import { Message, readLsn, readRelation, readRelationId, readTruncate } from '../replication/pgoutput/messages.ts';
+import type { Relation } from '../replication/pgoutput/messages.ts';
+import { PgError } from '../runtime/errors.ts';
+import { formatLsn, parseLsn, ZERO_LSN, type Lsn } from '../runtime/ids.ts';
+import type { Logger } from '../runtime/log.ts';
+import { plainLiteral } from '../runtime/sql-text.ts';
+import type { Definition } from './definition.ts';
+import { PublishedChanges } from './published-changes.ts';
+import type { PublishedTable, Publisher } from './publisher.ts';
+import { SubscribedRows } from './subscribed-rows.ts';
+import type { SubscriberSession } from './subscriber-session.ts';
+
+export interface ApplyRunOptions {
+  readonly definition: Definition;
+  readonly session: SubscriberSession;
+  readonly publisher: Publisher;
+  /** Transactions up to here are committed one by one, to find the one that has failed among several. */
+  readonly aloneUntil: Lsn;
+  readonly signal: AbortSignal;
+  readonly log: Logger;
+}
+
+/** The part of the progress that concerns all tables. */
+const ALL = '';
+
+/**
+ * One connection's work for a subscription: copies the tables that are new to it, then applies changes until something
+ * fails. How far it has come is committed with the rows, so whichever node goes on brings each of them exactly once.
+ */
+export class ApplyRun {
+  /** Where the last of the publisher's transactions commits that are being written; undefined while there is none. */
+  underWay: Lsn | undefined;
+  readonly #options: ApplyRunOptions;
+  readonly #rows: SubscribedRows;
+  readonly #relations = new Map<number, { readonly relation: Relation; readonly since: Lsn | undefined }>();
+  readonly #progress = new Map<string, Lsn>();
+  /** Where the transaction commits whose changes are coming in. */
+  #commitLsn: Lsn | undefined;
+  #isSkipped = false;
+
+  constructor(options: ApplyRunOptions) {
+    this.#options = options;
+    this.#rows = new SubscribedRows(options.session.connection);
+  }
+
+  async run(): Promise<never> {
+    const { definition, session, publisher, signal } = this.#options;
+    const progress = await session.connection.query(
+      `SELECT part, position FROM multimaster.subscription_progress WHERE key = ${plainLiteral(definition.key ?? '')}`,
+    );
+    for (const [part, position] of progress as string[][]) this.#progress.set(part, parseLsn(position));
+    await this.#copyTables();
+    const changes = new PublishedChanges(publisher.connection, signal);
+    await changes.start(definition);
+    for (;;) await this.#apply(changes);
+  }
+
+  async #copyTables(): Promise<void> {
+    const { definition, publisher } = this.#options;
+    const published = new Map((await publisher.tables()).map((table) => [table.name, table]));
+    for (const [name, part] of Object.entries(definition.tables)) {
+      if (typeof part !== 'string' || this.#progress.has(part)) continue;
+      const table = published.get(name);
+      if (table === undefined) throw new PgError('42704', `table ${name} is not published: use REFRESH PUBLICATION`);
+      await publisher.inSnapshot((position) => this.#copy(table, part, position));
+    }
+  }
+
+  async #copy({ name, columns, query }: PublishedTable, part: string, position: Lsn): Promise<void> {
+    const { session, publisher, log } = this.#options;
+    await session.begin();
+    const copy = copyIn(
+      session.connection,
+      `COPY ${name} ${columns.length > 0 ? `(${columns.join()})` : ''} FROM STDIN`,
+    );
+    for await (const bytes of copyOut(publisher.connection, `COPY (${query}) TO STDOUT`)) await copy.write(bytes);
+    const rows = await copy.finish();
+    await this.#commit(part, position);
+    log.info({ table: name, rows }, 'a subscription has copied a table');
+  }
+
+  /** The transactions that have come meanwhile are committed as one: the further behind, the fewer commits. */
+  async #apply(changes: PublishedChanges): Promise<void> {
+    const received = await changes.take();
+    const last = received.findLast((one) => Buffer.isBuffer(one) && one[0] === Message.commit);
+    for (const one of received) {
+      const position = Buffer.isBuffer(one) ? await this.#onMessage(one) : one;
+      if (position === undefined || this.#commitLsn !== undefined) continue;
+      if (this.underWay !== undefined && (one === last || this.underWay <= this.#options.aloneUntil))
+        await this.#commit(ALL, position);
+      if (this.underWay === undefined && position > changes.confirmed) changes.confirmed = position;
+    }
+  }
+
+  /** Answers where a transaction ends, if the message ends one. */
+  async #onMessage(message: Buffer): Promise<Lsn | undefined> {
+    switch (message[0]) {
+      case Message.begin:
+        this.#commitLsn = readLsn(message, 1);
+        this.#isSkipped =
+          this.#commitLsn < this.#positionOf(ALL) || this.#commitLsn === parseLsn(this.#options.definition.skip);
+        break;
+      case Message.commit:
+        this.#commitLsn = undefined;
+        return readLsn(message, 10);
+      case Message.relation:
+        this.#onRelation(readRelation(message));
+        break;
+      case Message.insert:
+      case Message.update:
+      case Message.delete:
+        for (const relation of await this.#open([readRelationId(message, 0)]))
+          await this.#rows.change(relation, message);
+        break;
+      case Message.truncate: {
+        const { relations, restartIdentity } = readTruncate(message);
+        const wanted = await this.#open(relations);
+        if (wanted.length > 0) await this.#rows.truncate(wanted, restartIdentity);
+      }
+    }
+    return undefined;
+  }
+
+  #onRelation(relation: Relation): void {
+    const part = this.#options.definition.tables[tableName(relation)];
+    const since = part === undefined ? undefined : this.#positionOf(part ?? ALL);
+    this.#relations.set(relation.id, { relation, since });
+  }
+
+  /** Those of these tables that are the subscription's, and whose copy lacks the change. Begins a transaction for them. */
+  async #open(ids: readonly number[]): Promise<Relation[]> {
+    const at = this.#commitLsn;
+    if (at === undefined || this.#isSkipped) return [];
+    const wanted = ids.flatMap((id) => {
+      const known = this.#relations.get(id);
+      if (known === undefined) throw new PgError('08P01', `the publisher did not describe relation ${id}`);
+      return known.since !== undefined && at >= known.since ? [known.relation] : [];
+    });
+    if (wanted.length === 0) return wanted;
+    if (this.underWay === undefined) await this.#options.session.begin();
+    this.underWay = at;
+    return wanted;
+  }
+
+  #positionOf(part: string): Lsn {
+    return this.#progress.get(part) ?? ZERO_LSN;
+  }
+
+  async #commit(part: string, position: Lsn): Promise<void> {
+    const { definition, session, log } = this.#options;
+    await this.#rows.settle();
+    if (!isDeepStrictEqual(await session.definition(definition.name), definition))
+      throw new PgError('40001', 'the subscription has been changed');
+    const values = [definition.key ?? '', part, formatLsn(this.#positionOf(part)), formatLsn(position)];
+    await session.commit(`SELECT multimaster.advance_subscription(${values.map(plainLiteral).join(', ')})`);
+    this.#progress.set(part, position);
+    this.underWay = undefined;
+    if (this.#rows.missing > 0)
+      log.warn({ rows: this.#rows.missing }, 'a subscription did not find rows that the publisher has changed');
+    this.#rows.missing = 0;
+  }
+}

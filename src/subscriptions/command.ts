@@ -1,0 +1,149 @@
+import { randomUUID } from 'node:crypto';
+import { asPgError, type WorkSession } from '../jobs/work-session.ts';
+import { PgError } from '../runtime/errors.ts';
+import { plainLiteral, quote } from '../runtime/sql-text.ts';
+import type { SubscriptionStatement } from '../sql/subscriptions.ts';
+import { definitionSql, requireSuperuser, type Definition } from './definition.ts';
+import { Publisher } from './publisher.ts';
+import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts';
+
+export interface CommandOptions {
+  readonly node: SubscriberNode;
+  readonly database: string;
+  readonly statement: SubscriptionStatement;
+  /** The client's role, and a session that can act as it. */
+  readonly role: string;
+  readonly session: WorkSession;
+  readonly notice: (notice: PgError) => void;
+  /** Aborted when the client cancels, and at the end. */
+  readonly signal: AbortSignal;
+}
+
+/**
+ * One statement about a subscription. PostgreSQL judges it first, as the client's, in a transaction that is rolled back.
+ * Then the publisher does its part, and at last all nodes commit theirs.
+ */
+export class SubscriptionCommand {
+  readonly #options: CommandOptions;
+  readonly #alter: string;
+  readonly #key = randomUUID();
+
+  constructor(options: CommandOptions) {
+    this.#options = options;
+    this.#alter = `ALTER SUBSCRIPTION ${quote(options.statement.name)}`;
+  }
+
+  run(): Promise<void> {
+    const { statement } = this.#options;
+    switch (statement.verb) {
+      case 'create':
+        return this.#create(statement);
+      case 'enable':
+        return this.#enable(statement);
+      case 'refresh':
+        return this.#refresh(statement);
+      case 'drop':
+        return this.#drop(statement);
+    }
+  }
+
+  async #create({ sql, createsSlot, hasFailover = false, enables }: SubscriptionStatement): Promise<void> {
+    const definition = (await this.#rehearse(sql))!;
+    const publisher = await this.#connect(definition);
+    const statements = [sql, `${this.#alter} OWNER TO ${quote(this.#options.role)}`, await this.#takeTables(publisher)];
+    if (enables === true) statements.push(`${this.#alter} ENABLE`);
+    const slot = createsSlot === true ? definition.slot : null;
+    if (slot === null) return this.#commit(statements);
+    await publisher.createSlot(slot, hasFailover);
+    await this.#commit(statements).catch(async (error: unknown) => {
+      // A slot that nobody reads fills the publisher's disk. Where the outcome is unknown, it may be read.
+      if (asPgError(error).sqlstate !== '08007') await publisher.dropSlot(slot);
+      throw error;
+    });
+    this.#tell('NOTICE', `created replication slot "${slot}" on publisher`);
+  }
+
+  async #enable({ sql }: SubscriptionStatement): Promise<void> {
+    requireSuperuser((await this.#rehearse(sql))!);
+    await this.#commit([this.#take('NULL'), sql]);
+  }
+
+  async #refresh({ sql }: SubscriptionStatement): Promise<void> {
+    if ((await this.#definition())?.enabled === false)
+      throw new PgError('55000', 'ALTER SUBSCRIPTION ... REFRESH is not allowed for disabled subscriptions');
+    const publisher = await this.#connect((await this.#rehearse(sql))!);
+    await this.#commit([await this.#takeTables(publisher), sql]);
+  }
+
+  async #drop({ name, sql }: SubscriptionStatement): Promise<void> {
+    const definition = await this.#definition();
+    const slot = definition?.slot ?? null;
+    const detach = slot === null ? [] : [`${this.#alter} DISABLE`, `${this.#alter} SET (slot_name = NONE)`];
+    await this.#rehearse([...detach, sql].join('; '));
+    if (definition === null) return this.#tell('NOTICE', `subscription "${name}" does not exist, skipping`);
+    if (slot !== null) await this.#dropSlot(definition, slot);
+    await this.#commit([...detach, sql]);
+  }
+
+  async #dropSlot(definition: Definition, slot: string): Promise<void> {
+    try {
+      await (await this.#connect(definition)).dropSlot(slot);
+    } catch (error) {
+      const { sqlstate, message } = asPgError(error);
+      throw new PgError(sqlstate, `could not drop replication slot "${slot}" on publisher: ${message}`, {
+        hint: 'Use ALTER SUBSCRIPTION ... DISABLE, and then ALTER SUBSCRIPTION ... SET (slot_name = NONE).',
+      });
+    }
+    this.#tell('NOTICE', `dropped replication slot "${slot}" on publisher`);
+  }
+
+  /** Answers what the subscription would be afterwards. */
+  async #rehearse(sql: string): Promise<Definition | null> {
+    const { session } = this.#options;
+    await session.run(`BEGIN; ${this.#take('NULL')}`);
+    await session.runAsClient(sql);
+    const definition = await this.#definition();
+    await session.run('ROLLBACK');
+    return definition;
+  }
+
+  async #definition(): Promise<Definition | null> {
+    const { session, statement } = this.#options;
+    return (await session.run<{ definition: Definition | null }>(definitionSql(statement.name)))[0].definition;
+  }
+
+  #connect(definition: Definition): Promise<Publisher> {
+    return Publisher.connect(definition, this.#options.node.server.keepalive, this.#options.signal);
+  }
+
+  /** The statement that makes the published tables the subscription's. Rejects where one of them is not here. */
+  async #takeTables(publisher: Publisher): Promise<string> {
+    const { session, statement } = this.#options;
+    for (const name of await publisher.missingPublications())
+      this.#tell('WARNING', `publication "${name}" does not exist on the publisher`);
+    const names = (await publisher.tables()).map(({ name }) => name);
+    await session.run('SELECT pg_catalog.unnest($1::pg_catalog.text[])::pg_catalog.regclass', [names]);
+    const parts = names.map((name, i) => [name, statement.copiesData === true ? `${this.#key}/${i}` : null]);
+    return this.#take(plainLiteral(JSON.stringify(Object.fromEntries(parts))));
+  }
+
+  #take(tables: string): string {
+    return `SELECT multimaster.take_subscription(${plainLiteral(this.#options.statement.name)}, '${this.#key}', ${tables})`;
+  }
+
+  #commit(statements: readonly string[]): Promise<void> {
+    return commitEverywhere(this.#options.node, this.#options.database, statements.join('; '));
+  }
+
+  #tell(severity: 'NOTICE' | 'WARNING', message: string): void {
+    this.#options.notice(new PgError(severity === 'NOTICE' ? '00000' : '01000', message, { severity }));
+  }
+}
+
+/** Statements that every node runs for itself, as one transaction. */
+export function commitEverywhere(node: SubscriberNode, database: string, sql: string): Promise<void> {
+  return SubscriberSession.run(node, database, new AbortController(), async (session) => {
+    await session.begin();
+    await session.commit(sql);
+  });
+}

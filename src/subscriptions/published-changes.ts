@@ -1,0 +1,67 @@
+import { ReplicationStream } from '../replication/replication-stream.ts';
+import { ZERO_LSN, type Lsn } from '../runtime/ids.ts';
+import { quote } from '../runtime/sql-text.ts';
+import type { ServerConnection } from '../wire/connection.ts';
+import type { Definition } from './definition.ts';
+
+/** Bytes that are read ahead of whoever applies them. */
+const READ_AHEAD = 1024 * 1024;
+const STATUS_INTERVAL = 1000;
+
+/** A subscription's slot, read as slowly as its changes are applied. */
+export class PublishedChanges {
+  /** The publisher may forget what lies before. */
+  confirmed: Lsn = ZERO_LSN;
+  readonly #stream: ReplicationStream;
+  readonly #received: (Buffer | Lsn)[] = [];
+  #size = 0;
+  #failure: Error | undefined;
+  #wake: (() => void) | undefined;
+
+  constructor(connection: ServerConnection, signal: AbortSignal) {
+    this.#stream = new ReplicationStream(connection, {
+      message: (bytes, at, end) => {
+        this.#size += end - at;
+        if (this.#size > READ_AHEAD) this.#stream.pause();
+        this.#add(Buffer.from(bytes.subarray(at, end)));
+      },
+      keepalive: (position) => this.#add(position),
+      confirmed: () => this.confirmed,
+      closed: (error) => this.#fail(error),
+    });
+    signal.addEventListener('abort', () => {
+      this.#stream.stop();
+      this.#fail(signal.reason as Error);
+    });
+  }
+
+  /** Whole transactions, as text and at their commit: the options binary, streaming and two_phase change no result. */
+  start({ slot, publications, origin }: Definition): Promise<void> {
+    const options = {
+      proto_version: '1',
+      publication_names: publications.map(quote).join(',').replaceAll("'", "''"),
+      ...(origin !== 'any' && { origin }),
+    };
+    return this.#stream.start(slot ?? '', options, STATUS_INTERVAL);
+  }
+
+  /** All that has come since the last call: messages of pgoutput, and positions before which nothing more comes. */
+  async take(): Promise<(Buffer | Lsn)[]> {
+    if (this.#received.length === 0 && this.#failure === undefined)
+      await new Promise<void>((resolve) => (this.#wake = resolve));
+    if (this.#failure !== undefined) throw this.#failure;
+    this.#size = 0;
+    this.#stream.resume();
+    return this.#received.splice(0);
+  }
+
+  #add(received: Buffer | Lsn): void {
+    this.#received.push(received);
+    this.#wake?.();
+  }
+
+  #fail(error: Error): void {
+    this.#failure ??= error;
+    this.#wake?.();
+  }
+}

@@ -1,0 +1,110 @@
+import { tableName } from '../replication/apply/statements.ts';
+import { connectForText } from '../replication/text-settings.ts';
+import { PgError } from '../runtime/errors.ts';
+import { parseLsn, type Lsn } from '../runtime/ids.ts';
+import type { KeepaliveSettings } from '../runtime/sockets.ts';
+import { plainLiteral, quote } from '../runtime/sql-text.ts';
+import type { ServerConnection } from '../wire/connection.ts';
+import { readConninfo } from './conninfo.ts';
+import { requireSuperuser, type Definition } from './definition.ts';
+
+export interface PublishedTable {
+  /** Quoted, with its schema. */
+  readonly name: string;
+  readonly columns: readonly string[];
+  /** Reads the rows and columns that are published. */
+  readonly query: string;
+}
+
+/**
+ * By way of JSON, as column lists and row filters came with PostgreSQL 15. Generated columns are published from 18 on.
+ * A partition comes with its root where another of the publications has that.
+ */
+const tablesSql = (publications: string, version: number): string => `
+WITH published AS MATERIALIZED (
+  SELECT t.schemaname, t.tablename, to_jsonb(t) AS more, c.oid, c.relkind FROM pg_publication_tables t
+  JOIN pg_namespace n ON n.nspname = t.schemaname JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = t.tablename
+  WHERE t.pubname IN (${publications}) AND t.schemaname <> 'multimaster')
+SELECT p.schemaname, p.tablename, p.relkind,
+  string_agg('(' || coalesce(p.more ->> 'rowfilter', 'true') || ')', ' OR '),
+  min((SELECT coalesce(json_agg(a.attname ORDER BY a.attnum), '[]')::text FROM pg_attribute a
+    WHERE a.attrelid = p.oid AND a.attnum > 0 AND NOT a.attisdropped AND coalesce(p.more -> 'attnames' ? a.attname, true)
+      AND (a.attgenerated = '' OR ${version >= 180_000})))
+FROM published p
+WHERE NOT EXISTS (SELECT FROM pg_partition_ancestors(p.oid) a WHERE a.relid <> p.oid AND a.relid IN (SELECT oid FROM published))
+GROUP BY 1, 2, 3`;
+
+/** A walsender of the server that a subscription receives from. */
+export class Publisher {
+  readonly connection: ServerConnection;
+  readonly #definition: Definition;
+
+  private constructor(connection: ServerConnection, definition: Definition) {
+    this.connection = connection;
+    this.#definition = definition;
+  }
+
+  /** The connection lasts until `signal` ends it. */
+  static async connect(
+    definition: Definition,
+    keepalive: KeepaliveSettings | undefined,
+    signal: AbortSignal,
+  ): Promise<Publisher> {
+    requireSuperuser(definition);
+    const failures = new Set<string>();
+    for (const way of readConninfo(definition.conninfo, definition.name)) {
+      const connection = await connectForText({ ...way, replication: true, ...(keepalive && { keepalive }) }).catch(
+        (error: unknown) => void failures.add((error as Error).message),
+      );
+      if (connection !== undefined) return new Publisher(until(signal, connection), definition);
+    }
+    throw new PgError('08006', `could not connect to the publisher: ${[...failures].join('; ')}`);
+  }
+
+  async tables(): Promise<PublishedTable[]> {
+    const publications = this.#definition.publications.map(plainLiteral).join(', ');
+    const rows = await this.connection.query(tablesSql(publications, this.connection.serverVersion));
+    return (rows as string[][]).map(([schema, table, kind, filter, names]) => {
+      const [name, columns] = [tableName({ schema, name: table }), (JSON.parse(names) as string[]).map(quote)];
+      const query = `SELECT ${columns.join(', ')} FROM ${kind === 'p' ? '' : 'ONLY'} ${name} WHERE ${filter}`;
+      return { name, columns, query };
+    });
+  }
+
+  async missingPublications(): Promise<string[]> {
+    const found = (await this.connection.query('SELECT pubname FROM pg_publication')).flat();
+    return this.#definition.publications.filter((name) => !found.includes(name));
+  }
+
+  async createSlot(slot: string, hasFailover: boolean): Promise<void> {
+    const options = hasFailover ? `(SNAPSHOT 'nothing', FAILOVER)` : 'NOEXPORT_SNAPSHOT';
+    await this.connection.query(`CREATE_REPLICATION_SLOT ${quote(slot)} LOGICAL pgoutput ${options}`);
+  }
+
+  /** Takes it from the node that reads it. */
+  async dropSlot(slot: string): Promise<void> {
+    await this.connection.query(
+      `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = ${plainLiteral(slot)}`,
+    );
+    await this.connection.query(`DROP_REPLICATION_SLOT ${quote(slot)} WAIT`);
+  }
+
+  /** `read` sees exactly the transactions that were committed before the position that it is given. */
+  async inSnapshot(read: (position: Lsn) => Promise<void>): Promise<void> {
+    const { connection } = this;
+    const slot = `pg_sync_${connection.pid}`;
+    await connection.query('BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ');
+    const [[, position]] = await connection.query(
+      `CREATE_REPLICATION_SLOT ${slot} TEMPORARY LOGICAL pgoutput USE_SNAPSHOT`,
+    );
+    await read(parseLsn(position ?? ''));
+    await connection.query('COMMIT');
+    await connection.query(`DROP_REPLICATION_SLOT ${slot}`);
+  }
+}
+
+function until(signal: AbortSignal, connection: ServerConnection): ServerConnection {
+  if (signal.aborted) connection.destroy();
+  else signal.addEventListener('abort', () => connection.destroy());
+  return connection;
+}

@@ -1,0 +1,114 @@
+import { prepareAndCommit } from '../jobs/coordinated-writer.ts';
+import { APPLY_SETTINGS } from '../replication/apply/apply-session.ts';
+import { GID_PREFIX, SEQUENCES_PREFIX, UNCHECKED_PREFIX } from '../replication/apply/transaction-replay.ts';
+import { APPLICATION_NAME } from '../replication/origins.ts';
+import { connectForText } from '../replication/text-settings.ts';
+import type { PgError } from '../runtime/errors.ts';
+import type { Logger } from '../runtime/log.ts';
+import { plainLiteral } from '../runtime/sql-text.ts';
+import type { Commits, ConflictVictim, Sequences, VictimRegistry } from '../session/ports.ts';
+import { readClaims, valuesLost } from '../session/procedures/sequences.ts';
+import type { ConnectionOptions, ServerConnection } from '../wire/connection.ts';
+import { definitionSql, type Definition } from './definition.ts';
+
+/** What subscriptions need of the node that they run on. */
+export interface SubscriberNode {
+  readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
+  /** The name that a database has now, by what the log calls it. */
+  readonly nameOf: (database: string) => string;
+  readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
+  readonly sequences: Pick<Sequences, 'nodes' | 'carry' | 'extend'>;
+  readonly registry: VictimRegistry;
+  readonly log: Logger;
+}
+
+/** A backend that waits for a lock has to notice that its connection was given up. */
+const SETTINGS = { ...APPLY_SETTINGS, client_connection_check_interval: '100ms' };
+
+const emit = (prefix: string, content: string): string =>
+  `SELECT pg_logical_emit_message(true, '${prefix}', convert_to(${plainLiteral(content)}, 'UTF8'))`;
+
+/**
+ * Writes as PostgreSQL's apply worker does, without triggers and foreign keys, and commits on all nodes as a client
+ * does. Like a client it gives way to what other nodes have prepared.
+ */
+export class SubscriberSession implements ConflictVictim {
+  readonly precedence = undefined;
+  readonly connection: ServerConnection;
+  readonly #node: SubscriberNode;
+  readonly #database: string;
+  readonly #end: AbortController;
+  #isCommitting = false;
+
+  private constructor(connection: ServerConnection, node: SubscriberNode, database: string, end: AbortController) {
+    this.connection = connection;
+    this.#node = node;
+    this.#database = database;
+    this.#end = end;
+  }
+
+  /** Runs `work` in a session of its own. `end` cuts it off, and is aborted when it is over. */
+  static async run<T>(
+    node: SubscriberNode,
+    database: string,
+    end: AbortController,
+    work: (session: SubscriberSession) => Promise<T>,
+  ): Promise<T> {
+    const connection = await connectForText({
+      ...{ ...node.server, database: node.nameOf(database), settings: SETTINGS },
+      applicationName: `${APPLICATION_NAME} subscription`,
+    });
+    const session = new SubscriberSession(connection, node, database, end);
+    node.registry.add(connection.pid, session);
+    end.signal.addEventListener('abort', () => {
+      if (!session.#isCommitting) connection.destroy();
+    });
+    try {
+      end.signal.throwIfAborted();
+      return await work(session);
+    } catch (error) {
+      throw end.signal.aborted && !session.#isCommitting ? end.signal.reason : error;
+    } finally {
+      node.registry.remove(connection.pid);
+      connection.destroy();
+      end.abort();
+    }
+  }
+
+  abort(error: PgError): void {
+    if (!this.#isCommitting) this.#end.abort(error);
+  }
+
+  async definition(name: string): Promise<Definition | null> {
+    const [[json]] = await this.connection.query(definitionSql(name));
+    return JSON.parse(json ?? 'null') as Definition | null;
+  }
+
+  /** What was one statement at the publisher comes row by row: keys may be there twice in between. */
+  async begin(): Promise<void> {
+    this.#end.signal.throwIfAborted();
+    await this.connection.query('BEGIN; SET CONSTRAINTS ALL DEFERRED');
+  }
+
+  /** Commits what was written, with `statement` at its end, which every node runs for itself. */
+  async commit(statement: string): Promise<void> {
+    const { commits, sequences } = this.#node;
+    const refusal = commits.refusal();
+    if (refusal !== undefined) throw refusal;
+    const gid = commits.allocate(this.#database);
+    // Columns that the publisher lacks may take their defaults from sequences.
+    const [, [answer]] = await this.connection.query(`SELECT multimaster.run_for_origin(${plainLiteral(statement)});
+      SELECT multimaster.claim_values(false, '{${sequences.nodes.join(',')}}')`);
+    const { told, lost, due = [] } = readClaims(answer) ?? {};
+    for (const relation of due) void sequences.extend(this.#database, relation);
+    if (lost !== undefined) throw valuesLost(lost);
+    if (told !== undefined) await this.connection.query(emit(SEQUENCES_PREFIX, sequences.carry(gid, told)));
+    await this.connection.query(
+      `SET CONSTRAINTS ALL IMMEDIATE; ${emit(UNCHECKED_PREFIX, '')}; ${emit(GID_PREFIX, gid)}`,
+    );
+    this.#isCommitting = true;
+    const error = await prepareAndCommit(this.connection, commits, gid, this.#database);
+    if (error !== undefined) throw error;
+    this.#isCommitting = false;
+  }
+}

@@ -1,0 +1,130 @@
+import { isDeepStrictEqual } from 'node:util';
+import { SUBSCRIPTIONS_SINCE } from '../commit/core/protocol-version.ts';
+import { Waiting } from '../jobs/job-center.ts';
+import type { JobCommand } from '../jobs/job.ts';
+import type { ServerObjects } from '../jobs/server-objects.ts';
+import { asPgError, WorkSession } from '../jobs/work-session.ts';
+import { ControlClient } from '../replication/control-client.ts';
+import { APPLICATION_NAME } from '../replication/origins.ts';
+import { PgError } from '../runtime/errors.ts';
+import type { AnnouncedDdl, ClusterJobs, JobWait } from '../session/ports.ts';
+import type { JobStatement } from '../sql/jobs.ts';
+import { SubscriptionCommand, type CommandOptions } from './command.ts';
+import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts';
+import { SubscriptionWorker } from './worker.ts';
+
+/** A row of pg_subscription. */
+export interface FoundSubscription {
+  readonly oid: number;
+  /** What the log calls it. */
+  readonly database: string;
+  readonly name: string;
+  /** Changes with every statement about it. */
+  readonly xmin: string;
+}
+
+export interface SubscriptionsOptions extends SubscriberNode {
+  /** Takes all statements that concern no subscription. */
+  readonly jobs: ClusterJobs;
+  readonly objects: ServerObjects;
+  /** Those in the databases that are in use. */
+  readonly find: () => Promise<readonly FoundSubscription[]>;
+  /** Whether this is the node that runs them. Two that think so do no harm: see ApplyRun. */
+  readonly isSubscriber: () => boolean;
+  /** Of the protocol, as all nodes can read it. */
+  readonly version: () => number;
+}
+
+const TOO_EARLY = new PgError('0A000', 'this statement is not supported until all nodes are upgraded', {
+  hint: 'Upgrade the proxies of all nodes.',
+});
+const CANCELLED = new PgError('57014', 'canceling statement due to user request');
+
+/** The cluster as a subscriber (docs/subscriptions.md): takes clients' statements, and has a worker for each that is enabled. */
+export class Subscriptions implements ClusterJobs {
+  readonly #options: SubscriptionsOptions;
+  readonly #known = new Map<number, FoundSubscription & { readonly worker: SubscriptionWorker | undefined }>();
+  #looking: Promise<void> | undefined;
+
+  constructor(options: SubscriptionsOptions) {
+    this.#options = options;
+  }
+
+  order(database: string, job: JobStatement, as: AnnouncedDdl, wake: () => void): JobWait {
+    const { subscription: statement } = job;
+    if (statement === undefined) return this.#options.jobs.order(database, job, as, wake);
+    const end = new AbortController();
+    const wait = new Waiting(wake, () => end.abort());
+    const notice = (one: PgError): void => wait.notice(one);
+    this.#run({ ...as, job, finishes: false, undoable: false }, { database, statement, notice, signal: end.signal })
+      .then(() => wait.finish(undefined))
+      .catch((error: unknown) => {
+        const failure = asPgError(error);
+        // A cancel request ends the connection to the publisher.
+        wait.finish(end.signal.aborted && failure.sqlstate === '08006' ? CANCELLED : failure);
+      })
+      .finally(() => end.abort());
+    return wait;
+  }
+
+  async #run(command: JobCommand, order: Omit<CommandOptions, 'node' | 'role' | 'session'>): Promise<void> {
+    const node = this.#options;
+    const refusal = node.commits.refusal() ?? (node.version() < SUBSCRIPTIONS_SINCE ? TOO_EARLY : undefined);
+    if (refusal !== undefined) throw refusal;
+    const [database, applicationName] = [node.nameOf(order.database), `${APPLICATION_NAME} subscription`];
+    const session = await WorkSession.open({
+      ...{ command, registry: node.registry, server: node.objects },
+      connect: () => new ControlClient({ ...node.server, database, applicationName }),
+      // PostgreSQL warns that it has not connected, which the proxy does in its place.
+      notice: () => undefined,
+    });
+    try {
+      await new SubscriptionCommand({ ...order, node, role: command.role, session }).run();
+    } finally {
+      await session.close();
+    }
+  }
+
+  /** Starts and stops workers. To be called now and then. */
+  look(): void {
+    this.#looking ??= this.#look()
+      .catch((error: unknown) => this.#options.log.warn({ err: error }, 'subscriptions could not be looked at'))
+      .finally(() => (this.#looking = undefined));
+  }
+
+  async #look(): Promise<void> {
+    const node = this.#options;
+    const found = node.isSubscriber() ? await node.find() : [];
+    await this.#forget(({ oid }) => !found.some((one) => one.oid === oid));
+    for (const one of found) {
+      const known = this.#known.get(one.oid);
+      if (known?.xmin === one.xmin) continue;
+      const { database, name } = one;
+      const definition = await SubscriberSession.run(node, database, new AbortController(), (s) => s.definition(name));
+      let worker = known?.worker;
+      if (!isDeepStrictEqual(worker?.definition, definition)) {
+        await worker?.stop();
+        worker = definition?.enabled === true ? new SubscriptionWorker(node, database, definition) : undefined;
+      }
+      this.#known.set(one.oid, { ...one, worker });
+    }
+  }
+
+  async #forget(isOver: (subscription: FoundSubscription) => boolean): Promise<void> {
+    for (const { oid, worker } of [...this.#known.values()].filter(isOver)) {
+      this.#known.delete(oid);
+      await worker?.stop();
+    }
+  }
+
+  /** Nothing of this is connected to the database any more, until it is in use again. */
+  async leave(database: string): Promise<void> {
+    await this.#looking;
+    await this.#forget((one) => one.database === database);
+  }
+
+  async stop(): Promise<void> {
+    await this.#looking;
+    await this.#forget(() => true);
+  }
+}

@@ -1,0 +1,86 @@
+import { asPgError } from '../jobs/work-session.ts';
+import { formatLsn, ZERO_LSN, type Lsn } from '../runtime/ids.ts';
+import type { Logger } from '../runtime/log.ts';
+import { quote } from '../runtime/sql-text.ts';
+import { ApplyRun } from './apply-run.ts';
+import { commitEverywhere } from './command.ts';
+import type { Definition } from './definition.ts';
+import { Publisher } from './publisher.ts';
+import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts';
+
+/** Milliseconds after a failure, as wal_retrieve_retry_interval has it; and after a lost conflict. */
+const RETRY = 5000;
+const SOON = 100;
+/** Classes of errors that say nothing against the data: connections, resources, a slot in use, nodes that come and go. */
+const PASSES = /^(08|53|55|57|58)/;
+
+/** Keeps one subscription running on this node, by one definition. */
+export class SubscriptionWorker {
+  readonly definition: Definition;
+  readonly #node: SubscriberNode;
+  readonly #database: string;
+  readonly #log: Logger;
+  #end = new AbortController();
+  #attempt: Promise<void>;
+  #timer: NodeJS.Timeout | undefined;
+  #aloneUntil: Lsn = ZERO_LSN;
+  #isStopped = false;
+
+  constructor(node: SubscriberNode, database: string, definition: Definition) {
+    this.definition = definition;
+    this.#node = node;
+    this.#database = database;
+    this.#log = node.log.child({ database: node.nameOf(database), subscription: definition.name });
+    this.#log.info('a subscription runs on this node');
+    this.#attempt = this.#run();
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    this.#end.abort();
+    await this.#attempt;
+    clearTimeout(this.#timer);
+  }
+
+  async #run(): Promise<void> {
+    const { definition } = this;
+    const { signal } = (this.#end = new AbortController());
+    let run: ApplyRun | undefined;
+    try {
+      await SubscriberSession.run(this.#node, this.#database, this.#end, async (session) => {
+        const publisher = await Publisher.connect(definition, this.#node.server.keepalive, signal);
+        run = new ApplyRun({ definition, session, publisher, signal, aloneUntil: this.#aloneUntil, log: this.#log });
+        await run.run();
+      });
+    } catch (error) {
+      if (this.#isStopped) return;
+      this.#timer = setTimeout(() => void (this.#attempt = this.#run()), await this.#onFailure(error, run?.underWay));
+    }
+  }
+
+  /** Answers how long to wait. */
+  async #onFailure(error: unknown, underWay: Lsn | undefined): Promise<number> {
+    const { sqlstate, message, detail } = asPgError(error);
+    const isAmongSeveral = underWay !== undefined && underWay > this.#aloneUntil && !PASSES.test(sqlstate);
+    if (isAmongSeveral) this.#aloneUntil = underWay;
+    if (isAmongSeveral || sqlstate.startsWith('40')) {
+      this.#log.debug({ sqlstate }, `a subscription tries again: ${message}`);
+      return SOON;
+    }
+    const lsn = underWay === undefined ? undefined : formatLsn(underWay);
+    this.#log.error({ sqlstate, detail, lsn }, `a subscription has failed: ${message}`);
+    if (this.definition.disablesOnError && !PASSES.test(sqlstate)) await this.#disable();
+    return RETRY;
+  }
+
+  async #disable(): Promise<void> {
+    await commitEverywhere(
+      this.#node,
+      this.#database,
+      `ALTER SUBSCRIPTION ${quote(this.definition.name)} DISABLE`,
+    ).then(
+      () => this.#log.warn('a subscription has been disabled because of an error'),
+      (error: unknown) => this.#log.warn({ err: error }, 'a subscription could not be disabled after its error'),
+    );
+  }
+}
