@@ -89,6 +89,32 @@ describe.each(servers)('pgmm check on $name', ({ bin }) => {
     });
   });
 
+  it('is right that no grant takes the place of a superuser', async () => {
+    const admin = await server.connect();
+    const { rows } = await admin.query<{ roles: string }>(
+      "SELECT string_agg(rolname, ', ') AS roles FROM pg_roles WHERE rolname ~ '^pg_' AND rolname <> 'pg_database_owner'",
+    );
+    await admin.query(`CREATE ROLE client; CREATE ROLE mighty LOGIN CREATEDB CREATEROLE REPLICATION BYPASSRLS;
+      GRANT client, ${rows[0].roles} TO mighty; GRANT ALL ON DATABASE postgres TO mighty;
+      GRANT ALL ON SCHEMA public, pg_catalog TO mighty;
+      GRANT ALL ON PARAMETER session_authorization, session_replication_role, allow_system_table_mods TO mighty;
+      GRANT ALL ON pg_class TO mighty;
+      CREATE FUNCTION noted() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'`);
+    const mighty = await server.connect({ user: 'mighty' });
+    for (const needed of [
+      'CREATE EVENT TRIGGER e ON ddl_command_end EXECUTE FUNCTION noted()',
+      'CREATE PUBLICATION p FOR ALL TABLES',
+      'SET SESSION AUTHORIZATION client',
+      'UPDATE pg_class SET relispopulated = true WHERE false',
+      'ALTER FUNCTION pg_catalog.pg_notify(text, text) RENAME TO other',
+    ]) {
+      await expect.soft(mighty.query(needed), needed).rejects.toMatchObject({ code: '42501' });
+      await admin.query(`BEGIN; ${needed}; ROLLBACK`);
+    }
+    const role = (await check(configFor(server, '', 'mighty'))).get('role');
+    expect(role).toMatchObject({ status: 'failed', found: expect.stringContaining('no GRANT makes up') as string });
+  });
+
   it('finds databases that are missing or encoded otherwise', async () => {
     const client = await server.connect();
     await client.query(`CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0`);

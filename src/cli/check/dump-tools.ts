@@ -8,7 +8,7 @@ export async function checkDumpTools(client: pg.Client, { reclone }: Config): Pr
   if (reclone.method === 'physical') return [];
   const { rows } = await client.query<{ major: number; may_look: boolean }>(
     `SELECT pg_catalog.current_setting('server_version_num')::pg_catalog.int4 / 10000 AS major,
-       pg_catalog.has_table_privilege('pg_catalog.pg_config', 'SELECT') AS may_look`,
+       pg_catalog.current_setting('is_superuser') = 'on' AS may_look`,
   );
   const [{ major, may_look: mayLook }] = rows;
   const places = toolPlaces(reclone.toolsDirectory, mayLook ? await readPrograms(client) : null);

@@ -43,7 +43,7 @@ async function readSettings(client: pg.Client): Promise<Settings> {
 /** Replication origins that take room and that this configuration does not need: subscriptions', and what another one has used. */
 async function countLeftOrigins(client: pg.Client, { commit }: Config): Promise<number> {
   const { rows: may } = await client.query<{ read: boolean }>(
-    `SELECT pg_catalog.has_table_privilege('pg_catalog.pg_replication_origin_status', 'SELECT') AS read`,
+    `SELECT pg_catalog.current_setting('is_superuser') = 'on' AS read`,
   );
   // That the role is no superuser is said elsewhere.
   if (!may[0].read) return 0;
@@ -151,7 +151,9 @@ async function checkRole(client: pg.Client, { postgres }: Config): Promise<Check
     'SELECT rolsuper AS superuser FROM pg_catalog.pg_roles WHERE rolname = current_user',
   );
   if (rows[0].superuser) return ok('role', `${postgres.user} is a superuser`);
-  const found = `${postgres.user} is no superuser; replay needs session_replication_role, origins, and others' objects`;
+  const found =
+    `${postgres.user} is no superuser, and no GRANT makes up for it: the proxy creates event triggers and a ` +
+    'publication FOR ALL TABLES, and uses SET SESSION AUTHORIZATION (docs/security.md)';
   return failed('role', found, `ALTER ROLE ${quoteIdentifier(postgres.user)} SUPERUSER;`);
 }
 
