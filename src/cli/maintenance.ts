@@ -8,7 +8,8 @@ import { IN_MAINTENANCE, MAINTENANCE_FILE } from '../proxy/maintenance.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { poll } from './dev/poll.ts';
-import { adminAddress, askStatus } from './status/ask.ts';
+import { timeLeft } from './progress.ts';
+import { askOwnStatus, askUnlessSilent } from './status/ask.ts';
 
 interface Options {
   readonly config: string;
@@ -86,14 +87,15 @@ async function end(config: Config, { running, dryRun, wait, print }: Step): Prom
 /** Undefined while no proxy runs here. */
 async function runningNode(config: Config): Promise<ClusterStatus | undefined> {
   if (lockHolder(config.dataDir) === undefined) return undefined;
-  const status = await askStatus(adminAddress(config));
+  // A proxy that has just been started holds data_dir before it listens.
+  const status = await poll(`node ${config.node} tells its state`, () => askOwnStatus(config), { timeoutMs: NOTICED });
   if (status.maintenance !== undefined) return status;
   throw new Error(`the proxy of node ${config.node} is of an earlier version, which knows no maintenance: restart it`);
 }
 
 async function noticed(config: Config, isSo: (since: string | null) => boolean): Promise<ClusterStatus> {
   const probe = async (): Promise<ClusterStatus | undefined> => {
-    const status = await askStatus(adminAddress(config));
+    const status = await askOwnStatus(config);
     return isSo(status.maintenance ?? null) ? status : undefined;
   };
   return await poll(`the proxy of node ${config.node} sees it`, probe, { timeoutMs: NOTICED });
@@ -102,7 +104,7 @@ async function noticed(config: Config, isSo: (since: string | null) => boolean):
 async function untilAlone(config: Config, begun: ClusterStatus, print: (line: string) => void): Promise<void> {
   let told: number | undefined;
   const probe = async (): Promise<boolean> => {
-    const { clients, maintenance } = await askStatus(adminAddress(config));
+    const { clients, maintenance } = await askOwnStatus(config);
     if (maintenance === null) throw new Error('maintenance was ended meanwhile');
     if (clients !== told && clients > 0) print(`waits for the transactions of ${clients} clients to end`);
     told = clients;
@@ -117,13 +119,19 @@ async function untilAlone(config: Config, begun: ClusterStatus, print: (line: st
 async function untilFit(config: Config, print: (line: string) => void): Promise<void> {
   let told: string | undefined;
   const probe = async (): Promise<boolean> => {
-    const { reasons } = await askStatus(adminAddress(config));
-    const others = reasons.filter((reason) => !reason.startsWith(IN_MAINTENANCE)).join('; ');
+    const others = whyUnfit(await askUnlessSilent(config));
     if (others !== told && others !== '') print(`waits until node ${config.node} could take writes: ${others}`);
     told = others;
     return others === '';
   };
   while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
+}
+
+/** Empty where only the maintenance keeps the node from taking writes. */
+function whyUnfit(status: ClusterStatus | undefined): string {
+  if (status === undefined) return 'its proxy does not answer yet';
+  const others = status.reasons.filter((reason) => !reason.startsWith(IN_MAINTENANCE)).join('; ');
+  return others === '' ? '' : others + timeLeft(status.catchUp?.secondsLeft ?? null);
 }
 
 /** Who takes clients meanwhile. */

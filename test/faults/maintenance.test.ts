@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { maintenanceCommand } from '../../src/cli/maintenance.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
+import { askStatus } from '../../src/cli/status/ask.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -13,6 +14,8 @@ const AWAY = 2;
 
 describe('a node in maintenance', () => {
   let cluster: TestCluster;
+  /** What the latest command has printed so far. */
+  let printed: readonly string[] = [];
   const acknowledged = new Set<string>();
   const writers = { isOver: false, done: [0, 0, 0, 0], running: [] as Promise<void>[] };
 
@@ -58,6 +61,7 @@ describe('a node in maintenance', () => {
 
   async function maintenance(...words: string[]): Promise<string> {
     const lines: string[] = [];
+    printed = lines;
     const { config } = new PlaygroundDirectory(cluster.dir).node(AWAY);
     const command = maintenanceCommand((line) => lines.push(line));
     await command.parseAsync([...words, '--config', config], { from: 'user' });
@@ -128,23 +132,36 @@ describe('a node in maintenance', () => {
     },
   );
 
-  it('takes clients again when it is ended, and nothing is lost', { timeout: 200_000 }, async () => {
-    expect(await maintenance('off')).toContain(`node ${AWAY} takes clients again`);
-    expect(await maintenance('off')).toContain(`node ${AWAY} is not in maintenance`);
-    await waitFor('it takes writes', () => isReady(cluster, AWAY), PATIENCE);
-    writers.running.push(write(AWAY));
-    const before = writers.done[AWAY];
-    await waitFor('its clients write', () => writers.done[AWAY] > before + 3, PATIENCE);
-    writers.isOver = true;
-    await Promise.all(writers.running);
-    for (const node of [1, 2, 3])
+  it(
+    'takes clients again only when it could take their writes, and nothing is lost',
+    { timeout: 200_000 },
+    async () => {
+      await cluster.dev('kill', String(AWAY), 'postgres');
       await waitFor(
-        `node ${node} has all, and nothing else`,
-        async () => {
-          const rows = await rowsAt(node);
-          return rows.size === acknowledged.size && [...acknowledged].every((id) => rows.has(id));
-        },
-        PATIENCE,
+        'its proxy misses PostgreSQL',
+        async () => (await askStatus(cluster.node(AWAY).metrics)).reasons.length > 1,
       );
-  });
+      const ended = maintenance('off');
+      await waitFor('the command waits', () => printed.some((line) => line.includes('could take writes')));
+      await expect(connect(AWAY)).rejects.toMatchObject(refused);
+      await cluster.dev('start', String(AWAY), 'postgres');
+      expect(await ended).toContain(`node ${AWAY} takes clients again`);
+      expect(await isReady(cluster, AWAY)).toBe(true);
+      expect(await maintenance('off')).toContain(`node ${AWAY} is not in maintenance`);
+      writers.running.push(write(AWAY));
+      const before = writers.done[AWAY];
+      await waitFor('its clients write', () => writers.done[AWAY] > before + 3, PATIENCE);
+      writers.isOver = true;
+      await Promise.all(writers.running);
+      for (const node of [1, 2, 3])
+        await waitFor(
+          `node ${node} has all, and nothing else`,
+          async () => {
+            const rows = await rowsAt(node);
+            return rows.size === acknowledged.size && [...acknowledged].every((id) => rows.has(id));
+          },
+          PATIENCE,
+        );
+    },
+  );
 });

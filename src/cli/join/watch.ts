@@ -4,9 +4,8 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { ClusterStatus } from '../../admin/status.ts';
 import { REQUEST_FILE } from '../../cluster/reclone/recloner.ts';
 import type { Config } from '../../config/schema.ts';
-import { lockHolder } from '../../runtime/directory-lock.ts';
 import { ByteProgress, timeLeft, type Print } from '../progress.ts';
-import { askOwnStatus } from '../status/ask.ts';
+import { askUnlessSilent } from '../status/ask.ts';
 
 /** Milliseconds between looks at how far the copy is. */
 const LOOK_EVERY = 1000;
@@ -17,10 +16,7 @@ export async function watchCopy(config: Config, print: Print): Promise<void> {
   let told = '';
   for (;;) {
     const isAsked = existsSync(join(config.dataDir, REQUEST_FILE));
-    const status = await askOwnStatus(config).catch((error: unknown) => {
-      if (lockHolder(config.dataDir) === undefined) throw error;
-      return undefined;
-    });
+    const status = await askUnlessSilent(config);
     if (!isAsked && status?.reclone === null) {
       const { node, writable, maintenance, reasons } = status;
       if (writable) {
