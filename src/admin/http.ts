@@ -3,7 +3,7 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { answerStatus } from './answer.ts';
 import type { EventLog } from './events.ts';
-import type { Invitations } from './invitation.ts';
+import { NEEDS_OPERATOR, NeedsOperator, type Invitations } from './invitation.ts';
 import type { Metrics } from './metrics.ts';
 import { PAGE_POLICY, STATUS_PAGE } from './page.ts';
 import type { StatusAnswer, StatusSource } from './status.ts';
@@ -138,7 +138,12 @@ export class AdminServer {
       if ((await this.#options.invitations?.introduce(query)) === true) send(response, 200, 'text/plain', 'added\n');
       else send(response, 403, 'text/plain', 'only with the newest invitation\n');
     } catch (error) {
-      send(response, 409, 'text/plain', `${(error as Error).message}\n`);
+      send(
+        response,
+        error instanceof NeedsOperator ? NEEDS_OPERATOR : 409,
+        'text/plain',
+        `${(error as Error).message}\n`,
+      );
     }
   }
 

@@ -42,6 +42,14 @@ export function introduction(secret: string, challenge: string, entry: object): 
   return new URLSearchParams({ entry: text, proof: proofOf(secret, 'introduction', challenge, text) }).toString();
 }
 
+/** A member can't add a node by itself, however often it is asked. */
+export class NeedsOperator extends Error {
+  override readonly name = 'NeedsOperator';
+}
+
+/** The HTTP status that says so. */
+export const NEEDS_OPERATOR = 507;
+
 const newChallenge = (): string => randomBytes(16).toString('hex');
 
 /** A running node's answers to `pgmm join`. */

@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command } from 'commander';
 import { IdentityFile } from '../cluster/identity/identity.ts';
@@ -12,7 +12,7 @@ import { nodeEntry } from './init/config-text.ts';
 import { addMachineOptions } from './init/options.ts';
 import { prepareServer, writeConfig } from './init/write.ts';
 import { entryInFile, joiningConfig, type JoinOptions } from './join/config.ts';
-import { introduce } from './join/members.ts';
+import { introduce, Overtaken } from './join/members.ts';
 import { watchCopy } from './join/watch.ts';
 import type { Print } from './progress.ts';
 
@@ -41,9 +41,11 @@ function withOptions(command: Command): Command {
 
 async function enter(options: JoinOptions, replaces: boolean, print: Print): Promise<void> {
   const { config: file, node, dryRun = false, alterSystem = false } = options;
+  const isFirstCall = !existsSync(file);
   const config = await writeConfig({ file, dryRun, print }, () => joiningConfig(options, replaces));
   if (node !== undefined && Number(node) !== config.node)
     throw new Error(`${file} is that of node ${config.node}, not of node ${node}`);
+  if (config.nodes.length === 1) throw new Error(`${file} names no other node whose data could be copied`);
   // A third node follows a second one, and should not cost it another restart of PostgreSQL.
   const planned = Math.max(config.nodes.length, replaces ? 0 : 3);
   const needsRestart = await prepareServer(config, planned, {
@@ -53,12 +55,23 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   const isNewNode = (new IdentityFile(dataDir).current?.postgres ?? null) === null;
   const needsCopy = replaces ? await inDatabase(config, postgres.database, isUntouched) : isNewNode;
   if (replaces && !needsCopy) print('this PostgreSQL has data of a cluster, which only "pgmm reclone" replaces');
-  if (dryRun) return;
+  if (dryRun) {
+    const others = config.nodes.filter(({ id }) => id !== config.node).map(({ id }) => id);
+    if (isNewNode) print(`node ${config.node} would have to be made known to node ${others.join(', ')}`);
+    print(`node ${config.node} would ${needsCopy ? "take a copy of another node's data" : 'keep its data'}`);
+    return;
+  }
   if (needsCopy) askForCopy(config);
-  const untold = isNewNode ? await tellOthers(config, replaces, print) : [];
+  let untold: string[] = [];
+  try {
+    if (isNewNode) untold = await tellOthers(config, replaces, print);
+  } catch (error) {
+    throw error instanceof Overtaken ? giveWay(error, config, file, isFirstCall) : error;
+  }
   const restart = alterSystem ? 'restart PostgreSQL' : 'set what is named above, and restart PostgreSQL';
   if (lockHolder(dataDir) !== undefined) {
     if (needsRestart) print(`still to be done: ${restart}`);
+    for (const step of untold) print(`unless it is done already, ${step}`);
     return watchCopy(config, print);
   }
   const steps = [
@@ -68,6 +81,15 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
     `see how far it is: pgmm ${replaces ? 'replace' : 'join'} --config ${file}`,
   ];
   for (const line of ['', 'Next:', ...steps.map((step, index) => `${index + 1}. ${step}`)]) print(line);
+}
+
+/** Takes back what this very call has written. An older file may have the operator's changes. */
+function giveWay(cause: Overtaken, { dataDir }: Config, file: string, isFirstCall: boolean): Error {
+  if (isFirstCall) for (const path of [join(dataDir, REQUEST_FILE), file]) rmSync(path, { force: true });
+  const cure = isFirstCall
+    ? `${file} is removed; run this command again when all nodes are members`
+    : `with the proxy stopped, remove ${file}, empty ${dataDir}, and join again`;
+  return new Error(`${cause.message}: ${cure}`, { cause });
 }
 
 /** The proxy fetches the data when it has been let in. A copy that is under way is not asked for again. */

@@ -1,5 +1,6 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { NeedsOperator } from '../admin/invitation.ts';
 import { changesBetween, type Change } from '../config/changes.ts';
 import { loadConfig } from '../config/load.ts';
 import type { Config } from '../config/schema.ts';
@@ -76,7 +77,7 @@ export class Reloader {
     this.#isAdding = true;
     try {
       const before = readFileSync(file, 'utf8');
-      await rewriteConfig(file, withNode(file, entry.id, entry));
+      await this.#writeNode(entry);
       const { problems } = this.#reload();
       if (problems.length > 0) {
         await rewriteConfig(file, before);
@@ -85,6 +86,18 @@ export class Reloader {
       log.warn({ entry }, `"pgmm join" has added node ${entry.id} to ${file}`);
     } finally {
       this.#isAdding = false;
+    }
+  }
+
+  async #writeNode(entry: { readonly id: number }): Promise<void> {
+    const { file, log } = this.#options;
+    try {
+      await rewriteConfig(file, withNode(file, entry.id, entry));
+    } catch (error) {
+      const { code } = ((error as Error).cause ?? error) as NodeJS.ErrnoException;
+      if (code === undefined) throw error;
+      log.warn({ err: error }, `"pgmm join" could not add node ${entry.id} to ${file}`);
+      throw new NeedsOperator(`its proxy can't write ${file} (${code})`, { cause: error });
     }
   }
 

@@ -1,21 +1,31 @@
 import { randomBytes } from 'node:crypto';
-import { isIPv6 } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import {
   acceptInvitation,
   askToJoin,
   introduction,
+  NEEDS_OPERATOR,
   type Invitation,
   type SignedInvitation,
 } from '../../admin/invitation.ts';
+import { nodeNames } from '../../cluster/messages.ts';
 import type { Config, NodeConfig } from '../../config/schema.ts';
 import type { NodeId } from '../../runtime/ids.ts';
-import { FatalProbeError, poll } from '../dev/poll.ts';
+import { poll } from '../dev/poll.ts';
 import type { Print } from '../progress.ts';
+import { httpAddress } from '../status/ask.ts';
 
 const TIMEOUT = 5000;
 /** The node that joined before becomes a voter a moment after it is a member. */
 const PATIENCE = { timeoutMs: 15_000, everyMs: 200 };
+
+/** The cluster has other nodes than when this machine's configuration was written. */
+export class Overtaken extends Error {
+  override readonly name = 'Overtaken';
+}
+
+/** True where a node knows this one; a text says why an operator has to tell it. */
+type Answer = true | string | Overtaken;
 
 export async function fetchInvitation(member: string, secret: string): Promise<Invitation> {
   const nonce = randomBytes(16).toString('hex');
@@ -37,8 +47,11 @@ export async function fetchInvitation(member: string, secret: string): Promise<I
 export async function introduce(config: Config, entry: object, print: Print): Promise<NodeId[]> {
   const left = config.nodes.filter(({ id }) => id !== config.node).sort((a, b) => a.id - b.id);
   for (const other of [...left]) {
-    const isAdded = (): Promise<true | string> => introduceTo(other, config, entry);
+    const isAdded = (): Promise<Answer> => introduceTo(other, config, entry);
     const answer = await poll(`node ${other.id} lets this node in`, isAdded, PATIENCE);
+    if (answer instanceof Overtaken)
+      // Behind the first node, one has this machine's entry already: its configuration is still needed.
+      throw left.length === config.nodes.length - 1 ? answer : new Error(answer.message);
     print(answer === true ? `node ${other.id} knows this node` : `node ${other.id} has to be told: ${answer}`);
     if (answer !== true) break;
     left.shift();
@@ -46,22 +59,27 @@ export async function introduce(config: Config, entry: object, print: Print): Pr
   return left.map(({ id }) => id);
 }
 
-/** Answers why that node can't be asked, and throws what it objects. */
-async function introduceTo({ id, peer }: NodeConfig, config: Config, entry: object): Promise<true | string> {
+/** Throws what that node objects for now. */
+async function introduceTo({ id, peer }: NodeConfig, config: Config, entry: object): Promise<Answer> {
   const { node, cluster } = config;
   // As the defaults, `init` and `join` have it.
-  const admin = `http://${isIPv6(peer.host) ? `[${peer.host}]` : peer.host}:${peer.port + 1}`;
+  const admin = httpAddress(peer.host, peer.port + 1);
   const invitation = await fetchInvitation(admin, cluster.secret).catch((error: unknown) => (error as Error).message);
   if (typeof invitation === 'string') return invitation;
   if ((invitation.node ?? id) !== id) return `${admin} belongs to another node`;
   const [known, own] = [invitation, config].map(({ nodes }) => nodes.find((one) => one.id === node)?.peer);
   if (isDeepStrictEqual(known, own)) return true;
-  if (known !== undefined)
-    throw new FatalProbeError(`${known.host} has become node ${node}: remove this configuration, and join again`);
+  if (known !== undefined) return new Overtaken(`${known.host}:${known.port} has become node ${node} at node ${id}`);
+  const [theirs, ours] = [invitation, config].map(({ nodes }) =>
+    nodeNames(nodes.map((one) => one.id).filter((one) => one !== node)),
+  );
+  // With another list this node would never become a voter, and would hold up every later change.
+  if (theirs !== ours) return new Overtaken(`node ${id} has nodes ${theirs} by now, not ${ours}`);
   if (invitation.challenge === undefined) return 'its admin.join is "manual"';
   const url = `${admin}/nodes?${introduction(cluster.secret, invitation.challenge, entry)}`;
   const response = await fetch(url, { method: 'POST', signal: AbortSignal.timeout(TIMEOUT) });
   const words = (await response.text()).trim();
+  if (response.status === NEEDS_OPERATOR) return words;
   if (!response.ok) throw new Error(words);
   return true;
 }

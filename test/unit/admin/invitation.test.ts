@@ -9,6 +9,7 @@ const ENTRY = { id: 4, peer: { host: 'four', port: 6433 } };
 function member(join: string): {
   invitations: Invitations;
   added: object[];
+  admin: { join: string };
   secret: string;
   challenge?: string | undefined;
 } {
@@ -17,7 +18,7 @@ function member(join: string): {
   const added: object[] = [];
   const invitations = new Invitations(config, (entry) => Promise.resolve(void added.push(entry)));
   const { challenge } = acceptInvitation(secret, NONCE, invitations.invite(askToJoin(secret, NONCE))!);
-  return { invitations, added, secret, challenge };
+  return { invitations, added, admin: config.admin, secret, challenge };
 }
 
 it('adds the very entry that was signed with the secret, once', async () => {
@@ -29,8 +30,15 @@ it('adds the very entry that was signed with the secret, once', async () => {
   expect(added).toEqual([ENTRY]);
 });
 
-it('adds nobody unless admin.join says so', async () => {
-  const { invitations, secret, challenge } = member('');
-  expect(challenge).toBeUndefined();
-  expect(await invitations.introduce(introduction(secret, '', ENTRY))).toBe(false);
+it('offers no challenge unless admin.join says so', () => {
+  expect(member('').challenge).toBeUndefined();
+});
+
+it('refuses a rightly signed entry while a reload has made admin.join manual', async () => {
+  const { invitations, added, admin, secret, challenge = '' } = member('join: automatic');
+  const signed = introduction(secret, challenge, ENTRY);
+  admin.join = 'manual';
+  expect([await invitations.introduce(signed), added]).toEqual([false, []]);
+  admin.join = 'automatic';
+  expect(await invitations.introduce(signed)).toBe(true);
 });
