@@ -46,7 +46,7 @@ peer_listen:
 #   key_file   its private key, without a passphrase
 #peer_tls: { mode: require, ca_file: ca.crt, cert_file: node1.crt, key_file: node1.key }
 
-# Status page, metrics and health checks over HTTP. Nothing is encrypted: keep them off public addresses.
+# Status page, metrics and health checks over HTTP. Keep them off public addresses.
 admin:
   host: 127.0.0.1
   port: 6434
@@ -55,6 +55,9 @@ admin:
   # manual: a new node is let in by "pgmm nodes add". automatic: by "pgmm join" on the new machine, which shows the
   # cluster's secret; the proxy adds it to this file, and reads the file anew.
   join: manual
+  # HTTPS on the same port, which other machines then have to use, except for the health checks: a PEM file with the
+  # certificate chain and one with its private key. The files are read anew when they change.
+  #tls: { cert_file: server.crt, key_file: server.key }
 
 # The PostgreSQL server beside this proxy.
 postgres:

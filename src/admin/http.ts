@@ -1,13 +1,16 @@
 import { createServer } from 'node:http';
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { TLSSocket } from 'node:tls';
+import type { TlsFiles } from '../runtime/tls-files.ts';
 import { answerStatus } from './answer.ts';
 import type { EventLog } from './events.ts';
 import { NEEDS_OPERATOR, NeedsOperator, type Invitations } from './invitation.ts';
 import type { Metrics } from './metrics.ts';
 import { PAGE_POLICY, STATUS_PAGE } from './page.ts';
 import type { StatusAnswer, StatusSource } from './status.ts';
-import { isAuthorized } from './token.ts';
+import { offerTls } from './tls.ts';
+import { hasToken, isLocal } from './token.ts';
 
 export interface AdminOptions {
   readonly host: string;
@@ -19,13 +22,15 @@ export interface AdminOptions {
   readonly invitations?: Invitations;
   /** What requests from other machines must show now; undefined while anybody may ask. */
   readonly token?: () => string | undefined;
+  /** With a certificate, other machines have to use HTTPS for all but what is always open. */
+  readonly tls?: TlsFiles | undefined;
 }
 
 /** Load balancers ask these without a token, and an invitation has a proof of its own. */
 const ALWAYS_OPEN = ['/healthz', '/readyz', '/lag', '/invitation'];
 
 /**
- * Status and metrics over HTTP, for people, monitoring and load balancers. Not encrypted.
+ * Status and metrics over HTTP, for people, monitoring and load balancers.
  *
  *   /         a page that shows /status
  *   /status   everything this node knows, as JSON; with ?brief without long lists, for whoever asks every second
@@ -39,6 +44,7 @@ const ALWAYS_OPEN = ['/healthz', '/readyz', '/lag', '/invitation'];
 export class AdminServer {
   readonly #server: Server;
   readonly #options: AdminOptions;
+  readonly #endSilent: (() => void) | undefined;
 
   constructor(options: AdminOptions) {
     this.#options = options;
@@ -47,6 +53,7 @@ export class AdminServer {
     this.#server.requestTimeout = 10_000;
     this.#server.maxHeadersCount = 100;
     this.#server.maxConnections = 100;
+    this.#endSilent = options.tls && offerTls(this.#server, options.tls);
   }
 
   async start(): Promise<void> {
@@ -65,6 +72,7 @@ export class AdminServer {
   }
 
   async stop(): Promise<void> {
+    this.#endSilent?.();
     this.#server.closeAllConnections();
     await new Promise<void>((resolve) => this.#server.close(() => resolve()));
   }
@@ -80,18 +88,27 @@ export class AdminServer {
         send(response, 405, 'text/plain', 'only GET and HEAD\n', { allow: 'GET, HEAD' });
         return;
       }
-      const token = ALWAYS_OPEN.includes(path) ? undefined : this.#options.token?.();
-      if (token !== undefined && !isAuthorized(request, token)) {
-        const cure = 'admin.access is "token": give what "pgmm token" prints, as password or bearer token\n';
-        send(response, 401, 'text/plain', cure, { 'www-authenticate': 'Basic realm="pgmm"' });
-        return;
-      }
+      if (!ALWAYS_OPEN.includes(path) && !isLocal(request) && this.#refuses(request, response)) return;
       await this.#route(path, query.join('?'), response);
     } catch (error) {
       if (!response.headersSent)
         send(response, 500, 'text/plain', `${error instanceof Error ? error.message : 'failed'}\n`);
       else response.destroy();
     }
+  }
+
+  /** Answers a request from another machine that lacks TLS or the token. */
+  #refuses(request: IncomingMessage, response: ServerResponse): boolean {
+    // Before the token is asked for, which a browser would then send in clear.
+    if (this.#options.tls !== undefined && !(request.socket instanceof TLSSocket)) {
+      send(response, 403, 'text/plain', 'admin.tls is set: use https:// with the same port\n');
+      return true;
+    }
+    const token = this.#options.token?.();
+    if (token === undefined || hasToken(request, token)) return false;
+    const cure = 'admin.access is "token": give what "pgmm token" prints, as password or bearer token\n';
+    send(response, 401, 'text/plain', cure, { 'www-authenticate': 'Basic realm="pgmm"' });
+    return true;
   }
 
   async #route(path: string, query: string, response: ServerResponse): Promise<void> {

@@ -13,10 +13,12 @@ export const demandedToken = ({ admin, cluster }: Config): string | undefined =>
 const LOOPBACK = ['127.0.0.1', '::ffff:127.0.0.1', '::1'];
 const digest = (text: string): Buffer => createHash('sha256').update(text).digest();
 
-/** Whether a request comes from this machine, or has the token: as a bearer token, or as a browser's password. */
-export function isAuthorized({ socket, headers }: IncomingMessage, token: string): boolean {
-  const { remoteAddress, localAddress } = socket;
-  if (remoteAddress !== undefined && [localAddress, ...LOOPBACK].includes(remoteAddress)) return true;
+/** Whether a request comes from this machine. */
+export const isLocal = ({ socket: { remoteAddress, localAddress } }: IncomingMessage): boolean =>
+  remoteAddress !== undefined && [localAddress, ...LOOPBACK].includes(remoteAddress);
+
+/** Whether a request has the token: as a bearer token, or as a browser's password. */
+export function hasToken({ headers }: IncomingMessage, token: string): boolean {
   const found = /^(bearer|basic) +(\S+)$/i.exec(headers.authorization ?? '');
   if (found === null) return false;
   const [, scheme, value] = found;

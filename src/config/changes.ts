@@ -29,6 +29,8 @@ export const DUE: Readonly<Record<string, Due>> = {
   'admin.port': 'restart',
   'admin.access': 'reload',
   'admin.join': 'reload',
+  'admin.tls.cert_file': 'restart',
+  'admin.tls.key_file': 'restart',
   'postgres.host': 'restart',
   'postgres.port': 'restart',
   'postgres.user': 'restart',

@@ -12,7 +12,7 @@ import { configSchema } from './schema.ts';
 import type { Config, FileConfig } from './schema.ts';
 import { knownKeys } from './shape.ts';
 import { suggest } from './suggest.ts';
-import { finishAuthority, finishPeerTls } from './tls.ts';
+import { finishAdmin, finishAuthority, finishPeerTls } from './tls.ts';
 
 /** One thing wrong with the configuration file, where an editor can jump to. */
 export interface ConfigProblem {
@@ -186,6 +186,7 @@ function finish(
       ...config.listen,
       ...(tls && { tls: { cert_file: at(tls.cert_file), key_file: at(tls.key_file), ...clientAuthority } }),
     },
+    admin: finishAdmin(config.admin, at, complain),
     telemetry: {
       ...config.telemetry,
       ...(authorizationFile !== undefined && { authorization_file: at(authorizationFile) }),

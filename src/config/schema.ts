@@ -143,6 +143,7 @@ export const configSchema = group({
     ...listenAt(DEFAULTS.admin),
     access: choice(['open', 'token']).default(DEFAULTS.admin.access),
     join: choice(['manual', 'automatic']).default(DEFAULTS.admin.join),
+    tls: group({ cert_file: file(), key_file: file() }).optional(),
   }).prefault({}),
   postgres: postgres.prefault({}),
   databases: list(text('the name of a database, or a pattern with *'), 'a list of at least one database').default([

@@ -29,6 +29,25 @@ export function finishPeerTls(
   return absolute;
 }
 
+export function adminTlsFiles({ certFile, keyFile }: NonNullable<Config['admin']['tls']>): CredentialFiles {
+  return {
+    cert: { setting: 'admin.tls.cert_file', path: certFile },
+    key: { setting: 'admin.tls.key_file', path: keyFile },
+  };
+}
+
+/** As finishPeerTls, for the files under `admin`. */
+export function finishAdmin(
+  admin: FileConfig['admin'],
+  at: (path: string) => string,
+  complain: (complaint: Complaint) => void,
+): FileConfig['admin'] {
+  if (admin.tls === undefined) return admin;
+  const [certFile, keyFile] = [at(admin.tls.cert_file), at(admin.tls.key_file)];
+  complainOfFiles(adminTlsFiles({ certFile, keyFile }), complain);
+  return { ...admin, tls: { cert_file: certFile, key_file: keyFile } };
+}
+
 /** Complains unless the file holds an authority's certificate. Answers the path. */
 export function finishAuthority(setting: string, path: string, complain: (complaint: Complaint) => void): string {
   complainOfFiles({ ca: { setting, path } }, complain);

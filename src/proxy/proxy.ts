@@ -3,7 +3,6 @@ import { ConflictLog } from '../admin/conflicts.ts';
 import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
 import { Metrics } from '../admin/metrics.ts';
-import { demandedToken } from '../admin/token.ts';
 import { DdlMessages } from '../catalog/ddl-message.ts';
 import { encodeHeld } from '../catalog/held-message.ts';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
@@ -65,6 +64,7 @@ import { Maintenance } from './maintenance.ts';
 import { createNode } from './node-parts.ts';
 import { createCloneServer, createRecloner } from './reclone-parts.ts';
 import { connect } from './adopt.ts';
+import { adminSettings } from './admin-settings.ts';
 import { ServerAdmission } from './admission.ts';
 import { Databases } from './databases.ts';
 import { findSharedObjects } from './shared-objects.ts';
@@ -235,10 +235,9 @@ export class Proxy {
       ...{ conflicts, log },
     });
     this.#admin = new AdminServer({
-      ...{ ...config.admin, metrics: this.#metrics, source: this.#status },
+      ...{ ...adminSettings(config, log), metrics: this.#metrics, source: this.#status },
       events: this.#events,
       invitations,
-      token: () => demandedToken(config),
     });
     this.#departure = createDeparture(config, log, { node: this.#node, raft: this.#raft, links: this.#links });
     this.#declareServices();

@@ -2,7 +2,6 @@ import { join } from 'node:path';
 import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
 import { Metrics } from '../admin/metrics.ts';
-import { demandedToken } from '../admin/token.ts';
 import type { ClusterStatus, Readiness } from '../admin/status.ts';
 import { CloneServer } from '../cluster/reclone/clone-server.ts';
 import { Donor, type DonorOptions } from '../cluster/donor.ts';
@@ -20,6 +19,7 @@ import { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
+import { adminSettings } from './admin-settings.ts';
 import {
   createDeparture,
   createLinks,
@@ -118,11 +118,10 @@ export class Witness {
     this.#node = this.#createNode(lastIndexOf(restored));
     this.#nodes = createNodeList(config, log, { voters, node: this.#node, raft: this.#raft, links: this.#links });
     this.#admin = new AdminServer({
-      ...config.admin,
+      ...adminSettings(config, log),
       metrics: this.#metrics,
       events: this.#events,
       invitations,
-      token: () => demandedToken(config),
       source: {
         status: () => this.#status(),
         readiness: () => this.#readiness(),
