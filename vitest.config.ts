@@ -34,7 +34,10 @@ const BY_TURNS = [
     ...['faults/vanish', 'faults/return', 'consistency/faults', 'consistency/scenarios/scenarios', 'faults/backup'],
     ...['postgres/replication-bulk', 'postgres/advisory-locks', 'postgres/cluster-pgbench', 'faults/lifecycle'],
   ],
-  ['faults/manual', 'faults/tablespace', 'postgres/dev-lifecycle', 'postgres/reclone-sequences'],
+  [
+    ...['faults/manual', 'faults/tablespace', 'postgres/dev-lifecycle', 'postgres/reclone-sequences'],
+    ...['faults/join-interrupted', 'faults/restore-third-vote'],
+  ],
 ].map((names) => names.map((name) => `test/${name}.test.ts`));
 const commit = spawnSync('git', ['rev-parse', '--short=7', 'HEAD'], { encoding: 'utf8' }).stdout;
 const turn = process.env['CI'] === undefined ? undefined : (Number.parseInt(commit, 16) || 0) % BY_TURNS.length;
@@ -47,7 +50,10 @@ const DRIVEN = [
   ['psql', ['test/faults/return.test.ts', 'test/faults/vanish.test.ts', 'test/postgres/cluster-pgbench.test.ts']],
   ['pgbench', ['test/postgres/cluster-pgbench.test.ts']],
   ['chromium', ['test/faults/status-page.test.ts']],
-  ['redis-server', ['test/faults/referee.test.ts', 'test/faults/referee-redis.test.ts']],
+  [
+    'redis-server',
+    ['test/faults/referee.test.ts', 'test/faults/referee-redis.test.ts', 'test/faults/restore-third-vote.test.ts'],
+  ],
 ] as const;
 const isInstalled = (program: string): boolean =>
   (process.env['PATH'] ?? '').split(delimiter).some((directory) => existsSync(join(directory, program)));

@@ -11,18 +11,17 @@ import { editedConfig, rewriteConfig } from '../proxy/config-file.ts';
 import type { Print } from './progress.ts';
 import { listEvents } from './restore/list.ts';
 import { beginAnew } from './restore/new-cluster.ts';
-import { familyOf, RestoreNote } from './restore/note.ts';
+import { familyOf, putLogAside, RestoreNote } from './restore/note.ts';
 import { examineServer, recover, stageBackup, type Restoration, type ServerControl } from './restore/recovery.ts';
+import { restoreWitness, type WitnessOptions } from './restore/witness.ts';
 
-interface Options extends Partial<ServerControl> {
-  readonly config: string;
-  readonly from: string;
+interface Options extends Partial<ServerControl>, WitnessOptions {
+  readonly from?: string;
   readonly wal?: string;
   readonly list?: true;
   readonly toIndex?: number;
   readonly toPoint?: string;
   readonly toTime?: Date;
-  readonly dryRun?: true;
 }
 
 /** `pgmm restore`: run on every node with the same backup and target, it leaves all of them with the same data. */
@@ -30,7 +29,7 @@ export function restoreCommand(print: Print = console.log): Command {
   return new Command('restore')
     .description('take the whole cluster back to one entry of the log; on each node, with all proxies stopped')
     .requiredOption('--config <file>', 'the configuration file, which gets a new cluster.name')
-    .requiredOption('--from <directory>', 'what "pgmm backup --to" has written')
+    .option('--from <directory>', 'what "pgmm backup --to" has written')
     .option('--wal <directory>', 'the WAL archive of the node that the backup was taken from')
     .option('--list', 'only show restore points and schema statements with their entries')
     .addOption(new Option('--to-index <entry>', 'the last entry to keep (all that the WAL has)').argParser(entry))
@@ -39,11 +38,18 @@ export function restoreCommand(print: Print = console.log): Command {
     .option('--data-directory <directory>', "PostgreSQL's data directory (reclone.data_directory)")
     .option('--stop <command>', 'stops PostgreSQL (reclone.stop)')
     .option('--start <command>', 'starts PostgreSQL (reclone.start)')
+    .addOption(
+      new Option(
+        '--witness-of <cluster>',
+        "on a witness, which needs no backup: the restored cluster's name",
+      ).conflicts('list'),
+    )
     .option('--dry-run', 'only say what would happen')
     .action(async (options: Options) => {
       const config = loadConfig(options.config);
-      if (isWitness(config))
-        throw new Error(`node ${config.node} is a witness: give it the new cluster.name and an empty data_dir`);
+      if (isWitness(config)) return restoreWitness(config, options, print);
+      if (options.from === undefined || options.witnessOf !== undefined)
+        throw new Error(`node ${config.node} has data: give --from with a backup, and no --witness-of`);
       const directory = resolve(options.from);
       const archive = options.wal === undefined ? undefined : resolve(options.wal);
       const backup = readDescription(directory);
@@ -79,7 +85,7 @@ async function restore(config: Config, restoration: Restoration, options: Option
     await stageBackup(config, restoration, () => note.begin(), print);
     await recover(config, restoration, print);
     await beginAnew(config, restoration, print);
-    print(`the former decision log is in ${await note.putLogAside()}`);
+    print(`the former decision log is in ${await putLogAside(dataDir)}`);
     await rewriteConfig(options.config, renamed);
     await note.finish();
   } finally {
@@ -88,7 +94,7 @@ async function restore(config: Config, restoration: Restoration, options: Option
   print(`node ${node} is restored ${outcome}`);
   print('Next: restore each other node in the same way, start all proxies, and take a new backup');
   for (const { id } of config.nodes.filter(({ witness }) => witness))
-    print(`witness ${id} needs cluster.name "${note.cluster}" and an empty data_dir`);
+    print(`on witness ${id}: pgmm restore --config FILE --witness-of ${note.cluster}`);
 }
 
 function wantedIndex(options: Options, takenAt: string, events: Iterable<WalEvent>): number | undefined {

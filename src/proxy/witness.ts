@@ -6,6 +6,7 @@ import type { ClusterStatus, Readiness } from '../admin/status.ts';
 import { CloneServer } from '../cluster/reclone/clone-server.ts';
 import { Donor, type DonorOptions } from '../cluster/donor.ts';
 import { IdentityFile, type Identity, judgeLog, memoryOf, newIdentity } from '../cluster/identity/identity.ts';
+import { refuseForeignLog } from '../cluster/identity/node-identity.ts';
 import { dispensable, LogCompaction } from '../cluster/log-compaction.ts';
 import { ClusterNode } from '../cluster/node.ts';
 import type { NodeList } from '../cluster/node-list.ts';
@@ -70,6 +71,7 @@ export class Witness {
       segmentBytes: config.raft.segmentSize,
     });
     const identity = new IdentityFile(config.dataDir);
+    if (identity.current !== undefined) refuseForeignLog(identity.current, config.cluster.name, config.node);
     const lost = judgeLog(identity.current, lastIndexOf(restored), isNew);
     if (lost !== undefined)
       log.error(`${lost.reason}: this witness begins anew, and does not vote until it was let in`);

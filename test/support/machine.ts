@@ -14,6 +14,7 @@ import { initCommand } from '../../src/cli/init.ts';
 import { joinCommand, replaceCommand } from '../../src/cli/join.ts';
 import { nodesCommand } from '../../src/cli/nodes.ts';
 import type { Print } from '../../src/cli/progress.ts';
+import { reloadCommand } from '../../src/cli/reload.ts';
 import { restoreCommand } from '../../src/cli/restore.ts';
 import { DataDirectory } from '../../src/cluster/reclone/data-directory.ts';
 import { program } from './cluster.ts';
@@ -28,7 +29,7 @@ const user = runUser();
 /** Commands that tests call often run within the test, which saves the start of a process. */
 const WITHIN: Partial<Record<string, (print: Print) => Command>> = {
   ...{ init: initCommand, join: joinCommand, replace: replaceCommand, nodes: nodesCommand },
-  ...{ backup: backupCommand, restore: restoreCommand },
+  ...{ backup: backupCommand, restore: restoreCommand, reload: reloadCommand },
 };
 /** The first ports of machines, which may not listen yet. */
 const taken: number[] = [];
@@ -93,6 +94,10 @@ export class Machine {
     const own = { port: this.port + 3, listen_addresses: HOST, unix_socket_directories: '', fsync: 'off' };
     for (const [name, value] of Object.entries({ ...nodeSettings(major), ...own, ...settings }))
       appendFileSync(join(this.postgresData, 'postgresql.conf'), `${name} = '${value}'\n`);
+    await this.startPostgres();
+  }
+
+  async startPostgres(): Promise<void> {
     await shell(this.control.start);
   }
 
@@ -108,12 +113,16 @@ export class Machine {
   }
 
   /** Writes the configuration of one of these machines, which are nodes 1, 2 and so on. */
-  configure(all: readonly Machine[], settings: object = {}): void {
+  configure(all: readonly Machine[], settings: object = {}, witness?: Machine): void {
     const at = ({ port }: Machine, offset: number): object => ({ host: HOST, port: port + offset });
     const config = {
       ...{ node: all.indexOf(this) + 1, cluster: { name: 'test', secret: SECRET }, data_dir: this.dataDir },
       ...{ listen: at(this, 0), peer_listen: at(this, 1), admin: at(this, 2), postgres: at(this, 3) },
-      nodes: all.map((one, index) => ({ id: index + 1, peer: at(one, 1), postgres: at(one, 3) })),
+      nodes: all.map((one, index) => ({
+        id: index + 1,
+        peer: at(one, 1),
+        ...(one === witness ? { witness: true } : { postgres: at(one, 3) }),
+      })),
     };
     writeFileSync(this.config, `# The operator's own words.\n${JSON.stringify({ ...config, ...settings })}\n`);
   }

@@ -20,8 +20,25 @@ const NOTED = z.object({ former: z.string(), cluster: z.string() });
 const OF_THE_LOG =
   /^(raft|spool|reclone-request|(identity|history-\d+|bypasses|sequences|logical-copy|referee)\.json)$/;
 
+const SUFFIX = /-r[0-9a-f]{8}$/;
+
 /** The part of a cluster's name that stays through restores. With the suffix it has 32 characters at most. */
-export const familyOf = (cluster: string): string => cluster.replace(/-r[0-9a-f]{8}$/, '').slice(0, 22);
+export const familyOf = (cluster: string): string => cluster.replace(SUFFIX, '').slice(0, 22);
+
+/** Whether a restore of this cluster can have given that name. */
+export const isRestoredFrom = (name: string, cluster: string): boolean =>
+  SUFFIX.test(name) && familyOf(name) === familyOf(cluster);
+
+/** Gives the directory that the log is in now. */
+export async function putLogAside(dataDir: string): Promise<string> {
+  const aside = await mkdtemp(join(dataDir, 'before-restore-'));
+  const names = (await readdir(dataDir)).filter((name) => OF_THE_LOG.test(name));
+  // The identity goes last: after an interruption it tells whose log the rest is.
+  names.sort((a, b) => Number(a === 'identity.json') - Number(b === 'identity.json'));
+  for (const name of names) await rename(join(dataDir, name), join(aside, name));
+  for (const directory of [aside, dataDir]) await sync(directory);
+  return aside;
+}
 
 /** Throws while a restore is half done: log and data do not belong together then. */
 export function refuseUnfinishedRestore(dataDir: string): void {
@@ -57,15 +74,6 @@ export class RestoreNote {
   async begin(): Promise<void> {
     const noted: z.infer<typeof NOTED> = { former: this.#former, cluster: this.cluster };
     await replaceDurably(join(this.#directory, UNFINISHED), JSON.stringify(noted));
-  }
-
-  /** Gives the directory that the log is in now. */
-  async putLogAside(): Promise<string> {
-    const aside = await mkdtemp(join(this.#directory, 'before-restore-'));
-    for (const name of await readdir(this.#directory))
-      if (OF_THE_LOG.test(name)) await rename(join(this.#directory, name), join(aside, name));
-    for (const directory of [aside, this.#directory]) await sync(directory);
-    return aside;
   }
 
   async finish(): Promise<void> {

@@ -24,6 +24,13 @@ export class IdentityError extends Error {
   }
 }
 
+/** Throws IdentityError where `data_dir` is not that of this node of this cluster. */
+export function refuseForeignLog(own: Identity, cluster: string, node: NodeId): void {
+  if (own.cluster === cluster && own.node === node) return;
+  const reason = `data_dir belongs to node ${own.node} of cluster "${own.cluster}"`;
+  throw new IdentityError({ code: own.cluster === cluster ? 'other-node' : 'other-cluster', reason });
+}
+
 /** This node's identity while it runs: judges what it finds, and notes down how far things have come. */
 export class NodeIdentity {
   readonly #file: IdentityFile;
@@ -36,10 +43,7 @@ export class NodeIdentity {
     this.#file = new IdentityFile(directory);
     this.#isNew = this.#file.current === undefined;
     this.#own = this.#file.current ?? newIdentity(cluster, node);
-    if (this.#own.cluster !== cluster || this.#own.node !== node) {
-      const reason = `data_dir belongs to node ${this.#own.node} of cluster "${this.#own.cluster}"`;
-      throw new IdentityError({ code: this.#own.cluster === cluster ? 'other-node' : 'other-cluster', reason });
-    }
+    refuseForeignLog(this.#own, cluster, node);
   }
 
   /** What PostgreSQL is to be marked with. */
