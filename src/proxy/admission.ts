@@ -9,6 +9,7 @@ import type { ServerCheck } from '../replication/database-replica.ts';
 import { MissingDatabase } from '../replication/known-databases.ts';
 import { maintenanceDatabase } from '../replication/logical-copy/names.ts';
 import { isUntouched, markPostgres, readPostgresIdentity } from '../replication/postgres-identity.ts';
+import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import { connect } from './adopt.ts';
 
@@ -28,10 +29,25 @@ export class ServerAdmission implements ServerCheck {
   readonly #parts: AdmissionParts;
   /** No proxy has ever used this server, as far as it was asked. */
   #isBare = false;
+  #isAdopted = false;
 
   constructor(config: Config, parts: AdmissionParts) {
     this.#config = config;
     this.#parts = parts;
+  }
+
+  /**
+   * What a client is told while the server waits for its first data. It would read an empty database otherwise, or get
+   * 3D000, after which libpq tries no other host.
+   */
+  get refusal(): PgError | undefined {
+    const { node, dataDir } = this.#config;
+    if (this.#isAdopted || !existsSync(join(dataDir, REQUEST_FILE))) return undefined;
+    return new PgError('57P03', 'the database system is not yet accepting connections', {
+      severity: 'FATAL',
+      detail: `Node ${node} waits for a copy of another node's data.`,
+      hint: 'Connect to another node.',
+    });
   }
 
   async examine(client: ControlClient): Promise<void> {
@@ -49,6 +65,7 @@ export class ServerAdmission implements ServerCheck {
     const { identity, judged } = this.#parts;
     await markPostgres(client, identity.mark);
     await identity.adopt(await readPostgresIdentity(client));
+    this.#isAdopted = true;
     judged();
   }
 

@@ -86,6 +86,7 @@ export class Proxy {
   readonly #raft: RaftNode;
   readonly #referee: Referee | undefined;
   readonly #links: PeerLinks;
+  readonly #admission: ServerAdmission;
   readonly #replica: LocalReplica;
   readonly #databases: Databases;
   readonly #catchUp: CatchUp;
@@ -172,6 +173,11 @@ export class Proxy {
       isDroppedElsewhere: (database) => history.isDropped(database, this.#node.core.committed),
       replica: () => this.#replica,
       tenants: () => [this.#subscriptions, this.#jobs, this.#sequences],
+    });
+    this.#admission = new ServerAdmission(config, {
+      ...{ identity: this.#identity, logRefusal: this.#logRefusal },
+      lastIndex: () => this.#raft.status.durableIndex,
+      judged: () => this.#startVoting(),
     });
     this.#replica = this.#createReplica(log, spool, victims);
     this.#catchUp = this.#createCatchUp(log, history, spool);
@@ -291,14 +297,9 @@ export class Proxy {
 
   #createReplica(log: Logger, spool: TransactionSpool, victims: ReadonlyMap<number, ConflictVictim>): LocalReplica {
     const { node, cluster, sequences, apply, commit, member } = this.#config;
-    const admission = new ServerAdmission(this.#config, {
-      ...{ identity: this.#identity, logRefusal: this.#logRefusal },
-      lastIndex: () => this.#raft.status.durableIndex,
-      judged: () => this.#startVoting(),
-    });
     return new LocalReplica({
       cluster: cluster.name,
-      databases: () => admission.unlessMissing(() => this.#databases.read()),
+      databases: () => this.#admission.unlessMissing(() => this.#databases.read()),
       isDropped: (key) => this.#databases.isDropped(key),
       database: {
         node,
@@ -315,7 +316,7 @@ export class Proxy {
       },
       order: commit.order,
       neededHistory: () => this.#neededHistory(),
-      admission,
+      admission: this.#admission,
       spool,
       conflictCheckAfter: apply.conflictCheckAfter,
       mendingLimit: member.voteTimeout / 2,
@@ -425,7 +426,7 @@ export class Proxy {
       server: sessionServer({ postgres }, log),
       databases: this.#databases,
       doorkeeper: this.#doorkeeper,
-      closed: () => this.#maintenance.refusal,
+      closed: () => this.#maintenance.refusal ?? this.#admission.refusal,
       tls: readTls(this.#config),
       commits: this.#commits,
       ddl: {

@@ -1,4 +1,3 @@
-import { rm } from 'node:fs/promises';
 import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
@@ -7,7 +6,10 @@ import type { Hopeless } from '../catch-up/catch-up-troubles.ts';
 import { UnlikeDonor, type CloneClient } from './clone-client.ts';
 import { chooseCopy, type Choice, type CopyMethod, type CopyReceiver, type CopyTarget } from './copy-target.ts';
 
-/** Written by `pgmm reclone` into `data_dir`: empty, or with the id of the only node that may be the donor. */
+/**
+ * Written by `pgmm reclone` into `data_dir`: empty, or with the id of the only node that may be the donor. It stays
+ * until the copy is in place, as it also keeps an empty server from being used (proxy/admission.ts).
+ */
 export const REQUEST_FILE = 'reclone-request';
 
 export interface RecloneStatus {
@@ -230,13 +232,12 @@ export class Recloner {
   }
 
   async #copy(target: CopyTarget, donor: NodeId, need: Need): Promise<void> {
-    const { log, directory, complete } = this.#options;
+    const { log, complete } = this.#options;
     const { method } = target;
     log.warn({ donor, method }, `${need.reason}: taking a ${method} copy of the data of node ${donor}`);
     try {
       this.#standsAt = this.#options.donors().find(({ node }) => node === donor)?.committed;
       const bytes = await this.#receive(target, donor, need);
-      await rm(join(directory, REQUEST_FILE), { force: true });
       log.warn({ donor, bytes }, `the copy of node ${donor} is complete`);
       this.#status = { ...this.#status!, state: 'complete' };
       complete();
