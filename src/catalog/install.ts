@@ -40,6 +40,7 @@ import { SESSION_STATE_PRIVILEGES_SQL, SESSION_STATE_SQL } from './sql/session-s
 import { UNREADABLE_TYPES_SQL } from './sql/unreadable-types.ts';
 import { UNSEEN_CHANGES_PRIVILEGES_SQL, UNSEEN_CHANGES_SQL } from './sql/unseen-changes.ts';
 import { USER_EVENT_TRIGGERS_SQL } from './sql/user-event-triggers.ts';
+import { WAIVED_CHECKS_SQL } from './sql/waived-checks.ts';
 import { WRITTEN_PRIVILEGES_SQL, WRITTEN_SQL } from './sql/written.ts';
 
 /** Raised when the database is not fit for a cluster, or its objects were installed by something that this program can't replace. */
@@ -57,7 +58,7 @@ export const ANNOUNCE_SETTING = 'multimaster.ddl';
 const SQL = [
   ...[SCHEMA_SQL, IDENTITY_SQL, SEQUENCES_SQL, SEQUENCE_BLOCKS_SQL, SEQUENCE_BOUNDS_SQL, GUARD_SQL],
   // What the event triggers call that fire always comes before them: those of an earlier installation fire meanwhile.
-  ...[FIRING_SQL, NAMES_SQL, UNREADABLE_TYPES_SQL, DDL_SQL, IMPORTED_TABLES_SQL, SUBSCRIPTIONS_SQL],
+  ...[FIRING_SQL, NAMES_SQL, UNREADABLE_TYPES_SQL, DDL_SQL, IMPORTED_TABLES_SQL, SUBSCRIPTIONS_SQL, WAIVED_CHECKS_SQL],
   ...[ROWS_SQL, MADE_TABLES_SQL, REWRITE_SQL, OUTCOME_SQL, LARGE_OBJECTS_SQL, SHARED_OBJECTS_SQL, OWNERS_SQL],
   ...[REPLAYED_LARGE_OBJECTS_SQL, CLUSTER_VIEWS_SQL, GATE_SQL, KEPT_CURSORS_SQL, USER_EVENT_TRIGGERS_SQL],
   ...[ROW_SIZE_SQL, LOCKED_TYPES_SQL, UNSEEN_CHANGES_SQL, HELD_SQL, WRITTEN_SQL, REFRESH_SQL, MOVE_ALL_SQL, JOBS_SQL],

@@ -3,6 +3,7 @@ import { parseGid } from '../commit/gid.ts';
 import { tableOf } from '../commit/core/reports.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
+import type { RecordSource } from '../replication/apply/apply-session.ts';
 import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { CatchUp } from './catch-up/catch-up.ts';
@@ -11,7 +12,7 @@ import type { NodeEffect } from './core/types.ts';
 import type { HistoryClient } from './catch-up/history-client.ts';
 import type { BulkMessage, PeerMessage } from './messages.ts';
 import type { ClusterNode, PeerSender } from './node.ts';
-import type { ChangeSource, Replica } from './ports.ts';
+import type { Replica } from './ports.ts';
 import type { CloneClient } from './reclone/clone-client.ts';
 import { RemoteChanges } from './remote-changes.ts';
 
@@ -61,7 +62,7 @@ const PROGRESS_INTERVAL = 1000;
  */
 export class LocalData {
   readonly #options: LocalDataOptions;
-  readonly #sources = new Map<Gid, ChangeSource>();
+  readonly #sources = new Map<Gid, RecordSource>();
   readonly #remote: RemoteChanges;
   readonly #progressSent = new Map<Gid, number>();
   /** When the decoder of a database was last said to get on. */

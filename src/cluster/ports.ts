@@ -1,18 +1,9 @@
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
+import type { RecordSource } from '../replication/apply/apply-session.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../session/ports.ts';
 import type { Chunk, HistoryMessage, PeerMessage } from './messages.ts';
-
-/** Where a replay gets a transaction's changes from: whole, or piece by piece from its origin. */
-export type ChangeSource = {
-  /** Of a group: its transactions. */
-  readonly members?: readonly Gid[] | undefined;
-} & (
-  | { readonly type: 'inline'; readonly data: Uint8Array }
-  /** Rejects when the origin does not have them any more, or the link breaks for longer than it should. */
-  | { readonly type: 'remote'; read(offset: number, limit: number): Promise<{ bytes: Uint8Array; last: boolean }> }
-);
 
 /** This node's PostgreSQL, as the cluster node uses it. Results come back as events of the node core. */
 export interface Replica {
@@ -20,7 +11,7 @@ export interface Replica {
   readonly problem: string | undefined;
   /** COMMIT PREPARED, strictly in the order of the calls. */
   commit(entry: DueCommit): void;
-  apply(gid: Gid, database: string, source: ChangeSource): void;
+  apply(gid: Gid, database: string, source: RecordSource): void;
   cancelApply(gid: Gid): void;
   rollbackPrepared(gid: Gid, database: string): void;
   /** Wait until nothing of this proxy runs there any more, then report what PostgreSQL has. */

@@ -1,6 +1,6 @@
+import type { RecordSource } from '../replication/apply/apply-session.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { Chunk, PeerMessage } from './messages.ts';
-import type { ChangeSource } from './ports.ts';
 
 interface Waiting {
   readonly from: NodeId;
@@ -25,7 +25,7 @@ export class RemoteChanges {
     this.#timeout = timeout;
   }
 
-  source(gid: Gid, from: NodeId): ChangeSource {
+  source(gid: Gid, from: NodeId): RecordSource {
     return { type: 'remote', read: (offset, limit) => this.#read(gid, from, offset, limit) };
   }
 

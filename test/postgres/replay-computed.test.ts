@@ -1,6 +1,8 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
+import { isReady } from '../support/ready.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import { waitFor } from '../support/wait-for.ts';
 
 const FUNCTIONS = [
   `CREATE FUNCTION as_text(timestamptz) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT $1::text'`,
@@ -185,6 +187,34 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
       await c.on(1, 'UPDATE told SET v = v + 1 WHERE id = 0', tell);
     }
     expect(await c.rows('SELECT * FROM told')).toEqual([['0', String(messages.length)]]);
+    await c.expectSame();
+  });
+
+  it('takes rows that have passed their CHECK at the origin, and would not pass it again', async () => {
+    await c.each(
+      'CREATE TABLE known (id int PRIMARY KEY)',
+      `CREATE FUNCTION is_known(int) RETURNS bool STABLE LANGUAGE sql AS 'SELECT EXISTS (SELECT FROM known WHERE id = $1)'`,
+      'CREATE DOMAIN grown AS int',
+      'CREATE TABLE judged (id int PRIMARY KEY, k int CHECK (is_known(k)), g grown, pad text)',
+      `INSERT INTO known VALUES (1); INSERT INTO judged SELECT i, 1, 1, repeat('x', 300) FROM generate_series(1, 3000) i`,
+      'ALTER DOMAIN grown ADD CHECK (VALUE > 5) NOT VALID',
+      `UPDATE judged SET pad = ''`,
+      'ALTER TABLE judged DROP g, ADD CHECK (id > 10) NOT VALID, ADD FOREIGN KEY (id) REFERENCES known NOT VALID',
+      'ALTER TABLE judged ADD token uuid DEFAULT gen_random_uuid(); ALTER TABLE judged RENAME TO rewritten',
+    );
+    await c.expectSame();
+  });
+
+  it('lets a node return that meets such rows', { timeout: 180_000 }, async () => {
+    await c.run('CREATE TABLE offer (id int CHECK (id > 0), expires timestamptz CHECK (expires >= now()))');
+    await c.client(3).end();
+    await c.cluster.dev('kill', '3', 'proxy');
+    await Promise.all([1, 2].map((node) => c.on(node, 'INSERT INTO offer VALUES (1, now())')));
+    // Whichever is the donor, one of them comes as it was replayed there.
+    for (const node of [1, 2]) await c.on(node, `ALTER TABLE rewritten ADD r${node} float DEFAULT random()`);
+    await c.cluster.dev('start', '3');
+    await waitFor('node 3 is back', () => isReady(c.cluster, 3), { timeoutMs: 120_000 });
+    expect((await c.refusal(2, `INSERT INTO offer VALUES (1, '2000-01-01')`))?.code).toBe('23514');
     await c.expectSame();
   });
 });

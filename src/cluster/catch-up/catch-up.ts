@@ -1,11 +1,11 @@
 import type { DecidedCommit } from '../../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../../commit/core/types.ts';
+import type { RecordSource } from '../../replication/apply/apply-session.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { HistoryPiece } from '../messages.ts';
 import { DroppedDatabase, NoDonor, type HistoryClient } from './history-client.ts';
 import { CatchUpTroubles, type Hopeless } from './catch-up-troubles.ts';
-import type { ChangeSource } from '../ports.ts';
 
 /** Keeps what was read and waits to be replayed; see replication/spool.ts. */
 export interface CatchUpSpool {
@@ -32,7 +32,7 @@ export interface CatchUpOptions {
   readonly log: Logger;
   /** How far this node's PostgreSQL has committed. */
   readonly committed: () => LogIndex;
-  readonly apply: (gid: Gid, database: string, source: ChangeSource) => void;
+  readonly apply: (gid: Gid, database: string, source: RecordSource) => void;
   /**
    * This database has a job to be done, whose end stands further on in the log. The job waits for whatever is prepared beside it; so nothing may be
    * that can be committed only behind that end.
@@ -168,11 +168,11 @@ export class CatchUp {
     const { spool } = this.#options;
     const { key, data } = available;
     const { members } = wanted;
-    const source: ChangeSource =
+    const source: RecordSource =
       data === undefined
         ? { type: 'remote', members, read: (offset, limit) => spool.read(key, offset, limit) }
         : { type: 'inline', members, data };
-    this.#options.apply(wanted.gid, wanted.database, source);
+    this.#options.apply(wanted.gid, wanted.database, { ...source, isDecided: true });
   }
 
   /** Until what comes before is committed. */

@@ -12,11 +12,14 @@ import { ClientSession, sessionsOf, toldSessions } from './client-session.ts';
 import { StatementPipeline } from './pipeline.ts';
 import { RecordReader } from './record-reader.ts';
 import { divergence, TransactionReplay, type ReplayedDdl, type TableCache } from './transaction-replay.ts';
+import { WaivedChecks } from './waived-checks.ts';
 
 /** Where a transaction's records come from; `read` may be called again from the start. */
 export type RecordSource = {
   /** Of a group: its transactions, as this node's own WAL has to name them. */
   readonly members?: readonly Gid[] | undefined;
+  /** The log has committed it: there is no vote to give. */
+  readonly isDecided?: boolean;
 } & (
   | { readonly type: 'inline'; readonly data: Uint8Array }
   | { readonly type: 'remote'; read(offset: number, limit: number): Promise<{ bytes: Uint8Array; last: boolean }> }
@@ -33,7 +36,7 @@ export type ApplyResult =
 interface Again {
   readonly type: 'again';
   readonly error: PgError;
-  /** In the same way, now that it is known by which settings. */
+  /** In the same way, now that it is known by which settings, or without which constraints. */
   readonly same?: boolean;
 }
 
@@ -149,9 +152,10 @@ export class ApplySession {
   /** Never rejects. */
   async apply(gid: Gid, source: RecordSource): Promise<ApplyResult> {
     this.#cancelled = undefined;
+    const waived = new WaivedChecks(this.#pipeline);
     for (let attempt = 1; ; attempt++) {
       if (this.#stale) this.#forget();
-      const outcome = await this.#attempt(gid, source, attempt);
+      const outcome = await this.#attempt(gid, source, attempt, waived);
       if (outcome.type !== 'again') return outcome;
       if (outcome.same === true) attempt -= 1;
       const cancelled = this.#cancellation();
@@ -171,7 +175,7 @@ export class ApplySession {
   }
 
   /** `again` when something odd was found: everything is rolled back then. */
-  async #attempt(gid: Gid, source: RecordSource, attempt: number): Promise<ApplyResult | Again> {
+  async #attempt(gid: Gid, source: RecordSource, attempt: number, waived: WaivedChecks): Promise<ApplyResult | Again> {
     const large = source.type === 'remote';
     const careful = attempt > 1;
     const isBulk = source.type === 'remote' || source.data.length >= BULK_SIZE;
@@ -184,6 +188,7 @@ export class ApplySession {
         connection: this.#connection,
         pipeline: this.#pipeline,
         client,
+        waived,
         cache: this.#cache,
         ddl: (content, ordinal) => this.#options.ddl(gid, content, ordinal),
         nestedDdl: (body, ordinal) => this.#options.nestedDdl(gid, body, ordinal),
@@ -191,7 +196,7 @@ export class ApplySession {
         notifies: (content) => this.#options.notifies(gid, content),
         schemaChanged: () => this.#options.onDdl(gid),
       },
-      { careful, large, together },
+      { careful, large, together, isDecided: source.isDecided === true },
     );
     let error: PgError | undefined;
     try {
@@ -217,7 +222,8 @@ export class ApplySession {
       return this.#undo('ROLLBACK', error);
     if (error !== undefined && client.mayFailForRole(error)) return this.#undo('ROLLBACK', error);
     if (error !== undefined && (await this.#mayFailForSession(source, error))) return this.#againWithSessions(error);
-    if (error !== undefined) return this.#failed(gid, error);
+    if (error !== undefined && waived.waive(error)) return this.#sameAgain(error);
+    if (error !== undefined) return this.#failed(gid, waived.original(error));
     return this.#undo('ROLLBACK', divergence(replay.doubt ?? 'nothing was prepared'));
   }
 
@@ -241,8 +247,12 @@ export class ApplySession {
     return this.#expectsSessions;
   }
 
-  async #againWithSessions(error: PgError): Promise<ApplyResult | Again> {
+  #againWithSessions(error: PgError): Promise<ApplyResult | Again> {
     this.#expectsSessions = true;
+    return this.#sameAgain(error);
+  }
+
+  async #sameAgain(error: PgError): Promise<ApplyResult | Again> {
     const undone = await this.#undo('ROLLBACK', error);
     return undone.type === 'again' ? { ...undone, same: true } : undone;
   }

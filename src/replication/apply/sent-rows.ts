@@ -59,6 +59,11 @@ export class SentRows {
     return key.startsWith(SENT_ROWS) ? `${JSON.stringify(this.#relation)} ${key}` : key;
   }
 
+  /** Whether such a key is of a table that brings all rows of another. */
+  isRewritten(key: string): boolean {
+    return key.includes(` ${SENT_ROWS}`);
+  }
+
   /** The relation that a RELATION message is about. */
   read(bytes: Buffer): Relation {
     const relation = readRelation(bytes);

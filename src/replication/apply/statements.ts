@@ -127,19 +127,18 @@ export class TableStatements {
     const complete = written.length === this.writtenColumns.length;
     return this.#statement(`u${complete ? '' : written.join(',')};${shape}`, parameters.values, () => {
       const where = [condition(), ...unchanged].join(' AND ');
-      const set = written.map((i, at) => `${this.#quoted(i)} = ${this.#newValue(i, sent[at])}`);
+      const set = written.map((i, at) => `${this.#quoted(i)} = ${this.newValue(i, sent[at])}`);
       // Only an identity column is left: the row itself stays as it is, but it has to be there.
       if (set.length === 0) return `SELECT FROM ${this.only} WHERE ${where} FOR UPDATE`;
       return `UPDATE ${this.only} SET ${set.join(', ')} WHERE ${where}`;
     });
   }
 
-  /** Nobody checks again what stays as it was, and has been there before a constraint of its domain. */
-  #newValue(i: number, sent: string): string {
+  /** Nobody checks again what stays as it was, which a constraint of its domain might not take now. */
+  newValue(i: number, sent: string, now = this.#quoted(i)): string {
     const { base, type } = this.#column(i) ?? {};
     if (typeof base !== 'string') return sent;
-    const now = this.#quoted(i);
-    return `CASE WHEN ${now}::${base}::pg_catalog.text IS NOT DISTINCT FROM ${sent}::${base}::pg_catalog.text THEN ${now} ELSE ${sent}::${base}::${type} END`;
+    return `CASE WHEN ${now}::${base}::pg_catalog.text COLLATE pg_catalog."C" IS NOT DISTINCT FROM ${sent}::${base}::pg_catalog.text THEN ${now} ELSE ${sent}::${base}::${type} END`;
   }
 
   #always(i: number): boolean {

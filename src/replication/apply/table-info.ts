@@ -1,3 +1,4 @@
+import { MAY_NOT_HOLD } from '../../catalog/sql/waived-checks.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../wire/connection.ts';
@@ -24,7 +25,7 @@ export interface ColumnInfo {
   readonly name: string;
   /** The type's name with its modifier, qualified. */
   readonly type: string;
-  /** Of a domain with a constraint that is NOT VALID: the type below it, which takes the values that are there. */
+  /** Of a domain with a constraint that is NOT VALID, or not immutable: the type below it, which takes the values that are there. */
   readonly base: string | null;
   readonly generated: boolean;
   /** Of a generated column that is stored: how, and from which columns. */
@@ -96,7 +97,7 @@ const COLUMNS = `
       )
       SELECT pg_catalog.format_type(b.type, b.modifier) FROM below b JOIN pg_catalog.pg_type t ON t.oid = b.type
       WHERE t.typtype <> 'd' AND EXISTS (
-        SELECT FROM below d JOIN pg_catalog.pg_constraint k ON k.contypid = d.domain WHERE NOT k.convalidated)),
+        SELECT FROM below d JOIN pg_catalog.pg_constraint k ON k.contypid = d.domain WHERE ${MAY_NOT_HOLD})),
     'generated', a.attgenerated <> '',
     'computed', (
       SELECT pg_catalog.json_build_object('expression', pg_catalog.pg_get_expr(g.adbin, g.adrelid), 'from', (

@@ -24,6 +24,7 @@ import { ROWS_PREFIX, SentRows } from './sent-rows.ts';
 import { tableName, TableStatements, type Statement } from './statements.ts';
 import { loadTableInfo } from './table-info.ts';
 import { truncate } from './truncate.ts';
+import type { WaivedChecks } from './waived-checks.ts';
 
 export const GID_PREFIX = 'pgmm:gid';
 export const DDL_PREFIX = 'pgmm:ddl';
@@ -78,6 +79,7 @@ export interface ReplayContext {
   readonly pipeline: StatementPipeline;
   /** In which rows are written. */
   readonly client: ClientSession;
+  readonly waived: WaivedChecks;
   readonly cache: TableCache;
   /** Checks a DDL message's signature and gives what to run. Throws a PgError if it isn't genuine. */
   readonly ddl: (content: Buffer, ordinal: number) => ReplayedDdl;
@@ -99,6 +101,8 @@ export interface Manner {
   readonly large: boolean;
   /** Which changes are carried out many at a time; undefined: it has too few for that. */
   readonly together: Together | undefined;
+  /** The log has committed it, so its foreign keys have been judged. */
+  readonly isDecided: boolean;
 }
 
 /**
@@ -108,6 +112,7 @@ export class TransactionReplay {
   readonly #context: ReplayContext;
   readonly #careful: boolean;
   readonly #large: boolean;
+  readonly #isDecided: boolean;
   readonly #tables = new Map<number, TableStatements>();
   readonly #relations = new Map<number, { readonly relation: Relation; readonly key: string }>();
   readonly #checks = new ForeignKeyChecks();
@@ -126,12 +131,13 @@ export class TransactionReplay {
   /** Something that the fast way can't tell apart: to be replayed again, carefully. */
   doubt: string | undefined;
 
-  constructor(context: ReplayContext, { careful, large, together }: Manner) {
+  constructor(context: ReplayContext, { careful, large, together, isDecided }: Manner) {
     this.#context = context;
     this.#scripts = new ExtensionScripts(context.connection);
     this.#views = new FilledViews(context.pipeline);
     this.#careful = careful;
     this.#large = large;
+    this.#isDecided = isDecided;
     if (together !== undefined) {
       this.#bulk = new BulkChanges(
         {
@@ -177,6 +183,7 @@ export class TransactionReplay {
 
   /** Before everything else. */
   begin(): void {
+    this.#context.waived.begin();
     this.#context.pipeline.prepared(BEGIN);
   }
 
@@ -211,7 +218,9 @@ export class TransactionReplay {
       return;
     }
     if (info.uncheckedConstraint !== null) throw uncheckedConstraint(relation, info.uncheckedConstraint);
-    const table = new TableStatements(relation, info, String(++cache.lookups));
+    // Rows that a schema statement has rewritten had their keys before, with or without parents.
+    const foreignKeys = this.#sent.isRewritten(key) ? [] : info.foreignKeys;
+    const table = new TableStatements(relation, { ...info, foreignKeys }, String(++cache.lookups));
     cache.statements.set(key, table);
     this.#use(id, table);
   }
@@ -279,6 +288,7 @@ export class TransactionReplay {
     this.#views.close();
     this.#checkDeferred();
     this.#context.client.leave();
+    this.#context.waived.close();
     this.#context.pipeline.once('SELECT multimaster.run_for_origin($1)', [row?.[0] ?? null]);
   }
 
@@ -287,11 +297,16 @@ export class TransactionReplay {
     this.#views.open(name);
   }
 
+  #write({ name }: TableStatements, type: RowChange['type'], write: () => void): void {
+    this.#context.waived.open(name);
+    this.#context.client.write(name, type, write);
+  }
+
   #send(table: TableStatements, change: RowChange): void {
     const statement = table.build(change, this.#careful);
     const { type } = change;
     const check = type === 'insert' ? undefined : (rows: number) => this.#onRowResult(rows, table, type);
-    this.#context.client.write(table.name, type, () => this.#context.pipeline.prepared(statement, check));
+    this.#write(table, type, () => this.#context.pipeline.prepared(statement, check));
   }
 
   #onRowResult(rows: number, table: TableStatements, type: RowChange['type']): void {
@@ -328,7 +343,7 @@ export class TransactionReplay {
     const check = (found: number) => {
       if (found !== rows) this.doubt ??= `${found} rows instead of ${rows} to change in table ${table.name}`;
     };
-    this.#context.client.write(table.name, 'update', () => {
+    this.#write(table, 'update', () => {
       pipeline.once(MANY_VALUES);
       if (allRows) {
         pipeline.once(IN_ANY_ORDER);
@@ -342,7 +357,7 @@ export class TransactionReplay {
   }
 
   #sendCopy(table: TableStatements, data: Buffer): void {
-    this.#context.client.write(table.name, 'insert', () => this.#context.pipeline.copy(table.copySql, data));
+    this.#write(table, 'insert', () => this.#context.pipeline.copy(table.copySql, data));
   }
 
   #flushInserts(): void {
@@ -450,6 +465,7 @@ export class TransactionReplay {
     // By the names and keys that the tables had.
     if (this.#checks.size > 0) await this.#checkOnTheWay();
     this.#context.client.leave();
+    this.#context.waived.close();
     pipeline.once(PLAN_FREELY);
     // The message itself goes on, so that this node's own WAL tells the whole transaction as well: before what the statement does.
     this.#repeat(DDL_PREFIX, content);
@@ -472,12 +488,13 @@ export class TransactionReplay {
     this.#flushInserts();
     this.#views.close();
     this.#sent.finish();
-    const { pipeline, client } = this.#context;
+    const { pipeline, client, waived } = this.#context;
     client.leave();
+    waived.close();
     if (this.#careful || this.#large) {
       await this.#settled();
       if (this.doubt !== undefined) return;
-      const missing = (await this.#missingParents()).filter(({ isNew }) => isNew);
+      const missing = (await this.#missingParents()).filter(({ isNew }) => isNew && !this.#isDecided);
       if (missing.length > 0 && !(await functionsMaySkipChecks(this.#context.connection)))
         for (const check of missing) await this.#refuseIfChildIsLeft(check);
     } else {

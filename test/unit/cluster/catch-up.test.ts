@@ -4,10 +4,10 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { CatchUp } from '../../../src/cluster/catch-up/catch-up.ts';
 import { HistoryClient } from '../../../src/cluster/catch-up/history-client.ts';
 import type { HistoryPiece, PeerMessage } from '../../../src/cluster/messages.ts';
-import type { ChangeSource } from '../../../src/cluster/ports.ts';
 import type { HistoryReaderOptions } from '../../../src/replication/history/history-reader.ts';
 import { HistoryServer } from '../../../src/replication/history/history-server.ts';
 import { TransactionSpool } from '../../../src/replication/spool.ts';
+import type { RecordSource } from '../../../src/replication/apply/apply-session.ts';
 import { logIndex, nodeId, ZERO_LSN, type Gid, type LogIndex } from '../../../src/runtime/ids.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 import { waitFor } from '../../support/wait-for.ts';
@@ -130,7 +130,7 @@ describe('a node that comes back', () => {
       hopeless: () => undefined,
     });
     stops.push(() => catchUp.stop());
-    const replay = async (gid: Gid, source: ChangeSource) => {
+    const replay = async (gid: Gid, source: RecordSource) => {
       try {
         replayed.set(gid, await readAll(source));
       } catch (error) {
@@ -277,7 +277,7 @@ describe('a node that comes back', () => {
   });
 });
 
-async function readAll(source: ChangeSource): Promise<Buffer> {
+async function readAll(source: RecordSource): Promise<Buffer> {
   if (source.type === 'inline') return Buffer.from(source.data);
   const pieces: Uint8Array[] = [];
   for (let offset = 0; ;) {

@@ -21,10 +21,17 @@ function sent(table: TableStatements, columns: readonly number[], more: readonly
 function value(table: TableStatements, i: number, at: number, from = 's'): string {
   const column = columnInfo(table, i);
   const name = `${from}.v${at + 1}`;
-  return column === undefined || column.array !== null ? name : `${name}::${column.type}`;
+  return column === undefined || column.array !== null ? name : `${name}::${column.base ?? column.type}`;
 }
 
 const quoted = (table: TableStatements, i: number): string => quote(table.relation.columns[i].name);
+
+function assignments(table: TableStatements, written: readonly number[], from: string): string[] {
+  return written.map((i, at) => {
+    const column = quoted(table, i);
+    return `${column} = ${table.newValue(i, value(table, i, at, from), `t.${column}`)}`;
+  });
+}
 
 /**
  * Changes rows with these keys, or deletes them where nothing is written. Parameters: an array for each written column,
@@ -41,7 +48,7 @@ export function changeByKey(table: TableStatements, written: readonly number[], 
     LATERAL (SELECT k.ctid AS at FROM ONLY ${table.name} k WHERE ${conditions.join(' AND ')} OFFSET 0) f
     WHERE t.ctid = f.at`;
   if (written.length === 0) return `DELETE FROM ONLY ${table.name} t USING ${found}`;
-  const set = written.map((i, at) => `${quoted(table, i)} = ${value(table, i, at)}`);
+  const set = assignments(table, written, 's');
   return `UPDATE ONLY ${table.name} t SET ${set.join(', ')} FROM ${found}`;
 }
 
@@ -74,7 +81,7 @@ export function changeByImage(table: TableStatements, written: readonly number[]
   const old = image(columns.map((_, at) => `s.v${written.length + at + 1}`));
   const here = image(columns.map((i) => `t.${quoted(table, i)}`));
   const last = written.length + columns.length + 1;
-  const set = written.map((i, at) => `${quoted(table, i)} = ${value(table, i, at, 'w')}`);
+  const set = assignments(table, written, 'w');
   return `WITH wanted AS MATERIALIZED (
       SELECT s.*, pg_catalog.hashtextextended(s.image, 0) AS hash FROM (SELECT s.*, ${old} AS image FROM ${arrays}) s),
     here AS MATERIALIZED (

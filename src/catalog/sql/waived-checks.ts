@@ -1,0 +1,47 @@
+/** Whether rows may be there that constraint `k` would not take now: it is NOT VALID, or looks at more than the row. */
+export const MAY_NOT_HOLD = `(NOT k.convalidated OR k.conbin::pg_catalog.text ~ '[{](SQLVALUEFUNCTION|COERCEVIAIO) ' OR EXISTS (
+  SELECT FROM pg_catalog.regexp_matches(k.conbin::pg_catalog.text, ':(?:op)?funcid ([0-9]+)', 'g') m
+  JOIN pg_catalog.pg_proc p ON p.oid = m[1]::pg_catalog.oid WHERE p.provolatile <> 'i' OR p.oid >= 16384))`;
+
+const IS_STAND_IN = `k.conrelid = relation AND starts_with(k.conname::text, chr(1) || 'pgmm ')`;
+
+/**
+ * Lets replay write rows that have passed their CHECK constraints at the origin and don't pass them here, such as
+ * `CHECK (expires > now())` on a node that returns a day later.
+ *
+ * Changing the constraints would lock them until the commit, against replays that have to commit first. So the
+ * transaction adds a stand-in for each, which nobody else sees, and removes it again. PostgreSQL reads as many
+ * constraints as the table should have, in the order of their names (CheckConstraintFetch in relcache.c), and those
+ * are the stand-ins. Each is a foreign key for a moment, as only a change of those has the table read anew (inval.c).
+ */
+export const WAIVED_CHECKS_SQL = `
+CREATE OR REPLACE FUNCTION multimaster.waive_checks(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  -- No text can be read as an expression tree, so this one is borrowed.
+  always_true pg_node_tree := (SELECT d.adbin FROM pg_attrdef d
+    WHERE d.adrelid = 'multimaster.job_count'::regclass AND pg_get_expr(d.adbin, 0) = 'true');
+  one pg_constraint;
+BEGIN
+  EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', relation);
+  -- PostgreSQL warns of the constraints that it leaves unread.
+  PERFORM set_config('log_min_messages', 'error', true);
+  FOR one IN SELECT * FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'c' LOOP
+    IF (SELECT ${MAY_NOT_HOLD} FROM pg_constraint k WHERE k.oid = one.oid) THEN one.conbin := always_true; END IF;
+    one.oid := pg_nextoid('pg_constraint', 'oid', 'pg_constraint_oid_index');
+    one.conname := chr(1) || 'pgmm ' || one.oid;
+    one.contype := 'f';
+    INSERT INTO pg_constraint VALUES (one.*);
+  END LOOP;
+  UPDATE pg_constraint k SET contype = 'c' WHERE ${IS_STAND_IN};
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.restore_checks(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  UPDATE pg_constraint k SET contype = 'f' WHERE ${IS_STAND_IN};
+  DELETE FROM pg_constraint k WHERE ${IS_STAND_IN};
+END
+$function$;
+`;
