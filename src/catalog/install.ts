@@ -34,6 +34,7 @@ import { TEMPORARY_FUNCTIONS_PRIVILEGES_SQL, TEMPORARY_FUNCTIONS_SQL } from './s
 import { TEMPORARY_TABLES_PRIVILEGES_SQL, TEMPORARY_TABLES_SQL } from './sql/temporary-tables.ts';
 import { EVENT_TRIGGERS } from './sql/triggers.ts';
 import { SHARED_OBJECTS_PRIVILEGES_SQL, SHARED_OBJECTS_SQL } from './sql/shared-objects.ts';
+import { SECOND_RUN_SQL } from './sql/second-run.ts';
 import { SUBSCRIPTIONS_SQL } from './sql/subscriptions.ts';
 import { UNINSTALL_SQL } from './sql/uninstall.ts';
 import { SESSION_STATE_PRIVILEGES_SQL, SESSION_STATE_SQL } from './sql/session-state.ts';
@@ -59,6 +60,7 @@ const SQL = [
   ...[SCHEMA_SQL, IDENTITY_SQL, SEQUENCES_SQL, SEQUENCE_BLOCKS_SQL, SEQUENCE_BOUNDS_SQL, GUARD_SQL],
   // What the event triggers call that fire always comes before them: those of an earlier installation fire meanwhile.
   ...[FIRING_SQL, NAMES_SQL, UNREADABLE_TYPES_SQL, DDL_SQL, IMPORTED_TABLES_SQL, SUBSCRIPTIONS_SQL, WAIVED_CHECKS_SQL],
+  SECOND_RUN_SQL,
   ...[ROWS_SQL, MADE_TABLES_SQL, REWRITE_SQL, OUTCOME_SQL, LARGE_OBJECTS_SQL, SHARED_OBJECTS_SQL, OWNERS_SQL],
   ...[REPLAYED_LARGE_OBJECTS_SQL, CLUSTER_VIEWS_SQL, GATE_SQL, KEPT_CURSORS_SQL, USER_EVENT_TRIGGERS_SQL],
   ...[ROW_SIZE_SQL, LOCKED_TYPES_SQL, UNSEEN_CHANGES_SQL, HELD_SQL, WRITTEN_SQL, REFRESH_SQL, MOVE_ALL_SQL, JOBS_SQL],

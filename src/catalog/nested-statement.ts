@@ -1,6 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import { parse, text } from '../sql/parser.ts';
 import type { Node, RawStatement } from '../sql/parser.ts';
+import { hasComputedBound, withBound } from '../sql/partition-bounds.ts';
 import type { DdlStatement } from './ddl-message.ts';
 import { withoutDefaults } from './statement-settings.ts';
 
@@ -15,6 +16,8 @@ interface NestedStatement {
   readonly source?: string;
   /** How many schema statements the same text has run before in the transaction. */
   readonly number: number;
+  /** FOR VALUES of the partition that it has made or attached. */
+  readonly bound?: string | null;
   readonly role: string;
   readonly sessionRole: string;
   readonly settings: Readonly<Record<string, string>>;
@@ -23,11 +26,12 @@ interface NestedStatement {
 /** Reads what the event triggers wrote. Throws a PgError where the text can't be told for certain: never runs another one. */
 export function readNestedStatement(body: string): DdlStatement {
   const nested = JSON.parse(body) as NestedStatement;
-  const { role, sessionRole, settings } = nested;
+  const { role, sessionRole, settings, bound } = nested;
   const { text: source, statement } = nested.source === undefined ? ofText(nested) : ofFunction(nested, nested.source);
   // A function may run as its owner, whom the caller could not become: so the session's user is named where the text means him.
+  const sql = withSessionUser(source, statement, sessionRole);
   return {
-    statement: withSessionUser(source, statement, sessionRole),
+    statement: typeof bound === 'string' && hasComputedBound(statement) ? withBound(sql, bound) : sql,
     role,
     sessionRole: role,
     settings: withoutDefaults(settings),

@@ -11,6 +11,7 @@ import type { Charset } from './grammar.ts';
 import { child, descendants, firstEntry, flag, list, parseBytes, text } from './parser.ts';
 import type { Node, RawStatement } from './parser.ts';
 import { mayEndTransactions } from './procedure-text.ts';
+import { hasComputedBound, toldAfterwards } from './partition-bounds.ts';
 import { temporaryFunction } from './temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary-tables.ts';
 import { classifySet, classifyTransaction } from './transactions.ts';
@@ -130,6 +131,8 @@ function classifyStatement(
   if (kind.type === 'ddl' && namesTemporarySchema(node))
     return temporaryFunction(instead?.sql ?? textOf(statement, sql, charset)) ?? OF_SESSION;
   if (kind.type === 'ddl' && instead !== undefined) return { ...kind, instead };
+  if (kind.type === 'ddl' && hasComputedBound(statement))
+    return toldAfterwards(statement, textOf(statement, sql, charset));
   if (!mayCall(kind)) return kind;
   const calling = (hidden === undefined ? undefined : classifyLocks(statement, sql, charset, hidden)) ?? kind;
   if (calling.type !== 'write' && calling.type !== 'locking') return calling;

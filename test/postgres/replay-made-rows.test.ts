@@ -130,6 +130,46 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
+  it('are the same where functions are not as immutable as they say, or numbers are each node’s own', async () => {
+    await c.each(
+      `CREATE FUNCTION lucky() RETURNS float IMMUTABLE LANGUAGE sql AS 'SELECT random()'`,
+      'CREATE TABLE drawn (a int, b int); INSERT INTO drawn VALUES (1, 1)',
+      `ALTER TABLE drawn ADD c float DEFAULT lucky(), ADD d oid DEFAULT 'drawn'::regclass`,
+    );
+    await c.expectSame();
+    await c.run('ALTER TABLE drawn ALTER a TYPE text USING xmin::text || tableoid');
+    await c.expectSame();
+  });
+
+  it('have the same partitions where the bounds are computed', async () => {
+    await c.each(
+      'CREATE TABLE days (at timestamptz) PARTITION BY RANGE (at); CREATE TABLE past (LIKE days)',
+      `CREATE TABLE soon PARTITION OF days FOR VALUES FROM ('now') TO (now() + '1 day') WITH (fillfactor = 90)`,
+      `DO $$ BEGIN CREATE TABLE far PARTITION OF days FOR VALUES FROM (current_timestamp + '2 days') TO (MAXVALUE);
+        ALTER TABLE days ATTACH PARTITION past FOR VALUES FROM (MINVALUE) TO (clock_timestamp() - interval '1 day'); END $$`,
+    );
+    await c.expectSame();
+    const wrong = 'CREATE TABLE never PARTITION OF days FOR VALUES FROM (unknown()) TO (now())';
+    const position = String(wrong.indexOf('unknown') + 1);
+    expect(await c.refusal(1, wrong)).toMatchObject({ code: '42883', position, where: undefined });
+  });
+
+  it('are refused where the other nodes would come to something else', async () => {
+    await c.each(
+      `CREATE TABLE dated (at timestamptz, due text CHECK (due <> 'today' OR at > '2001-01-01')); INSERT INTO dated VALUES (now())`,
+      'CREATE TABLE ticket (n serial)',
+      `CREATE FUNCTION draw() RETURNS int LANGUAGE sql AS 'INSERT INTO ticket DEFAULT VALUES RETURNING n'`,
+      `CREATE VIEW as_old_dumps_have_it AS SELECT ('now'::text)::date`,
+    );
+    for (const sql of [
+      `CREATE VIEW recent AS SELECT FROM dated WHERE at > 'yesterday'`,
+      `DO $$ BEGIN CREATE INDEX ON dated (at) WHERE at > 'now'; END $$`,
+      `ALTER TABLE dated ADD late bool GENERATED ALWAYS AS (at < 'today') STORED`,
+      'ALTER TABLE dated ADD ticket int DEFAULT draw()',
+    ])
+      expect([sql, (await c.refusal(2, sql))?.code]).toEqual([sql, '0A000']);
+  });
+
   it('empties tables that others refer to together', async () => {
     await c.each(
       'CREATE TABLE p (id int PRIMARY KEY)',

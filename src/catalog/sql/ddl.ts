@@ -102,6 +102,9 @@ BEGIN
   ELSIF called !~ '^SQL statement "' THEN
     PERFORM multimaster.refuse_nested(tag);
   END IF;
+  IF tag ~ '^(CREATE|ALTER) .*TABLE$' AND concat(called, sources[1]) ~* 'partition' THEN
+    body := body || jsonb_build_object('bound', multimaster.new_bound(tag));
+  END IF;
   PERFORM multimaster.write_statement(body || jsonb_build_object('number', coalesce((texts -> md5(called))::int, 0)));
   IF tag = 'CREATE TABLE' AND strpos(stack, E'\\n') = 0 THEN
     PERFORM multimaster.write_statement(body || jsonb_build_object('tag', 'CREATE INDEX', 'number', 0, 'stack', format('SQL statement "%s"', pg_get_indexdef(i.indexrelid))))

@@ -1,3 +1,10 @@
+import { INSERTED_ROWS } from './second-run.ts';
+
+/** Function `p` is a user's, and may be declared IMMUTABLE without being so. */
+const IS_OF_USER = 'p.oid >= 16384 AND p.probin IS NULL';
+/** regclass and its relatives, whose numbers are each node's own. */
+const OBJECT_ID = ':consttype (24|220[2-6]|3734|3769|4089|4096|4191) ';
+
 /**
  * Changes of a table's rows by ALTER TABLE. They are not decoded: every node makes them itself when the statement is
  * replayed. Where that may come to other values, the origin sends its own behind it (rows.ts).
@@ -16,7 +23,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   )
   SELECT CASE
     WHEN expression ~ '\\{NEXTVALUEEXPR' OR bool_or(p.provolatile = 'v') THEN 'v'
-    WHEN expression ~ '\\{SQLVALUEFUNCTION' OR bool_or(p.provolatile = 's') THEN 's'
+    WHEN expression ~ '\\{SQLVALUEFUNCTION|${OBJECT_ID}' OR bool_or(p.provolatile = 's' OR ${IS_OF_USER}) THEN 's'
     ELSE 'i'
   END::"char"
   FROM called LEFT JOIN pg_proc p USING (oid)
@@ -115,11 +122,12 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.text_is_predictable(query text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT query !~* '\\m(current_(timestamp|date|time|user|role|catalog|schema)|localtime|localtimestamp|session_user|user)\\M'
+    AND query !~* '\\m(ctid|[xc]min|[xc]max|tableoid|regclass|regtype)\\M'
     AND NOT multimaster.names_moment(query)
     AND NOT EXISTS (
       SELECT FROM regexp_matches(query, '(?:([[:alpha:]_][[:alnum:]_$]*)|"((?:[^"]|"")+)")\\s*\\(', 'g') m
       JOIN pg_proc p ON p.proname = coalesce(lower(m[1]), replace(m[2], '""', '"'))
-      WHERE p.provolatile = 'v' OR p.provolatile = 's' AND (
+      WHERE p.provolatile = 'v' OR ${IS_OF_USER} OR p.provolatile = 's' AND (
         p.pronamespace <> 'pg_catalog'::regnamespace
         OR p.proname IN ('now', 'transaction_timestamp', 'statement_timestamp', 'current_setting', 'pg_backend_pid', 'age',
           'txid_current', 'txid_current_if_assigned', 'pg_current_xact_id', 'pg_current_xact_id_if_assigned', 'pg_current_snapshot')
@@ -151,6 +159,8 @@ BEGIN
     OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable(current_query())
   THEN
     PERFORM set_config('multimaster.rewritten', ltrim(concat(current_setting('multimaster.rewritten', true), ' ', relation::oid)), true);
+    -- For second-run.ts; of the first table where the statement rewrites several.
+    PERFORM set_config('multimaster.inserted', coalesce(nullif(current_setting('multimaster.inserted', true), ''), ${INSERTED_ROWS}), true);
   END IF;
 END
 $function$;

@@ -13,6 +13,7 @@ export const EVENT_TRIGGERS: readonly EventTrigger[] = [
   { name: 'multimaster_05_own', event: 'ddl_command_start', calls: 'on_own_start', always: false },
   { name: '_multimaster_01_caller', event: 'ddl_command_end', calls: 'on_ddl_caller', always: false },
   { name: '_multimaster_02_statement', event: 'ddl_command_end', calls: 'on_ddl_statement', always: false },
+  { name: '_multimaster_03_second_run', event: 'ddl_command_end', calls: 'on_second_run', always: false },
   { name: 'multimaster_05_caller', event: 'ddl_command_start', calls: 'on_ddl_caller', always: false },
   { name: 'multimaster_10_start', event: 'ddl_command_start', calls: 'on_ddl_start', always: false },
   { name: 'multimaster_20_rewrite', event: 'table_rewrite', calls: 'on_table_rewrite', always: false },
