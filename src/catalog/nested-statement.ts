@@ -2,8 +2,9 @@ import { PgError } from '../runtime/errors.ts';
 import { parse, text } from '../sql/parser.ts';
 import type { Node, RawStatement } from '../sql/parser.ts';
 import { hasComputedBound, withBound } from '../sql/partition-bounds.ts';
+import { sessionValues } from '../sql/session-values.ts';
 import type { DdlStatement } from './ddl-message.ts';
-import { withoutDefaults } from './statement-settings.ts';
+import { STATEMENT_SETTINGS, withoutDefaults } from './statement-settings.ts';
 
 /**
  * A schema statement that ran inside a function, a DO block or a trigger, as the event triggers (`sql/ddl.ts`) leave it in the WAL.
@@ -30,6 +31,7 @@ export function readNestedStatement(body: string): DdlStatement {
   const { text: source, statement } = nested.source === undefined ? ofText(nested) : ofFunction(nested, nested.source);
   // A function may run as its owner, whom the caller could not become: so the session's user is named where the text means him.
   const sql = withSessionUser(source, statement, sessionRole);
+  if (sessionValues(sql, STATEMENT_SETTINGS).length > 0) throw unknownText(`${nested.tag} … FROM CURRENT`);
   return {
     statement: typeof bound === 'string' && hasComputedBound(statement) ? withBound(sql, bound) : sql,
     role,

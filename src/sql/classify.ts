@@ -1,5 +1,6 @@
 import { classifyLocks } from './advisory.ts';
 import type { HiddenLocks } from './advisory.ts';
+import { classifyDo, classifyWrite } from './catalog-writes.ts';
 import { DDL_RULES, fillTable, TEMPORARY } from './ddl.ts';
 import type { StatementKind } from './kinds.ts';
 import { clusterJob, reindexJob, vacuumJob } from './jobs.ts';
@@ -44,14 +45,14 @@ const RULES: Readonly<Partial<Record<string, Rule>>> = {
     const into = intoClause(node);
     return into === undefined ? MAYBE : fillTable(into, node);
   },
-  InsertStmt: WRITE,
-  UpdateStmt: WRITE,
-  DeleteStmt: WRITE,
-  MergeStmt: WRITE,
+  InsertStmt: classifyWrite,
+  UpdateStmt: classifyWrite,
+  DeleteStmt: classifyWrite,
+  MergeStmt: classifyWrite,
   TruncateStmt: TRUNCATE,
   CopyStmt: classifyCopy,
   CallStmt: MAYBE,
-  DoStmt: MAYBE,
+  DoStmt: classifyDo,
   ExecuteStmt: MAYBE,
   ExplainStmt: classifyExplain,
   TransactionStmt: classifyTransaction,

@@ -1,3 +1,4 @@
+import { CATALOGS } from './catalog-writes.ts';
 import { hashName } from './names.ts';
 import type { NameHashes } from './names.ts';
 
@@ -37,6 +38,9 @@ const ANALYZE = hashes('analyze', 'analyse', 'execute');
 const HIDDEN_SETTINGS = hashes('default_transaction_read_only', 'transaction_read_only');
 /** As current_setting() and pg_settings are asked for it. */
 const READ_ONLY_CONSTANT = Buffer.from(`'default_transaction_read_only'`);
+/** A catalog behind one of the other words may be what the statement writes to. */
+const CATALOG = hashes('pg_catalog', ...CATALOGS);
+const BEFORE_TABLE = hashes('update', 'into', 'from', 'only');
 const INTO = hashName('into');
 const FOR = hashName('for');
 const KEY = hashName('key');
@@ -99,6 +103,7 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
         if (names.locking.has(hash)) return 'parse';
         reading = false;
       }
+      if (!reading && CATALOG.has(hash) && BEFORE_TABLE.has(name)) return 'parse';
       name = hash;
       afterDot = false;
       continue;
@@ -112,6 +117,7 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
       // A doubled quote inside a name is rare enough for the parser.
       if (at >= end || bytes[at + 1] === DOUBLE_QUOTE) return 'parse';
       at++;
+      if (!reading && CATALOG.has(hash | 0) && BEFORE_TABLE.has(name)) return 'parse';
       name = hash | 0;
       if (names.tainted.has(name) || (afterDot && names.volatile.has(name))) {
         if (names.locking.has(name)) return 'parse';

@@ -141,6 +141,36 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
+  it.each([
+    'ALTER TABLE hidden ADD b timestamptz DEFAULT now(), ALTER b SET DEFAULT NULL',
+    'ALTER TABLE hidden ADD b float DEFAULT random(), ALTER b SET DEFAULT 0',
+    `ALTER TABLE hidden ADD b timestamptz DEFAULT 'now'`,
+    'ALTER TABLE hidden ALTER a TYPE float USING random()',
+  ])('are the same though a trigger hides the statement: %s', async (sql) => {
+    await c.each(
+      `DROP TABLE IF EXISTS hidden, button; CREATE TABLE hidden AS SELECT 1 AS a; CREATE TABLE button ();
+      CREATE OR REPLACE FUNCTION migrate() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${sql}; RETURN NULL; END $$;
+      CREATE TRIGGER pressed BEFORE INSERT ON button EXECUTE FUNCTION migrate()`,
+      'INSERT INTO button SELECT',
+    );
+    expect((await c.on(1, 'TABLE hidden')).rows).toEqual((await c.on(2, 'TABLE hidden')).rows);
+  });
+
+  it('follow writes to catalogs, and what a statement takes from its session', async () => {
+    await c.each(
+      `CREATE TYPE state AS ENUM ('a', 'b', 'c'); CREATE ROLE guest VALID UNTIL 'now'`,
+      `DELETE FROM pg_enum WHERE enumlabel = 'b' AND enumtypid = (SELECT oid FROM pg_type WHERE typname = 'state')`,
+      `UPDATE "pg_catalog"."pg_enum" SET enumlabel = 'z' WHERE enumlabel = 'c' AND enumtypid = 'state'::regtype`,
+    );
+    await c.run(
+      `SET LOCAL work_mem = '7MB'; SET LOCAL app.motto = 'it''s'`,
+      'ALTER ROLE guest SET work_mem FROM CURRENT',
+      'CREATE FUNCTION tuned() RETURNS int SET app.motto FROM CURRENT SET search_path FROM CURRENT RETURN 1',
+    );
+    expect(await c.rows('SELECT enum_range(NULL::state)')).toEqual([['{a,z}']]);
+    await c.expectSame();
+  });
+
   it('have the same partitions where the bounds are computed', async () => {
     await c.each(
       'CREATE TABLE days (at timestamptz) PARTITION BY RANGE (at); CREATE TABLE past (LIKE days)',
@@ -165,6 +195,8 @@ describe('rows that schema statements make', () => {
       `CREATE VIEW recent AS SELECT FROM dated WHERE at > 'yesterday'`,
       `DO $$ BEGIN CREATE INDEX ON dated (at) WHERE at > 'now'; END $$`,
       `ALTER TABLE dated ADD late bool GENERATED ALWAYS AS (at < 'today') STORED`,
+      'DELETE FROM pg_enum WHERE enumtypid = 16400',
+      'DO $$ BEGIN DELETE FROM pg_enum; END $$',
       'ALTER TABLE dated ADD ticket int DEFAULT draw()',
     ])
       expect([sql, (await c.refusal(2, sql))?.code]).toEqual([sql, '0A000']);

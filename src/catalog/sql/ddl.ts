@@ -142,13 +142,15 @@ BEGIN
     IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
       PERFORM set_config('multimaster.passing_functions', ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text, true);
     END IF;
+    GET DIAGNOSTICS called = PG_CONTEXT;
     IF ${EXTENSION} THEN
       state := 'e';
-      GET DIAGNOSTICS called = PG_CONTEXT;
       PERFORM multimaster.tell_statement(tg_tag, called);
     END IF;
   END IF;
   PERFORM set_config('multimaster.of_temporary', '', true);
+  -- For second-run.ts; without the line of this function.
+  PERFORM set_config('multimaster.ddl_context', coalesce(substring(called FROM '\\n.*'), ''), true);
   PERFORM set_config('multimaster.ddl_stack', stack || state, true);
 END
 $function$;

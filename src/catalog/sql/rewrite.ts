@@ -1,4 +1,4 @@
-import { INSERTED_ROWS } from './second-run.ts';
+import { INSERTED_ROWS, RUNNING_TEXT } from './second-run.ts';
 
 /** Function `p` is a user's, and may be declared IMMUTABLE without being so. */
 const IS_OF_USER = 'p.oid >= 16384 AND p.probin IS NULL';
@@ -64,6 +64,32 @@ EXCEPTION WHEN data_corrupted THEN
 END
 $function$;
 
+-- The USING clause of a type change can't be seen here, so the text has to do: whatever is written like a function
+-- call must be predictable wherever a function of that name exists. In doubt it isn't.
+CREATE OR REPLACE FUNCTION multimaster.text_is_predictable(query text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT query !~* '\\m(current_(timestamp|date|time|user|role|catalog|schema)|localtime|localtimestamp|session_user|user)\\M'
+    AND query !~* '\\m(ctid|[xc]min|[xc]max|tableoid|regclass|regtype|(?<=\\n)SQL function)\\M'
+    AND NOT multimaster.names_moment(query)
+    AND NOT EXISTS (
+      SELECT FROM regexp_matches(query, '(?:([[:alpha:]_][[:alnum:]_$]*)|"((?:[^"]|"")+)")\\s*\\(', 'g') m
+      JOIN pg_proc p ON p.proname = coalesce(lower(m[1]), replace(m[2], '""', '"'))
+      WHERE p.provolatile = 'v' OR ${IS_OF_USER} OR p.provolatile = 's' AND (
+        p.pronamespace <> 'pg_catalog'::regnamespace
+        OR p.proname IN ('now', 'transaction_timestamp', 'statement_timestamp', 'current_setting', 'pg_backend_pid', 'age',
+          'txid_current', 'txid_current_if_assigned', 'pg_current_xact_id', 'pg_current_xact_id_if_assigned', 'pg_current_snapshot')
+        OR p.proname LIKE ANY (ARRAY['inet\\_%', 'pg\\_%', 'to\\_reg%', 'query\\_to\\_%', 'table\\_to\\_%', 'schema\\_to\\_%', 'database\\_to\\_%'])
+      )
+    )
+    AND NOT EXISTS (
+      SELECT FROM pg_operator o JOIN pg_proc p ON p.oid = o.oprcode
+      WHERE p.provolatile <> 'i' AND o.oid >= 16384 AND strpos(query, o.oprname) > 0
+    )
+    AND NOT EXISTS (
+      SELECT FROM pg_cast c JOIN pg_proc p ON p.oid = c.castfunc WHERE p.provolatile <> 'i' AND c.oid >= 16384
+    )
+$function$;
+
 -- Columns that this transaction added or changed, whose default, or that of its domain, differs from call to call. 'now' as a timestamp is
 -- stored as a constant, which this statement has read on this node.
 CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean) RETURNS SETOF pg_attribute
@@ -77,7 +103,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     AND age(a.xmin) <= age(pg_current_xact_id()::xid)
     AND (a.atthasmissing OR NOT only_stored)
     AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
-      OR CASE WHEN multimaster.names_moment(current_query()) THEN multimaster.has_moment(e.expression) END)
+      OR CASE WHEN multimaster.names_moment(${RUNNING_TEXT}) THEN multimaster.has_moment(e.expression) END
+      -- The same statement may have given it another default than the one that fills it.
+      OR CASE WHEN ${RUNNING_TEXT} ~* '\\madd\\M.*\\mset\\s+default\\M' THEN NOT multimaster.text_is_predictable(${RUNNING_TEXT}) END)
 $function$;
 
 -- 'now' and 'today' in a default are read when it is defined, and stay what they were then: at another time on every node.
@@ -86,14 +114,14 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyl
   SELECT multimaster.run_on_others(format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
   FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
   WHERE d.adrelid = relation AND a.attgenerated = '' AND age(d.xmin) <= age(pg_current_xact_id()::xid)
-    AND CASE WHEN multimaster.names_moment(current_query()) THEN multimaster.has_moment(d.adbin::text) END
+    AND CASE WHEN multimaster.names_moment(${RUNNING_TEXT}) THEN multimaster.has_moment(d.adbin::text) END
 $function$;
 
 -- A domain keeps the time that 'now' was when it was defined, and gives it to columns that are added later.
 CREATE OR REPLACE FUNCTION multimaster.check_domain_default(domain regtype) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres AS $function$
   SELECT multimaster.run_on_others(format('ALTER DOMAIN %s SET DEFAULT %s', domain, pg_get_expr(t.typdefaultbin, 0)))
-  FROM pg_type t WHERE t.oid = domain AND CASE WHEN multimaster.names_moment(current_query()) THEN multimaster.has_moment(t.typdefaultbin::text) END
+  FROM pg_type t WHERE t.oid = domain AND CASE WHEN multimaster.names_moment(${RUNNING_TEXT}) THEN multimaster.has_moment(t.typdefaultbin::text) END
 $function$;
 
 -- A stable default such as now() rewrites nothing: its value is stored beside the column, once.
@@ -117,32 +145,6 @@ BEGIN
 END
 $function$;
 
--- The USING clause of a type change can't be seen here, so the text has to do: whatever is written like a function
--- call must be predictable wherever a function of that name exists. In doubt it isn't.
-CREATE OR REPLACE FUNCTION multimaster.text_is_predictable(query text) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT query !~* '\\m(current_(timestamp|date|time|user|role|catalog|schema)|localtime|localtimestamp|session_user|user)\\M'
-    AND query !~* '\\m(ctid|[xc]min|[xc]max|tableoid|regclass|regtype)\\M'
-    AND NOT multimaster.names_moment(query)
-    AND NOT EXISTS (
-      SELECT FROM regexp_matches(query, '(?:([[:alpha:]_][[:alnum:]_$]*)|"((?:[^"]|"")+)")\\s*\\(', 'g') m
-      JOIN pg_proc p ON p.proname = coalesce(lower(m[1]), replace(m[2], '""', '"'))
-      WHERE p.provolatile = 'v' OR ${IS_OF_USER} OR p.provolatile = 's' AND (
-        p.pronamespace <> 'pg_catalog'::regnamespace
-        OR p.proname IN ('now', 'transaction_timestamp', 'statement_timestamp', 'current_setting', 'pg_backend_pid', 'age',
-          'txid_current', 'txid_current_if_assigned', 'pg_current_xact_id', 'pg_current_xact_id_if_assigned', 'pg_current_snapshot')
-        OR p.proname LIKE ANY (ARRAY['inet\\_%', 'pg\\_%', 'to\\_reg%', 'query\\_to\\_%', 'table\\_to\\_%', 'schema\\_to\\_%', 'database\\_to\\_%'])
-      )
-    )
-    AND NOT EXISTS (
-      SELECT FROM pg_operator o JOIN pg_proc p ON p.oid = o.oprcode
-      WHERE p.provolatile <> 'i' AND o.oid >= 16384 AND strpos(query, o.oprname) > 0
-    )
-    AND NOT EXISTS (
-      SELECT FROM pg_cast c JOIN pg_proc p ON p.oid = c.castfunc WHERE p.provolatile <> 'i' AND c.oid >= 16384
-    )
-$function$;
-
 CREATE OR REPLACE FUNCTION multimaster.on_table_rewrite() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -156,7 +158,7 @@ BEGIN
   IF reason & 1 <> 0 AND persistence = 'u'
     -- Whatever the reason: values that were stored beside new columns go into the rows now.
     OR reason & 6 <> 0 AND EXISTS (SELECT FROM multimaster.unpredictable_columns(relation, reason & 2 = 0))
-    OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable(current_query())
+    OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable(${RUNNING_TEXT})
   THEN
     PERFORM set_config('multimaster.rewritten', ltrim(concat(current_setting('multimaster.rewritten', true), ' ', relation::oid)), true);
     -- For second-run.ts; of the first table where the statement rewrites several.

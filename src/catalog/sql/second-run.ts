@@ -1,6 +1,9 @@
 /** Row `x` of a catalog was written by this transaction. */
 const IS_NEW = 'age(x.xmin) <= age(pg_current_xact_id()::xid)';
 
+/** The client's text, and the call stack where a function runs the schema statement. */
+export const RUNNING_TEXT = `concat(current_query(), current_setting('multimaster.ddl_context', true))`;
+
 /** Rows that this backend has inserted into tables of users. */
 export const INSERTED_ROWS = `(SELECT sum(pg_stat_get_xact_tuples_inserted(c.oid))::text FROM pg_class c
   WHERE c.oid >= 16384 AND c.relkind = 'r' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()))`;
@@ -39,7 +42,7 @@ CREATE OR REPLACE FUNCTION multimaster.on_second_run() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   inserted text := current_setting('multimaster.inserted', true);
-  written text;
+  written text := ${RUNNING_TEXT};
 BEGIN
   IF inserted <> '' THEN
     PERFORM set_config('multimaster.inserted', '', true);
@@ -48,8 +51,6 @@ BEGIN
         DETAIL = 'The other nodes would insert them once more.', HINT = 'Add the column without a default, and fill it by UPDATE.';
     END IF;
   END IF;
-  GET DIAGNOSTICS written = PG_CONTEXT;
-  written := written || current_query();
   IF written !~* '[''{[(,]\\s*(now|today|tomorrow|yesterday)\\M(?!\\s*\\()' THEN RETURN; END IF;
   -- Such a word has become a date or a time that the text does not have.
   IF multimaster.is_active() AND EXISTS (

@@ -8,6 +8,7 @@ import { GrammarFailure } from '../../sql/grammar.ts';
 import { readyForBounds } from '../../sql/sequence-bounds.ts';
 import type { Style } from '../injected.ts';
 import type { AnnouncedDdl } from '../ports.ts';
+import { sessionValues } from '../../sql/session-values.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { failureOf } from './commit.ts';
 import { tellSharedObjects } from './shared-objects.ts';
@@ -52,7 +53,13 @@ export function* describeDdl(context: Context, style: Style, text: ClientText): 
     const value = values[i];
     if (value !== null) settings[name] = value;
   });
-  const statement = known ? text.bytes.toString() : (values[STATEMENT_SETTINGS.length] ?? '');
+  let statement = known ? text.bytes.toString() : (values[STATEMENT_SETTINGS.length] ?? '');
+  for (const { start, end, expression } of sessionValues(statement, STATEMENT_SETTINGS).reverse()) {
+    const asked = context.inject(style, `SELECT ${inUtf8(expression)}`);
+    yield* answered(asked);
+    if (asked.failed !== undefined) return failureOf(context, asked.failed);
+    statement = statement.slice(0, start) + fromHex(asked.rows[0][0] ?? '') + statement.slice(end);
+  }
   context.explainsDdl = EXPLAIN.test(statement);
   return {
     statement,

@@ -1,0 +1,39 @@
+import { DDL, MAYBE, unsupported, WRITE, type StatementKind } from './kinds.ts';
+import { child, descendants, list, text, type Node } from './parser.ts';
+
+/** The catalogs of one database that hold its schema. Changes of the shared ones are noticed at COMMIT. */
+export const CATALOGS: readonly string[] = `aggregate am amop amproc attrdef attribute cast class collation constraint
+  conversion default_acl depend description enum extension foreign_data_wrapper foreign_server foreign_table index
+  inherits init_privs language namespace opclass operator opfamily partitioned_table policy proc publication
+  publication_namespace publication_rel range rewrite seclabel sequence statistic_ext transform trigger ts_config
+  ts_config_map ts_dict ts_parser ts_template type user_mapping`
+  .split(/\s+/)
+  .map((name) => `pg_${name}`);
+
+const IN_BODY = new RegExp(
+  String.raw`\b(update|delete\s+from|insert\s+into)\s+("?pg_catalog"?\.)?"?(${CATALOGS.join('|')})\b`,
+  'i',
+);
+/** As the parser's tree has them: a parameter, what may be the number of a user's object, another write. */
+const NOT_REPLAYABLE = /"ParamRef"|"[ifs]val":"?\d{5,}\b|"(Insert|Update|Delete|Merge)Stmt"/;
+const STATISTICS = /^rel(tuples|pages|all(visible|frozen))$/;
+
+const REFUSED = unsupported(
+  'this change of a system catalog cannot be repeated on the other nodes',
+  'Send it as a statement of its own, without parameters, and find objects by name: their numbers differ between nodes.',
+);
+
+/**
+ * INSERT, UPDATE, DELETE or MERGE. No change of a catalog is decoded, so what migrations do there, such as
+ * `DELETE FROM pg_enum`, is replayed like a schema statement. Statistics are each node's own.
+ */
+export function classifyWrite(node: Node): StatementKind {
+  const [schema, name] = ['schemaname', 'relname'].map((key) => text(child(node, 'relation'), key));
+  if (!CATALOGS.includes(name) || !['', 'pg_catalog'].includes(schema)) return WRITE;
+  const columns = list(node, 'targetList').map((target) => text(child(target, 'ResTarget'), 'name'));
+  if (columns.length > 0 && columns.every((column) => STATISTICS.test(column))) return WRITE;
+  return NOT_REPLAYABLE.test(JSON.stringify(node)) ? REFUSED : DDL;
+}
+
+export const classifyDo = (node: Node): StatementKind =>
+  [...descendants(node, 'String')].some((part) => IN_BODY.test(text(part, 'sval'))) ? REFUSED : MAYBE;

@@ -1,0 +1,34 @@
+import { plainLiteral } from '../runtime/sql-text.ts';
+import { scan } from './parser.ts';
+
+/** A part of a schema statement that stands for something which only its own session knows. */
+export interface SessionValue {
+  readonly start: number;
+  readonly end: number;
+  /** Gives the words that the other nodes get in its place. */
+  readonly expression: string;
+}
+
+const MAY_HAVE = /\bfrom\s+current\b|\bvalid\s+until\b/i;
+const MOMENT = /\b(now|today|tomorrow|yesterday)\b/i;
+
+/** `SET … FROM CURRENT` of a setting that is not among those `sent` along, and `VALID UNTIL 'tomorrow'`. */
+export function sessionValues(statement: string, sent: readonly string[]): SessionValue[] {
+  if (!MAY_HAVE.test(statement)) return [];
+  const tokens = scan(statement);
+  const word = (at: number): string | undefined => tokens.at(at)?.text.toLowerCase();
+  return tokens.flatMap(({ start, end, text }, at) => {
+    if (word(at - 2) === 'valid' && word(at - 1) === 'until' && MOMENT.test(text))
+      return [{ start, end, expression: `pg_catalog.quote_literal(${text}::pg_catalog.timestamptz)` }];
+    if (word(at) !== 'from' || word(at + 1) !== 'current') return [];
+    let first = at - 1;
+    while (word(first - 1) === '.') first -= 2;
+    const name = tokens
+      .slice(first, at)
+      .map((part) => part.text.replaceAll('"', '').toLowerCase())
+      .join('');
+    if (word(first - 1) !== 'set' || sent.some((one) => one.toLowerCase() === name)) return [];
+    const expression = `pg_catalog.format('TO %L', pg_catalog.current_setting(${plainLiteral(name)}))`;
+    return [{ start, end: tokens[at + 1].end, expression }];
+  });
+}
