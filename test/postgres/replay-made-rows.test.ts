@@ -135,6 +135,10 @@ describe('rows that schema statements make', () => {
       `CREATE FUNCTION lucky() RETURNS float IMMUTABLE LANGUAGE sql AS 'SELECT random()'`,
       'CREATE TABLE drawn (a int, b int); INSERT INTO drawn VALUES (1, 1)',
       `ALTER TABLE drawn ADD c float DEFAULT lucky(), ADD d oid DEFAULT 'drawn'::regclass`,
+      'SET LOCAL extra_float_digits = -5; ALTER TABLE drawn ADD e float DEFAULT extract(epoch FROM now())',
+      'CREATE DOMAIN stamp AS timestamptz DEFAULT now(); CREATE TYPE kind AS (); CREATE TABLE typed OF kind',
+      'INSERT INTO typed DEFAULT VALUES',
+      'ALTER TYPE kind ADD ATTRIBUTE at stamp CASCADE',
     );
     await c.expectSame();
     await c.run('ALTER TABLE drawn ALTER a TYPE text USING xmin::text || tableoid');
@@ -169,6 +173,16 @@ describe('rows that schema statements make', () => {
     );
     expect(await c.rows('SELECT enum_range(NULL::state)')).toEqual([['{a,z}']]);
     await c.expectSame();
+  });
+
+  it.each(['', 'CONCURRENTLY'])('can be changed after DROP INDEX %s of their replica identity', async (how) => {
+    await c.each(
+      `DROP TABLE IF EXISTS found; CREATE TABLE found (a int NOT NULL); INSERT INTO found VALUES (1);
+      CREATE UNIQUE INDEX found_by ON found (a); ALTER TABLE found REPLICA IDENTITY USING INDEX found_by`,
+      `DROP INDEX ${how} found_by`,
+      'UPDATE found SET a = 2',
+    );
+    expect(await c.rows('TABLE found')).toEqual([['2']]);
   });
 
   it('have the same partitions where the bounds are computed', async () => {

@@ -251,6 +251,10 @@ BEGIN
     LOOP
       PERFORM multimaster.check_stored_defaults(relation);
     END LOOP;
+  ELSIF tg_tag = 'ALTER TYPE' THEN
+    PERFORM multimaster.check_stored_defaults(typed.oid)
+    FROM pg_event_trigger_ddl_commands() c JOIN pg_class t ON t.oid = c.objid JOIN pg_class typed ON typed.reloftype = t.reltype
+    WHERE c.object_type = 'composite type';
   ELSIF tg_tag IN ('CREATE DOMAIN', 'ALTER DOMAIN') THEN
     PERFORM multimaster.check_domain_default(c.objid::regtype) FROM pg_event_trigger_ddl_commands() c
     WHERE c.classid = 'pg_type'::regclass;
@@ -365,6 +369,11 @@ BEGIN
       IF relation IS NOT NULL THEN PERFORM multimaster.fix_identity(relation); END IF;
     END IF;
   END LOOP;
+  IF tg_tag = 'DROP INDEX' THEN
+    -- It may have been a table's replica identity, and nothing says whose.
+    PERFORM multimaster.fix_identity(c.oid) FROM pg_class c WHERE c.relreplident = 'i' AND c.relpersistence = 'p'
+      AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisreplident);
+  END IF;
 END
 $function$;
 `;

@@ -2,6 +2,8 @@ import { INSERTED_ROWS, RUNNING_TEXT } from './second-run.ts';
 
 /** Function `p` is a user's, and may be declared IMMUTABLE without being so. */
 const IS_OF_USER = 'p.oid >= 16384 AND p.probin IS NULL';
+/** Values become the text that replay reads them from again, whatever the client has set. */
+const EXACT_TEXT = `SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET lc_monetary = 'C'`;
 /** regclass and its relatives, whose numbers are each node's own. */
 const OBJECT_ID = ':consttype (24|220[2-6]|3734|3769|4089|4096|4191) ';
 
@@ -110,7 +112,7 @@ $function$;
 
 -- 'now' and 'today' in a default are read when it is defined, and stay what they were then: at another time on every node.
 CREATE OR REPLACE FUNCTION multimaster.send_moments(relation regclass) RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres AS $function$
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp ${EXACT_TEXT} AS $function$
   SELECT multimaster.run_on_others(format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
   FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
   WHERE d.adrelid = relation AND a.attgenerated = '' AND age(d.xmin) <= age(pg_current_xact_id()::xid)
@@ -119,14 +121,14 @@ $function$;
 
 -- A domain keeps the time that 'now' was when it was defined, and gives it to columns that are added later.
 CREATE OR REPLACE FUNCTION multimaster.check_domain_default(domain regtype) RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres AS $function$
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp ${EXACT_TEXT} AS $function$
   SELECT multimaster.run_on_others(format('ALTER DOMAIN %s SET DEFAULT %s', domain, pg_get_expr(t.typdefaultbin, 0)))
   FROM pg_type t WHERE t.oid = domain AND CASE WHEN multimaster.names_moment(${RUNNING_TEXT}) THEN multimaster.has_moment(t.typdefaultbin::text) END
 $function$;
 
 -- A stable default such as now() rewrites nothing: its value is stored beside the column, once.
 CREATE OR REPLACE FUNCTION multimaster.check_stored_defaults(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp ${EXACT_TEXT} AS $function$
 DECLARE
   leaf regclass;
 BEGIN
