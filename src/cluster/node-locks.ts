@@ -52,6 +52,7 @@ export class NodeLocks implements ClusterLocks {
   /** By database. */
   readonly #standIns = new Map<string, LockStandIn>();
   #number = 0;
+  #releasedElsewhere = 0;
   #looking = false;
   #checks: NodeJS.Timeout | undefined;
 
@@ -69,6 +70,10 @@ export class NodeLocks implements ClusterLocks {
       committed: this.#options.committed,
       standIn: () => this.#standIn(database),
       checkWaits: () => this.#checkWaits(0),
+      watchOthers: () => {
+        const before = this.#releasedElsewhere;
+        return () => this.#releasedElsewhere > before || this.#options.elsewhere().size > 0;
+      },
     });
     this.#sessions.set(number, session);
     return session;
@@ -97,6 +102,11 @@ export class NodeLocks implements ClusterLocks {
     if (answer.type === 'granted' && performance.now() >= answer.until)
       this.#options.step({ type: 'lock-late', session: number });
     else this.#sessions.get(number)?.answer(answer);
+  }
+
+  /** The log says that a session of another node has let go of locks. */
+  onReleasedElsewhere(): void {
+    this.#releasedElsewhere += 1;
   }
 
   /** The log may be read further, or more of it committed here. */
@@ -186,6 +196,8 @@ interface SessionParts {
   readonly closed: () => void;
   readonly committed: () => LogIndex;
   readonly standIn: () => LockStandIn;
+  /** Gives UnforeseenLocks.isContested, counting from now. */
+  readonly watchOthers: () => () => boolean;
   /** It runs a statement that may wait in PostgreSQL for another node. */
   readonly checkWaits: () => void;
 }
@@ -275,6 +287,7 @@ class Session implements LockSession {
         this.#stopWaiting();
         return this.#ask(lock, limits, claimed, state.since);
       },
+      isContested: this.#parts.watchOthers(),
       end: () => this.#stopWaiting(),
     };
   }

@@ -306,6 +306,8 @@ export class ClusterNode {
       const command = decodeCommand(entry.payload);
       if (command?.type === 'commit') this.#onDecision(command);
       this.step({ type: 'entry', entry: { index: entry.index, command } });
+      if (command?.type === 'unlock' && command.node !== this.#options.settings.self)
+        this.#options.commits?.advisoryLocks?.onReleasedElsewhere();
       if (command?.type === 'admit' || command?.type === 'exclude') this.#options.observer.membership(command);
     }
     this.#options.outcomes.onApplied();

@@ -13,6 +13,7 @@ import { Context } from './context.ts';
 import type { Procedure, SessionHooks } from './context.ts';
 import { COPY_FAIL } from './injected.ts';
 import { Dispatcher } from './dispatch.ts';
+import { duplicateUnderLock } from './advisory/unforeseen.ts';
 import { insteadError } from './instead-error.ts';
 import { isStatement } from './look-ahead.ts';
 import { ClientOutbox } from './client-outbox.ts';
@@ -402,6 +403,8 @@ export class Engine implements ConflictVictim {
       return errorResponse(doomed.error);
     }
     noteDuplicate(context, sqlstate, message);
+    const conflict = duplicateUnderLock(context, sqlstate, message);
+    if (conflict !== undefined) return errorResponse(conflict);
     if (sqlstate === '25006' && segment instanceof PassSegment && segment.implicit)
       return this.#wroteAfterAll(segment, message);
     if (segment instanceof ClientSegment && segment.instead !== undefined)

@@ -108,6 +108,8 @@ export interface UnforeseenLocks {
    * was done under the lock: granted all the same, for another attempt.
    */
   claim(lock: HeldLock, wake: () => void): LockWait;
+  /** Whether another node has had some lock since the statement began. */
+  isContested(): boolean;
   /** The statement is over, and all is claimed. */
   end(): void;
 }

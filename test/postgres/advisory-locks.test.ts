@@ -429,6 +429,7 @@ describe.each([
           'CREATE TABLE seen (n int PRIMARY KEY)',
           TAKES,
           'CREATE TABLE numbered (id int PRIMARY KEY)',
+          'CREATE TABLE drawn (id int PRIMARY KEY)',
           FIRES,
           'CREATE TRIGGER fires BEFORE INSERT ON numbered FOR EACH ROW EXECUTE FUNCTION fires()',
           'INSERT INTO seen VALUES (1)',
@@ -438,7 +439,7 @@ describe.each([
       });
       afterAll(async () => {
         const a = await connect(1);
-        await a.query('DROP TABLE numbered, seen; DROP FUNCTION fires, takes');
+        await a.query('DROP TABLE numbered, drawn, seen; DROP FUNCTION fires, takes');
         await a.end();
       });
 
@@ -501,6 +502,22 @@ describe.each([
         for (const block of [false, true]) await Promise.all([1, 2, 3].map((node) => insert(node, block)));
         const a = await connect(1);
         expect(await value(a, 'SELECT array[count(*), max(id)]::int[] AS v FROM numbered')).toEqual([30, 30]);
+      });
+
+      it('are tried again where another node had the lock meanwhile, and has taken the same number', async () => {
+        const [a, b, watcher] = [await connect(1), await connect(2), await connect(1)];
+        await b.query('SET synchronous_commit = remote_apply');
+        await watcher.query('BEGIN; LOCK TABLE seen');
+        // It has the lock from its PostgreSQL, and its snapshot, while it waits for the table.
+        const slow = a.query(`INSERT INTO drawn SELECT coalesce(max(id), 0) + 1 + 0 * takes(210) FROM drawn`);
+        const waiting = `SELECT count(*)::int AS v FROM pg_locks WHERE NOT granted`;
+        await expect.poll(() => value(watcher, waiting), { timeout: 30_000 }).toBe(1);
+        await b.query('BEGIN; SELECT pg_advisory_xact_lock(210); INSERT INTO drawn VALUES (1); COMMIT');
+        await watcher.query('ROLLBACK');
+        await slow;
+        expect(await value(a, 'SELECT array_agg(id ORDER BY id) AS v FROM drawn')).toEqual([1, 2]);
+        await b.query('SELECT pg_advisory_lock(211)');
+        expect(await failure(a.query('INSERT INTO drawn SELECT 2 + 0 * takes(210)'))).toMatchObject({ code: '23505' });
       });
 
       it('stay with the session after a statement that failed', async () => {

@@ -42,6 +42,7 @@ export class SessionLocks {
   #disowned: readonly HeldLock[] = [];
   /** A statement was undone for want of a lock, and may be run again. */
   #undone = false;
+  #excused: string | undefined;
 
   constructor(cluster: ClusterLocks | undefined, database: string, lost: (error: PgError) => void) {
     this.#open = () => cluster?.open(database, lost);
@@ -107,6 +108,14 @@ export class SessionLocks {
   /** Undefined where nobody has followed the statement. */
   claim(lock: HeldLock, wake: () => void): LockWait | undefined {
     return this.#unforeseen?.claim(lock, wake);
+  }
+
+  /** Whether a failure may come of a lock that another node had at the same time. Never the same one twice in a row. */
+  excuses(failure: string): boolean {
+    if (failure === this.#excused || this.#unforeseen?.isContested() !== true) return false;
+    this.#excused = failure;
+    this.#undone = true;
+    return true;
   }
 
   unfollow(): void {

@@ -93,14 +93,23 @@ function* claim(context: Context, lock: HeldLock): Procedure<PgError | undefined
   return conflict(lock);
 }
 
+/**
+ * A statement that fails claims nothing, so nobody knows whether its lock was its own. A duplicate key, which such locks
+ * are there to prevent, may be the row of another node that had the lock: the conflict to tell in its place, if so.
+ */
+export function duplicateUnderLock(context: Context, sqlstate: string, message: Buffer): PgError | undefined {
+  if (sqlstate !== '23505' || context.classifier.changingSince !== undefined) return undefined;
+  return context.advisory.excuses(message.toString('latin1')) ? conflict() : undefined;
+}
+
 const UNSEEN = refused(
   'the transaction took an advisory lock where the proxy could not see it, which holds on this node only',
   'Take it by SELECT pg_advisory_xact_lock(…), or set advisory_locks to local in the configuration of the nodes.',
 );
 
-const conflict = ({ key }: HeldLock): PgError =>
+const conflict = (lock?: HeldLock): PgError =>
   new PgError('40001', 'could not serialize access due to concurrent use of an advisory lock', {
-    detail: `Another node took advisory lock ${key} at the same time.`,
+    detail: `Another node took ${lock === undefined ? 'an advisory lock' : `advisory lock ${lock.key}`} at the same time.`,
     hint: 'Retry the transaction.',
   });
 
