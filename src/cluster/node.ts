@@ -180,6 +180,7 @@ export class ClusterNode {
         this.#onSent(effect.message);
         return;
       case 'answer':
+      case 'finished':
       case 'confirm-held':
       case 'lock-answer':
       case 'locks-lost':
@@ -328,7 +329,7 @@ export class ClusterNode {
   }
 
   #onProposed(command: LogCommand): void {
-    if (command.type !== 'commit') return;
+    if (command.type !== 'commit' && command.type !== 'park') return;
     this.#options.commits?.mark(command, 'proposed');
     faultPoint('coordinator.proposal.before-send');
   }

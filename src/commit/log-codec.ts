@@ -19,6 +19,9 @@ const FREE_LOCKS = 7;
 const LOCK_WAITS = 8;
 const UPGRADE = 9;
 const SERIALIZABLE_HOME = 10;
+const PARK = 11;
+const COMMIT_PARKED = 12;
+const ROLLBACK = 13;
 /** COMMIT of a group: a kind of its own, so that a program that knows no groups stops at it. */
 const COMMIT_GROUP = 20;
 
@@ -29,13 +32,18 @@ export function encodeCommand(command: LogCommand): Uint8Array {
 function toArray(command: LogCommand): unknown[] {
   switch (command.type) {
     case 'commit': {
-      const { gid, database, time, dependsOn, notify, members } = command;
+      const { gid, database, time, dependsOn, notify, members, finishedBy } = command;
+      if (finishedBy !== undefined) return [COMMIT_PARKED, gid, database, time, dependsOn, notify, finishedBy];
       return members === undefined
         ? [COMMIT, gid, database, time, dependsOn, notify]
         : [COMMIT_GROUP, gid, database, time, dependsOn, notify, members];
     }
+    case 'park':
+      return [PARK, command.gid, command.database, command.time, command.name, command.owner, command.isSerializable];
+    case 'rollback':
+      return [ROLLBACK, command.gid, command.finishedBy];
     case 'admit':
-      return [ADMIT, command.node, command.previous, command.time];
+      return [ADMIT, command.node, command.previous, command.time, ...(command.lost === undefined ? [] : [command.lost])];
     case 'exclude':
       return [EXCLUDE, command.node, command.epoch, command.reason, command.time, command.slow === true];
     case 'voter':
@@ -71,8 +79,8 @@ export function decodeCommand(payload: Uint8Array): LogCommand | undefined {
       return { type: 'commit', gid, database, time, dependsOn, notify, ...(members !== undefined && { members }) };
     }
     case ADMIT: {
-      const [, node, previous, time] = fields as [number, NodeId, Epoch, number];
-      return { type: 'admit', node, previous, time };
+      const [, node, previous, time, lost] = fields as [number, NodeId, Epoch, number, Gid[] | undefined];
+      return { type: 'admit', node, previous, time, ...(lost !== undefined && { lost }) };
     }
     case EXCLUDE: {
       const [, node, epoch, reason, time, slow] = fields as [
@@ -116,6 +124,31 @@ export function decodeCommand(payload: Uint8Array): LogCommand | undefined {
     case SERIALIZABLE_HOME: {
       const [, node, epoch] = fields as [number, NodeId, Epoch];
       return { type: 'serializable-home', node, epoch };
+    }
+    default:
+      return decodeTwoPhase(fields);
+  }
+}
+
+function decodeTwoPhase(fields: unknown[]): LogCommand {
+  switch (fields[0]) {
+    case PARK: {
+      const [, gid, database, time, name, owner, isSerializable] = fields as [
+        ...[number, Gid, string, number],
+        ...[string, string, boolean],
+      ];
+      return { type: 'park', gid, database, time, name, owner, isSerializable };
+    }
+    case COMMIT_PARKED: {
+      const [, gid, database, time, dependsOn, notify, finishedBy] = fields as [
+        ...[number, Gid, string, number],
+        ...[LogIndex, boolean, NodeId],
+      ];
+      return { type: 'commit', gid, database, time, dependsOn, notify, finishedBy };
+    }
+    case ROLLBACK: {
+      const [, gid, finishedBy] = fields as [number, Gid, NodeId];
+      return { type: 'rollback', gid, finishedBy };
     }
     default:
       throw new Error(`decision log entry of unknown kind ${String(fields[0])}: it was written by a newer version`);

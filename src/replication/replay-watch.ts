@@ -8,7 +8,7 @@ import type { DatabaseReplica } from './database-replica.ts';
 /** Whoever stands in a replay's way, as the core is told: a backend that may be overruled, or another transaction of the cluster. */
 export type Blocker =
   | { readonly type: 'backend'; readonly pid: number; readonly precedence?: Gid | undefined }
-  | { readonly type: 'transaction'; readonly gid: Gid };
+  | { readonly type: 'transaction'; readonly gid: Gid; readonly between: readonly number[] };
 
 export interface ReplayWatchOptions {
   /** Milliseconds after which a replay that isn't done is looked at for what it waits for. */
@@ -123,16 +123,15 @@ export class ReplayWatch {
       if (precedence !== undefined && isOlder(precedence, gid))
         return blocked(gid, { type: 'backend', pid, precedence }, table);
     }
+    const clients = between.filter((pid) => database.pool.gidOf(pid) === undefined);
     if (other === undefined) {
       if (holder.type === 'backend') blocked(gid, { type: 'backend', pid: holder.pid }, table);
     } else {
-      blocked(gid, { type: 'transaction', gid: other }, table);
+      blocked(gid, { type: 'transaction', gid: other, between: clients }, table);
       if (!isOlder(gid, other)) return;
     }
     // Whoever queues before the replay would get the row next and have to give way then.
-    for (const pid of between) {
-      if (database.pool.gidOf(pid) === undefined) blocked(gid, { type: 'backend', pid }, table);
-    }
+    for (const pid of clients) blocked(gid, { type: 'backend', pid }, table);
   }
 }
 

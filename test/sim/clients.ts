@@ -1,5 +1,5 @@
 import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
-import { HOME_MOVES } from '../../src/commit/core/protocol-version.ts';
+import { HOME_MOVES, PARKED_SINCE } from '../../src/commit/core/protocol-version.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import type { Tx, Write } from './locks.ts';
@@ -164,8 +164,10 @@ class Client {
     if (held) this.#hold(gid, backend);
     if (serializable !== undefined) world.oracle.begunSerializable(gid, this.#node.id, serializable.seen);
     world.count('commits asked for');
+    const mayPark = !held && !this.#stands && core.logState.version >= PARKED_SINCE;
+    const parkAs = mayPark ? world.manager.draw(gid) : undefined;
     this.#node.feed({
-      ...{ type: 'begin', gid, database: 'app', everywhere: this.#everywhere, held },
+      ...{ type: 'begin', gid, database: 'app', everywhere: this.#everywhere, held, parkAs },
       serializable: term,
     });
     const command = (reply: Reply<Tx>): void => {
@@ -245,6 +247,7 @@ class Client {
     if (!this.#stands) return;
     const lost = LOST.has(sqlstate);
     if (lost && this.#node.world.isDecodingMuch) return;
+    if (lost && this.#node.world.oracle.parked.open.size > 0) return;
     this.#losses = lost ? this.#losses + 1 : 0;
     if (!lost) this.#again = undefined;
     this.#node.world.most('most losses in a row', this.#losses);

@@ -1,3 +1,5 @@
+import { PARKED_MUTATIONS } from './parked-mutations.ts';
+
 /** A deliberate fault: pieces of source text and what to put in their place. */
 export interface Mutation {
   readonly name: string;
@@ -30,6 +32,7 @@ const HOME = 'src/cluster/serializable-home.ts';
 
 /** Each must be caught by some seed, or explained: a fault that nothing notices is a gap in the checks. */
 export const MUTATIONS: readonly Mutation[] = [
+  ...PARKED_MUTATIONS,
   {
     name: 'proposes what may have taken the rows of a session that is gone',
     edits: [[COORDINATOR, 'return [...this.#held].some((held) => held !== t && held.order < order);', 'return false;']],

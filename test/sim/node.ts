@@ -308,7 +308,8 @@ export class SimNode implements Endpoint {
   }
 
   #append({ term, index, command }: Extract<NodeEffect, { type: 'append' }>): boolean {
-    const logged = 'attempt' in command ? { ...command, attempt: undefined, serializable: undefined } : command;
+    const unlogged = { attempt: undefined, serializable: undefined, committed: undefined };
+    const logged = 'attempt' in command ? { ...command, ...unlogged } : command;
     const { proposal } = this.stepRaft({ type: 'propose', payload: encode(logged), expectedTerm: term });
     if (proposal?.accepted !== true) {
       this.world.note(`n${this.id}`, `raft refuses entry ${index}: ${proposal?.reason ?? 'no answer'}`);
@@ -349,6 +350,8 @@ export class SimNode implements Endpoint {
         return replica.release(effect.gid);
       case 'answer':
         return this.clients.answer(effect.gid, effect.outcome);
+      case 'finished':
+        return world.manager.finished(this, effect);
       case 'counts':
         return this.#keepVoice(effect.founders);
       case 'lock-answer':

@@ -9,6 +9,7 @@ import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import type { Write } from './locks.ts';
 import type { HistoryEntry, PostgresModel } from './postgres.ts';
 import type { SimNode } from './node.ts';
+import { ParkedOracle } from './parked-oracle.ts';
 import { Violation } from './trace.ts';
 
 type Commit = Extract<LogCommand, { type: 'commit' }>;
@@ -37,6 +38,7 @@ export class Oracle {
   readonly #announced = new Set<Gid>();
   /** Those that their sessions hold open: their origin has them, and may lose them. */
   readonly held = new Set<Gid>();
+  readonly parked = new ParkedOracle(() => this.#nodes());
   readonly #serializable = new Map<Gid, { readonly node: number; readonly seen: LogIndex }>();
   /** The last COMMIT entry with a SERIALIZABLE transaction of each node. */
   readonly #lastSerializable = new Map<number, number>();
@@ -141,6 +143,14 @@ export class Oracle {
     if (command?.type === 'commit') {
       this.#newCommit(index, command, members);
       lastCommit = index;
+    } else if (command?.type === 'park') {
+      this.#noCommitAfterEpoch(index, command.gid, members);
+      this.#everyMemberPrepared(index, command, members);
+      if (this.#told.get(command.gid) === 'aborted')
+        throw new Violation('I6', `the client was told that ${command.gid} was aborted, and the log parks it`);
+      this.parked.park(command.gid, command.name, [...members.keys()]);
+    } else if (command?.type === 'rollback') {
+      this.parked.end(command.gid, false);
     } else if (command?.type === 'admit') {
       members.set(command.node, index);
     } else if (command?.type === 'exclude') {
@@ -164,7 +174,7 @@ export class Oracle {
     for (const name of namesIn(command)) {
       if (this.commits.has(name))
         throw new Violation('one COMMIT', `COMMIT(${name}) stands at ${this.commits.get(name)} and at ${index}`);
-      this.#noCommitAfterEpoch(index, name, members);
+      if (!this.parked.asked.has(gid)) this.#noCommitAfterEpoch(index, name, members);
       if (this.#told.get(name) === 'aborted')
         throw new Violation('I6', `the client was told that ${name} was aborted, and the log commits it at ${index}`);
       this.commits.set(name, index);
@@ -172,7 +182,8 @@ export class Oracle {
     }
     // A node that is the only member announces its groups to nobody.
     if (command.members !== undefined) this.#grouped(gid, command.members);
-    this.#everyMemberPrepared(index, command, members);
+    if (this.parked.asked.has(gid)) this.parked.end(gid, true);
+    else this.#everyMemberPrepared(index, command, members);
     this.#dependsOn.set(gid, command.dependsOn);
     this.#commitIndexes.push(index as LogIndex);
   }
@@ -194,7 +205,7 @@ export class Oracle {
   }
 
   /** I2: if the log has COMMIT(gid), every member at that index has it prepared. */
-  #everyMemberPrepared(index: number, { gid, members: parts }: Commit, members: ReadonlyMap<number, number>): void {
+  #everyMemberPrepared(index: number, { gid, members: parts }: Pick<Commit, 'gid' | 'members'>, members: ReadonlyMap<number, number>): void {
     for (const id of members.keys()) {
       const node = this.#nodes()[id - 1];
       if (this.held.has(gid) && id === Number(gid.split(':')[2])) continue;
@@ -277,6 +288,7 @@ export class Oracle {
    * announcement came late.)
    */
   rolledBack(node: number, gid: Gid): void {
+    this.parked.rolledBack(node, gid);
     const done = this.#nodes()[node - 1].postgres.history.some((entry) => namesIn(entry).includes(gid));
     if (this.commits.has(gid) && !done)
       throw new Violation('I1', `node ${node} rolls back ${gid}, which the log commits at ${this.commits.get(gid)}`);
@@ -303,6 +315,7 @@ export class Oracle {
     if (outcome.type === 'aborted' && index !== undefined)
       throw new Violation('I6', `the client of ${gid} is told that it was aborted; the log commits it at ${index}`);
     if (outcome.type === 'aborted') this.#olderWins(gid, outcome.error.detail);
+    if (this.parked.asked.has(gid)) return this.parked.answered(gid, outcome.type);
     if (outcome.type !== 'committed') return;
     if (index === undefined)
       throw new Violation('I6', `the client of ${gid} is told that it is committed; the log does not have it`);
@@ -422,7 +435,7 @@ export class Oracle {
         throw new Violation('nothing is left', `node ${node.id} has under way: ${JSON.stringify(open)}`);
     }
     for (const [gid, told] of this.#told) {
-      if (told === 'unknown') continue;
+      if (told === 'unknown' || this.parked.asked.has(gid)) continue;
       if (this.commits.has(gid) !== (told === 'committed'))
         throw new Violation('I6', `the client of ${gid} was told ${told}`);
     }

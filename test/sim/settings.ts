@@ -19,6 +19,8 @@ export interface SimSettings {
   readonly serializable: number;
   /** Share of transactions that their sessions hold, as PostgreSQL does not prepare them. */
   readonly held: number;
+  /** Share of transactions that their clients prepare, to be ended through any node. */
+  readonly twoPhase: number;
   readonly raftTick: number;
   readonly beatInterval: number;
   readonly heartbeatTimeout: number;
@@ -76,5 +78,6 @@ export function drawSettings(rng: Rng): SimSettings {
     groups: { members: rng.pick([1, 2, 100, 100]), bytes: 1e9, patience: rng.pick([20, 100, 100]) },
     serializable: rng.pick([0, 0, 0.3, 1]),
     held: rng.pick([0, 0.05, 0.3]),
+    twoPhase: rng.pick([0, 0, 0.05, 0.3]),
   };
 }

@@ -14,6 +14,7 @@ import { Oracle } from './oracle.ts';
 import { Rng } from './rng.ts';
 import { drawSettings, type SimSettings } from './settings.ts';
 import { Trace, Violation } from './trace.ts';
+import { TransactionManager } from './two-phase.ts';
 
 /** Faults go on for at least this much virtual time: several times every timeout. */
 const CHAOS = 3000;
@@ -35,6 +36,7 @@ export class World {
   readonly nodes: readonly SimNode[];
   readonly nodeIds: readonly NodeId[];
   readonly counts = new Map<string, number>();
+  readonly manager = new TransactionManager(this);
   readonly #faults: Faults;
   acceptsWork = true;
   /** The one client that locks all that is hot, again and again, while all others write without a pause. */
@@ -93,11 +95,14 @@ export class World {
     // Load goes on for a while: the nodes have to come back under it.
     this.#until('all nodes are members', () => this.nodes.every((node) => node.core.state === 'member'));
     this.#upgrade();
+    if (this.settings.twoPhase > 0 && this.nodes.length > 1) this.#outliveMembers();
     this.#calm();
+    this.manager.isActive = false;
     this.#stand();
     this.acceptsWork = false;
     this.#until('all clients are answered', () => this.nodes.every((node) => !node.clients.busy));
     this.#until('all locks are had and let go of', () => this.nodes.every((node) => !node.locks.busy));
+    this.#until('all parked transactions are ended', () => this.oracle.parked.open.size === 0);
     if (this.nodes.length > 2) this.#loseOne();
     if (this.nodes.length > 1) this.#stopOne();
     for (const node of this.nodes) this.#probe(node);
@@ -142,6 +147,24 @@ export class World {
       'calm',
       `exclusions, refusals, unknown outcomes, lost locks without faults: ${seen.join(', ')}`,
     );
+  }
+
+  /** Parked transactions stay while the members change under load: some join without them, and their holders may go. */
+  #outliveMembers(): void {
+    const pass = (time: number): void => {
+      const end = this.loop.now + time;
+      this.#until('time passes', () => this.loop.now >= end);
+    };
+    const nodes = this.rng.shuffle([...this.nodes]);
+    const first = nodes.splice(0, 1 + this.rng.below(nodes.length - 1));
+    this.manager.isAway = true;
+    for (const away of this.rng.chance(0.5) ? [first] : [first, nodes]) {
+      for (const node of away) this.crashPostgres(node);
+      pass(400);
+      for (const { postgres } of away) if (!postgres.process.alive) postgres.start();
+      pass(300);
+    }
+    this.manager.isAway = false;
   }
 
   /** Steady writes: what locks whole tables gets through all the same, and does not lose for ever. */
@@ -293,6 +316,8 @@ export class World {
 
   logged(index: number, command: LogCommand | undefined): void {
     this.count(`log: ${command?.type ?? 'no-op'}`);
+    if (command?.type === 'park') this.manager.parked(command);
+    if (command?.type === 'admit' && command.lost !== undefined) this.count('parked, and lost with a copy');
     if (command?.type === 'commit' && command.members !== undefined) {
       this.count('groups');
       this.most('most in a group', command.members.length);

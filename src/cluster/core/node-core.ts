@@ -10,6 +10,7 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
 import { Announcements, GROUP_LIMITS } from './announcements.ts';
 import { Admission } from './admission.ts';
+import { Finisher } from './finisher.ts';
 import { HomeClaim } from './home-claim.ts';
 import { Inquiries } from './inquiries.ts';
 import { LOCK_LEASE } from './leader-duties.ts';
@@ -43,6 +44,10 @@ export class NodeCore {
   #found: ReadonlyMap<Gid, string> | undefined;
   /** Held transactions whose sessions went while PostgreSQL was looked at: the look may still name them. */
   readonly #lostMeanwhile = new Set<Gid>();
+  /** Own transactions that were parked while PostgreSQL was looked at, with their databases: the look may lack them. */
+  readonly #parkedMeanwhile = new Map<Gid, string>();
+  /** The last ROLLBACK entry. A node that has not read it would vote against those who have taken the rows since. */
+  #lastRollback = 0 as LogIndex;
   /** The log was read up to here without a hole: what a proposal may claim. Behind the log state while there is a gap. */
   #readUpTo: LogIndex;
   #fenced: string | undefined;
@@ -57,6 +62,7 @@ export class NodeCore {
   readonly #voice: Voice;
   readonly #locks: LockAgent;
   readonly #home: HomeClaim;
+  readonly #finisher: Finisher;
   #lastAsk = -Infinity;
   #leaderLostAt = -Infinity;
   #now = 0;
@@ -85,13 +91,21 @@ export class NodeCore {
       logState: () => this.#logState,
       propose: (command) => this.#proposals.proposeToLeader(command),
     });
+    this.#finisher = new Finisher(settings, {
+      logState: () => this.#logState,
+      isDone: (gid, index) => this.committed >= index && !this.knows(gid),
+      wall: () => this.#wall,
+      propose: (command) => this.#proposals.proposeToLeader(command),
+      emit: (effect) => this.#effects.push(effect),
+    });
     this.#participant = new Participant(settings.self, {
       hasEnded: (node, epoch) => this.#logState.hasEnded(node, epoch),
       isSettled: (gid) => !this.#coordinator.isUndecided(gid),
       unitOf: (gid) => this.#coordinator.unitOf(gid),
       isOwn: (gid) => this.#coordinator.has(gid),
       isCommitted: (gid) => this.#queue.has(gid),
-      isInLog: (gid) => this.#queue.has(gid) || this.#logState.hasCommitted(gid),
+      isInLog: (gid) => this.#queue.has(gid) || this.#logState.hasDecided(gid),
+      isParked: (gid) => this.#logState.parked.has(gid),
     });
     this.#inquiries = new Inquiries(settings, {
       ...{ coordinator: this.#coordinator, participant: this.#participant },
@@ -171,6 +185,7 @@ export class NodeCore {
     const parts = parseGid(gid);
     if (parts?.node !== this.#settings.self || this.knows(gid)) return false;
     if (!this.#queue.isComplete || this.#queue.has(gid)) return false;
+    if (this.#logState.parked.has(gid)) return false;
     return parts.epoch === this.#epoch || this.#logState.hasEnded(parts.node, parts.epoch);
   }
 
@@ -236,6 +251,7 @@ export class NodeCore {
     this.#dispatch(event);
     this.#announceReady();
     this.#drainQueue();
+    this.#finisher.settle();
     return this.#effects;
   }
 
@@ -288,8 +304,9 @@ export class NodeCore {
       case 'decoded':
         return this.#onDecoded(event);
       case 'begin':
-        this.#announcements.begin(event.gid, this.#queue.handedOut);
-        return this.#coordinate({ ...event, dependsOn: this.#queue.handedOut, now: this.#now });
+        return this.#onBegin(event);
+      case 'finish':
+        return this.#finisher.begin(event, this.#now);
       case 'prepared':
         return this.#coordinate({ ...event, now: this.#now });
       case 'prepare-failed':
@@ -312,6 +329,12 @@ export class NodeCore {
     }
   }
 
+  #onBegin(event: Extract<NodeEvent, { type: 'begin' }>): void {
+    const dependsOn = Math.max(this.#queue.handedOut, this.#lastRollback) as LogIndex;
+    this.#announcements.begin(event.gid, dependsOn);
+    this.#coordinate({ ...event, dependsOn, now: this.#now });
+  }
+
   // ---- the log
 
   #onEntry(entry: LogEntry): void {
@@ -319,6 +342,8 @@ export class NodeCore {
     const wasMember = command?.type === 'commit' && this.#epoch !== 0;
     const outcomes = this.#logState.apply(index, command);
     if (command?.type === 'commit') this.#onDecision(index, command, wasMember);
+    else if (command?.type === 'park') this.#handOverParked();
+    else if (command?.type === 'rollback') this.#onRollback(index, command);
     else if (command?.type === 'voter') this.#readOwnMemory();
     else if (command?.type === 'serializable-home') this.#home.moved(command.node);
     else if (command?.type === 'admit' || command?.type === 'exclude') this.#onMembership(index, command);
@@ -342,6 +367,10 @@ export class NodeCore {
   }
 
   #onDecision(index: LogIndex, command: Extract<LogCommand, { type: 'commit' }>, member: boolean): void {
+    if (command.finishedBy !== undefined) {
+      this.#finisher.onEnd(index, command);
+      member &&= this.#logState.parked.lackedBy(this.#settings.self) !== index;
+    }
     if (index <= this.#queue.committed) return;
     const { gid, members, database, time, dependsOn, notify } = command;
     const entry = { index, gid, database, time, dependsOn, notify, ...(members !== undefined && { members }) };
@@ -361,6 +390,28 @@ export class NodeCore {
     }
   }
 
+  /** From its PARK on, the origin of a transaction is a holder like any other. */
+  #handOverParked(): void {
+    for (const { gid, index, database } of this.#logState.parked.list()) {
+      if (!this.#coordinator.has(gid)) continue;
+      this.#coordinate({ type: 'parked', gid, index });
+      this.#participate({ type: 'taken-over', gid, database });
+      if (this.#state === 'recovering') this.#parkedMeanwhile.set(gid, database);
+    }
+  }
+
+  #onRollback(index: LogIndex, command: Extract<LogCommand, { type: 'rollback' }>): void {
+    this.#lastRollback = index;
+    this.#finisher.onEnd(index, command);
+    this.#participate({ type: 'not-active', gid: command.gid, asOf: 0 as LogIndex });
+  }
+
+  /** Parked transactions that the log takes this node to hold, and that are not here: its data are a copy. */
+  get #lostParked(): Gid[] {
+    const held = this.#logState.parked.heldBy(this.#settings.self).map(({ gid }) => gid);
+    return held.filter((gid) => this.#participant.state(gid) !== 'prepared');
+  }
+
   #onMembership(index: LogIndex, command: Extract<LogCommand, { type: 'admit' | 'exclude' }>): void {
     const { node } = command;
     const ended = (command.type === 'admit' ? index - 1 : command.epoch) as Epoch;
@@ -374,7 +425,8 @@ export class NodeCore {
   }
 
   #onOwnMembership(index: LogIndex, command: LogCommand): void {
-    const isOld = index <= this.#startedAt;
+    // An ADMIT that is silent on what this node has lost was asked for with its former data.
+    const isOld = index <= this.#startedAt || this.#lostParked.length > 0;
     if (command.type === 'admit' && this.#state === 'joining' && !isOld) {
       this.#state = 'member';
       this.#epoch = index as number as Epoch;
@@ -411,6 +463,7 @@ export class NodeCore {
     this.#queue.skip(this.#logState.lastCommit, this.#logState.index);
     this.#isOutdated = true;
     this.#leave();
+    this.#handOverParked();
     if (this.#found !== undefined) this.#rejoin(this.#found);
     this.#readOwnMemory();
     this.#effects.push({ type: 'members-changed' });
@@ -423,6 +476,7 @@ export class NodeCore {
     this.#admission.leaderChanged();
     this.#coordinate({ type: 'leader', leader: this.#proposals.leader });
     this.#locks.leaderChanged();
+    this.#finisher.leaderChanged();
   }
 
   #readOwnMemory(): void {
@@ -430,7 +484,7 @@ export class NodeCore {
   }
 
   #onRejected(term: number, command: LogCommand, reason: Extract<PeerMessage, { t: 'rejected' }>['reason']): void {
-    if (command.type === 'commit') {
+    if (command.type === 'commit' || command.type === 'park') {
       this.#coordinate({ type: 'rejected', gid: command.gid, term, attempt: command.attempt, reason });
     }
   }
@@ -492,6 +546,7 @@ export class NodeCore {
   }
 
   #onCommittedElsewhere(node: NodeId, index: LogIndex): void {
+    this.#finisher.onCommittedElsewhere(node, index);
     if (!this.#isOutdated) this.#coordinate({ type: 'committed', node, index });
   }
 
@@ -554,13 +609,14 @@ export class NodeCore {
 
   /** What PostgreSQL has is known: compare it with the log, or find out first what the log had. */
   #rejoin(found: ReadonlyMap<Gid, string>): void {
-    const prepared = new Map([...found].filter(([gid]) => !this.#lostMeanwhile.has(gid)));
+    const prepared = new Map([...found, ...this.#parkedMeanwhile].filter(([gid]) => !this.#lostMeanwhile.has(gid)));
     this.#found = prepared;
     if (this.#isBlind) {
       this.#effects.push({ type: 'gap', from: this.#queue.postgres, to: this.#queue.from });
       return;
     }
     this.#lostMeanwhile.clear();
+    this.#parkedMeanwhile.clear();
     this.#found = undefined;
     this.#state = 'catching-up';
     this.#participate({ type: 'recovered', prepared });
@@ -628,6 +684,7 @@ export class NodeCore {
     this.#proposals.tick(now);
     this.#locks.tick(now);
     this.#home.tick(now);
+    this.#finisher.tick(now);
     this.#askForExclusion();
     this.#askForAdmission();
     if (now - this.#lastAsk < this.#settings.resendAfter) return;
@@ -655,11 +712,13 @@ export class NodeCore {
     if (!this.#admission.isTime(this.#now, this.#queue.length)) return;
     this.#state = 'joining';
     const { self } = this.#settings;
+    const lost = this.#lostParked;
     const command: LogCommand = {
       type: 'admit',
       node: self,
       previous: this.#logState.lastEpoch(self),
       time: this.#wall,
+      ...(lost.length > 0 && { lost }),
     };
     this.#proposals.proposeToLeader(command);
   }
@@ -672,15 +731,8 @@ export class NodeCore {
 
   #onCoordinatorEffect(effect: CoordinatorEffect): void {
     switch (effect.type) {
-      case 'propose': {
-        const { gid, members, database, dependsOn, notify, serializable, attempt } = effect;
-        const command: LogCommand = {
-          ...{ type: 'commit', gid, database, time: this.#wall, dependsOn, notify, attempt },
-          ...(members !== undefined && { members }),
-          ...(serializable !== undefined && { serializable }),
-        };
-        return this.#proposals.propose(effect.to, effect.term, command, effect.votes);
-      }
+      case 'propose':
+        return this.#propose(effect);
       case 'tell-aborted':
         // Never proposed, so final whatever the log says: the receiver need not wait for any entry.
         for (const node of this.#settings.nodes) {
@@ -715,6 +767,22 @@ export class NodeCore {
     }
   }
 
+  #propose(effect: Extract<CoordinatorEffect, { type: 'propose' }>): void {
+    const { gid, members, database, dependsOn, notify, serializable, attempt, parkAs } = effect;
+    // A snapshot may hide both its PARK and its ROLLBACK, and a second PARK would bring back what is gone.
+    if (parkAs !== undefined && parseGid(gid)?.epoch !== this.#epoch) return;
+    const time = this.#wall;
+    const command: LogCommand = {
+      ...(parkAs === undefined
+        ? { type: 'commit', gid, database, time, dependsOn, notify, attempt }
+        : { type: 'park', gid, database, time, ...parkAs, isSerializable: serializable !== undefined, attempt }),
+      ...(members !== undefined && { members }),
+      ...(serializable !== undefined && { serializable }),
+      ...(this.#logState.parked.lackedBy(this.#settings.self) !== undefined && { committed: this.committed }),
+    };
+    this.#proposals.propose(effect.to, effect.term, command, effect.votes);
+  }
+
   #participate(event: ParticipantEvent): void {
     for (const effect of this.#participant.step(event)) this.#onParticipantEffect(effect);
   }
@@ -731,6 +799,8 @@ export class NodeCore {
           return this.#coordinate({ type: 'contended', gid: effect.loser, by: effect.winner, table: effect.table });
         }
         return this.#send(effect.to, { t: 'contend', loser: effect.loser, winner: effect.winner, table: effect.table });
+      case 'abort':
+        return this.#coordinate(effect);
       case 'missing':
         if (effect.member)
           this.#fence(`I2 violated: log entry ${effect.index} commits ${effect.gid}, which is not prepared here`);

@@ -8,6 +8,7 @@ import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Founders, Memory } from '../../consensus/core/standing.ts';
 import type { PeerMessage } from '../messages.ts';
 import type { GroupLimits } from './announcements.ts';
+import type { Finished, FinishRequest } from './finisher.ts';
 import type { LeaderSettings } from './leader-duties.ts';
 import type { LockEffect, LockRequest } from './lock-agent.ts';
 
@@ -94,6 +95,7 @@ export type NodeEvent =
   | Omit<From<CoordinatorEvent, 'begin'>, 'dependsOn' | 'now'>
   /** A session of this node has a SERIALIZABLE transaction that writes, or is about to begin one, and another node takes those. */
   | { readonly type: 'want-home' }
+  | FinishRequest
   | { readonly type: 'prepared'; readonly gid: Gid }
   | From<CoordinatorEvent, 'prepare-failed' | 'prepare-unknown' | 'still-held' | 'lost'>
   /** A session of this node wants something of its advisory locks. */
@@ -128,6 +130,7 @@ export type NodeEffect =
    */
   | { readonly type: 'gap'; readonly from: LogIndex; readonly to: LogIndex }
   | LockEffect
+  | Finished
   | { readonly type: 'members-changed' }
   /** This voter's memory counts from now on: Raft may be told so when that is durable. */
   | { readonly type: 'counts'; readonly founders: Founders | null }

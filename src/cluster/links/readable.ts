@@ -105,12 +105,17 @@ const error = record<ErrorReport>({
 
 type Command<Kind> = Of<LogCommand, 'type', Kind>;
 const lockRequest = { node: whole, epoch: whole, session: whole, request: whole };
+const proposed = { serializable: optional(whole), attempt: optional(whole), committed: optional(whole) };
 const COMMANDS: Kinds<LogCommand, 'type'> = {
   commit: record<Command<'commit'>>({
     ...{ gid: text, members: optional(list(text)), database: text, time: number, dependsOn: whole },
-    ...{ notify: flag, serializable: optional(whole), attempt: optional(whole) },
+    ...{ notify: flag, finishedBy: optional(whole), ...proposed },
   }),
-  admit: record<Command<'admit'>>({ node: whole, previous: whole, time: number }),
+  park: record<Command<'park'>>({
+    ...{ gid: text, database: text, time: number, name: text, owner: text, isSerializable: flag, ...proposed },
+  }),
+  rollback: record<Command<'rollback'>>({ gid: text, finishedBy: whole }),
+  admit: record<Command<'admit'>>({ node: whole, previous: whole, time: number, lost: optional(list(text)) }),
   exclude: record<Command<'exclude'>>({
     ...{ node: whole, epoch: whole, reason: text, time: number, slow: optional(flag) },
   }),
@@ -126,10 +131,17 @@ const COMMANDS: Kinds<LogCommand, 'type'> = {
 };
 const command = oneOf('type', COMMANDS, refused);
 
-const rejection: Check = (value) =>
+const plainRejection: Check = (value) =>
   record<Of<Rejection, 'type', 'epoch-ended'>>({})(value) ??
   text((value as Fields)['type']) ??
   optional(list(whole))((value as Fields)['nodes']);
+type Reason<Kind> = Of<Rejection, 'type', Kind>;
+const REJECTIONS = {
+  'origin-lacks': record<Reason<'origin-lacks'>>({ index: whole }),
+  'holders-away': record<Reason<'holders-away'>>({ name: text, nodes: list(whole) }),
+  'name-in-use': record<Reason<'name-in-use'>>({ name: text }),
+};
+const rejection = oneOf('type', REJECTIONS, plainRejection);
 
 const entry = record<Entry>({ index: whole, term: whole, payload: bytes });
 const snapshot = record<Snapshot>({ index: whole, term: whole, state: bytes });

@@ -1,7 +1,7 @@
 import { comparePriority, parseGid } from '../gid.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import { clientsOf, newGroup, newTransaction, orderOf, type OwnTransaction, type Phase } from './own-transaction.ts';
-import type { ErrorReport, Members, Rejection } from './types.ts';
+import type { ClientName, ErrorReport, Members, Rejection } from './types.ts';
 import * as reports from './reports.ts';
 
 /**
@@ -19,6 +19,8 @@ import * as reports from './reports.ts';
  * One that PostgreSQL does not prepare is *held* open by its session (docs/held.md), and so are its locks. If the session is lost, others may change the same rows
  * before anybody knows. So nothing that was prepared here later is proposed before its end, and a vote for it counts only if the session still has
  * it afterwards: from then on the voter's copy keeps off the transactions of other nodes.
+ *
+ * One that its client prepares is proposed to be *parked* (parked.ts). With that entry the participant takes it over.
  */
 export type CoordinatorEvent =
   | {
@@ -32,6 +34,7 @@ export type CoordinatorEvent =
       readonly dependsOn: LogIndex;
       /** Its session holds it open, instead of preparing it. */
       readonly held?: boolean | undefined;
+      readonly parkAs?: ClientName | undefined;
       /** Monotonic milliseconds, as in `tick`. */
       readonly now: number;
     }
@@ -77,6 +80,8 @@ export type CoordinatorEvent =
       readonly reason: Rejection;
     }
   | { readonly type: 'decided'; readonly gid: Gid; readonly index: LogIndex }
+  /** Its client is answered `committed`, which here says that PREPARE TRANSACTION has succeeded. */
+  | { readonly type: 'parked'; readonly gid: Gid; readonly index: LogIndex }
   /** Everything up to `index` is committed in that node's PostgreSQL. */
   | { readonly type: 'committed'; readonly node: NodeId; readonly index: LogIndex }
   /** Of a group: this one is committed here, while others of it are not. */
@@ -99,6 +104,7 @@ export type CoordinatorEffect =
       readonly notify: boolean;
       readonly serializable: LogIndex | undefined;
       readonly attempt: number;
+      readonly parkAs: ClientName | undefined;
     }
   /** Tell every peer that the transaction is over without a COMMIT entry. */
   | { readonly type: 'tell-aborted'; readonly gid: Gid }
@@ -147,6 +153,8 @@ export class Coordinator {
   #order = 0;
   /** Those that are held, until they have come to their end on this node. */
   readonly #held = new Set<OwnTransaction>();
+  /** Nothing is proposed before this entry is committed here: see the rejection `origin-lacks`. */
+  #lacked = 0;
   #now = 0;
   #effects: CoordinatorEffect[] = [];
 
@@ -185,6 +193,7 @@ export class Coordinator {
   /** Whether a transaction may go with a group: nothing has been proposed of it. */
   canJoin(gid: Gid): boolean {
     const t = this.#transactions.get(gid);
+    if (t?.parkAs !== undefined) return false;
     return t?.held === false && (t.phase === 'preparing' || t.phase === 'collecting');
   }
 
@@ -299,6 +308,10 @@ export class Coordinator {
         return this.#onRejected(t, event.term, event.attempt, event.reason);
       case 'decided':
         return this.#onDecided(t, event.index);
+      case 'parked':
+        if (t.phase !== 'proposing') throw new Error(`I6 violated: PARK(${t.gid}) while ${t.phase}`);
+        this.#answer(t, { type: 'committed', index: event.index });
+        return this.#forget(t);
       case 'member-committed':
         if (t.phase !== 'decided') throw new Error(`${t.gid} was committed while ${t.phase}`);
         // Its client need not wait for the others of its group, unless something before it is not committed here, as the order "relaxed" allows.
@@ -348,6 +361,7 @@ export class Coordinator {
     if (leader === undefined || !t.prepared) return;
     const repeated = again && t.phase === 'proposing';
     if (!repeated && (t.phase !== 'collecting' || this.#missing(t).length > 0 || this.#isBehindHeld(t))) return;
+    if (!repeated && !this.#reached(this.#settings.self, this.#lacked)) return;
     // No crash of this server must be able to take away what the log commits.
     if (!repeated && t.held && t.votes.size === 0) return this.#abort(t, reports.heldAlone());
     t.phase = 'proposing';
@@ -366,6 +380,7 @@ export class Coordinator {
       notify: t.everywhere,
       serializable: t.serializable,
       attempt: t.attempt,
+      parkAs: t.parkAs,
     });
   }
 
@@ -418,12 +433,23 @@ export class Coordinator {
       case 'already-committed':
       case 'behind':
         return; // the log tells, or the proposal is made again once more of it has been read
+      case 'origin-lacks':
       case 'votes-missing':
         // The leader knew the whole log and did not append: this proposal can never be found in it any more.
         t.phase = 'collecting';
         if (t.error !== undefined) this.#abort(t, t.error);
         else if (t.members.some(({ error }) => error !== undefined)) this.#dissolve(t);
+        else if (reason.type === 'origin-lacks') {
+          this.#lacked = Math.max(this.#lacked, reason.index);
+          this.#advance(t, false);
+        }
         return;
+      case 'holders-away':
+        t.phase = 'collecting';
+        return this.#abortAll(t, () => reports.holdersAway(reason.name, reason.nodes));
+      case 'name-in-use':
+        t.phase = 'collecting';
+        return this.#abort(t, reports.nameInUse(reason.name));
       case 'epoch-ended':
         t.phase = 'collecting';
         return this.#abortAll(t, reports.epochEnded);
@@ -453,7 +479,9 @@ export class Coordinator {
 
   #onCommitted(node: NodeId, index: LogIndex): void {
     if (index <= (this.#committed.get(node) ?? 0)) return;
+    const wasLacking = node === this.#settings.self && !this.#reached(node, this.#lacked);
     this.#committed.set(node, index);
+    if (wasLacking) for (const t of [...this.#transactions.values()]) this.#advance(t, false);
     for (const t of this.#transactions.values()) if (t.phase === 'decided') this.#settle(t);
   }
 
@@ -587,6 +615,7 @@ export class Coordinator {
       case 'grouped':
       case 'collecting': {
         if (!t.announced) return 'its changes out of the WAL of this node';
+        if (!this.#reached(this.#settings.self, this.#lacked)) return `the commit of log entry ${this.#lacked}`;
         const missing = this.#missing(t);
         return missing.length > 0
           ? `the votes of nodes ${missing.sort((a, b) => a - b).join(', ')}`

@@ -3,10 +3,12 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import { AdvisoryLocks, type AdvisoryLocksSnapshot, type LockOutcome } from './advisory-locks.ts';
 import { namesIn } from './commit-queue.ts';
 import { eldest, isDefault, type Home } from './home.ts';
+import { hasHolderAmong, holdersAway, ParkedTransactions, type ParkedSnapshot } from './parked.ts';
 import { FIRST_VERSION, neededVersion } from './protocol-version.ts';
 import type { LogCommand, Members, Rejection } from './types.ts';
 
 type Commit = Extract<LogCommand, { type: 'commit' }>;
+type Park = Extract<LogCommand, { type: 'park' }>;
 
 /** The votes that a proposal carries: who prepared the transaction, under which epoch. */
 export type Votes = ReadonlyMap<NodeId, Epoch>;
@@ -28,6 +30,7 @@ export interface LogSnapshot {
   readonly version?: number;
   /** Who takes SERIALIZABLE transactions, and in which term, where any node has taken them over. */
   readonly home?: readonly [NodeId, Epoch, LogIndex];
+  readonly parked?: ParkedSnapshot;
 }
 
 const NO_OUTCOMES: readonly LockOutcome[] = [];
@@ -53,7 +56,8 @@ export class LogState {
   #locksChanged = 0 as LogIndex;
   #version = FIRST_VERSION;
   #home: Home | undefined;
-  /** COMMIT entries after `#recentFrom`, oldest first. */
+  #parked = new ParkedTransactions();
+  /** COMMIT and ROLLBACK entries after `#recentFrom`, oldest first. */
   readonly #recent = new Map<Gid, LogIndex>();
   /** How many entries these are. */
   #remembered = 0;
@@ -86,6 +90,10 @@ export class LogState {
     return this.#locks;
   }
 
+  get parked(): Pick<ParkedTransactions, 'list' | 'get' | 'has' | 'named' | 'heldBy' | 'lackedBy'> {
+    return this.#parked;
+  }
+
   get locksChanged(): LogIndex {
     return this.#locksChanged;
   }
@@ -100,8 +108,8 @@ export class LogState {
     return this.#lastCommit;
   }
 
-  /** Whether this COMMIT stands among the newest ones. No says nothing: it may be too old to be remembered. */
-  hasCommitted(gid: Gid): boolean {
+  /** Whether its COMMIT or ROLLBACK stands among the newest ones. No says nothing: it may be too old to be remembered. */
+  hasDecided(gid: Gid): boolean {
     return this.#recent.has(gid);
   }
 
@@ -114,7 +122,7 @@ export class LogState {
     return this.#lastEpochs.get(node) ?? (0 as Epoch);
   }
 
-  /** Whether no COMMIT of a transaction of this epoch can come any more. */
+  /** Whether no COMMIT of a transaction of this epoch can come any more, unless it is parked. */
   hasEnded(node: NodeId, epoch: Epoch): boolean {
     const last = this.lastEpoch(node);
     return epoch < last || (epoch === last && this.#members.get(node) !== epoch);
@@ -128,11 +136,18 @@ export class LogState {
     if (neededVersion(command) > this.#version) return { type: 'too-early' };
     switch (command.type) {
       case 'commit':
+        if (command.finishedBy !== undefined) return this.#checkCommitOfParked(command.gid);
         return this.#checkCommit(command, votes, asOf);
+      case 'park':
+        return this.#checkPark(command, votes, asOf);
+      case 'rollback':
+        return this.#parked.has(command.gid) ? undefined : { type: 'no-change' };
       case 'exclude':
         if (this.#members.get(command.node) !== command.epoch) return { type: 'no-change' };
         return this.#members.size - 1 < minimumMembers ? { type: 'too-few-members' } : undefined;
       case 'admit':
+        // The node has not looked whether it still has a transaction that it knew nothing of.
+        if (this.#parked.heldBy(command.node).some(({ index }) => index > asOf)) return { type: 'behind' };
         return this.lastEpoch(command.node) === command.previous ? undefined : { type: 'no-change' };
       case 'voter':
         return this.#voters.get(command.node) === command.memory ? { type: 'no-change' } : undefined;
@@ -140,6 +155,7 @@ export class LogState {
         return command.version > this.#version ? undefined : { type: 'no-change' };
       case 'serializable-home':
         if (this.#members.get(command.node) !== command.epoch) return { type: 'epoch-ended' };
+        if (!this.#parked.areJudgedBy(command.node)) return { type: 'not-home' };
         return this.#home?.node === command.node ? { type: 'no-change' } : undefined;
       case 'lock':
       case 'unlock':
@@ -155,7 +171,20 @@ export class LogState {
     }
   }
 
-  #checkCommit(command: Commit, votes: Votes, asOf: LogIndex): Rejection | undefined {
+  #checkPark(command: Park, votes: Votes, asOf: LogIndex): Rejection | undefined {
+    const { gid, name } = command;
+    if (this.#parked.has(gid)) return { type: 'already-committed' };
+    const isTaken = this.#parked.named(name) !== undefined;
+    return this.#checkCommit(command, votes, asOf) ?? (isTaken ? { type: 'name-in-use', name } : undefined);
+  }
+
+  #checkCommitOfParked(gid: Gid): Rejection | undefined {
+    const parked = this.#parked.get(gid);
+    if (parked === undefined) return { type: 'no-change' };
+    return hasHolderAmong(parked, this.#members) ? undefined : holdersAway(parked);
+  }
+
+  #checkCommit(command: Commit | Park, votes: Votes, asOf: LogIndex): Rejection | undefined {
     const { gid } = command;
     if (namesIn(command).some((name) => this.#recent.has(name))) return { type: 'already-committed' };
     if (asOf < this.#recentFrom) return { type: 'behind' };
@@ -163,11 +192,14 @@ export class LogState {
     if (parts === undefined || this.#members.get(parts.node) !== parts.epoch) return { type: 'epoch-ended' };
     if (command.serializable !== undefined && !this.#isAtHome(parts.node, command.serializable))
       return { type: 'not-home' };
+    const unprotected = this.#parked.checkWriter(parts.node, command.committed ?? 0, this.#members);
+    if (unprotected !== undefined) return unprotected;
     const missing = [...this.#members].filter(([node, epoch]) => votes.get(node) !== epoch).map(([node]) => node);
     return missing.length > 0 ? { type: 'votes-missing', nodes: missing } : undefined;
   }
 
   #isAtHome(node: NodeId, term: LogIndex): boolean {
+    if (!this.#parked.areJudgedBy(node)) return false;
     return this.#home?.node === node && this.#home.term === term;
   }
 
@@ -184,7 +216,17 @@ export class LogState {
       case 'commit':
         this.#applyCommit(index, command);
         return NO_OUTCOMES;
+      case 'park':
+        this.#mustBeOfOpenEpoch(command.gid);
+        this.#parked.park(index, command, this.#members);
+        return NO_OUTCOMES;
+      case 'rollback':
+        this.#parked.remove(command.gid);
+        // A late copy of its PARK must be known as one.
+        this.#remember(index, [command.gid]);
+        return NO_OUTCOMES;
       case 'admit':
+        this.#parked.admit(command.node, command.lost);
         this.#members.set(command.node, index as number as Epoch);
         this.#lastEpochs.set(command.node, index as number as Epoch);
         this.#settleHome();
@@ -224,16 +266,31 @@ export class LogState {
   }
 
   #applyCommit(index: LogIndex, command: Commit): void {
-    const { gid } = command;
+    if (command.finishedBy === undefined) this.#mustBeOfOpenEpoch(command.gid);
+    else this.#commitParked(index, command.gid);
+    this.#remember(index, namesIn(command));
+    this.#lastCommit = index;
+  }
+
+  #commitParked(index: LogIndex, gid: Gid): void {
+    const home = this.#home;
+    // SERIALIZABLE transactions that are under way there were not judged against this one: a new term refuses them.
+    if (home !== undefined && !this.#parked.areJudgedBy(home.node)) this.#home = { ...home, term: index };
+    this.#parked.commit(index, gid, this.#members);
+  }
+
+  #mustBeOfOpenEpoch(gid: Gid): void {
     const parts = parseGid(gid);
     if (parts === undefined || this.#members.get(parts.node) !== parts.epoch) {
       throw new Error(`I5 violated: COMMIT of ${gid} stands after the end of its epoch`);
     }
-    for (const name of namesIn(command)) {
+  }
+
+  #remember(index: LogIndex, names: readonly Gid[]): void {
+    for (const name of names) {
       if (this.#recent.has(name)) throw new Error(`the log has COMMIT of ${name} twice`);
       this.#recent.set(name, index);
     }
-    this.#lastCommit = index;
     this.#remembered += 1;
     if (this.#remembered > this.#recentLimit) this.#forgetOldest();
   }
@@ -261,12 +318,14 @@ export class LogState {
   /** What a log can be continued from. The recent commits are left out: a restored log state says `behind` for a while. */
   snapshot(): LogSnapshot {
     const home = this.#home;
+    const parked = this.#parked.snapshot();
     return {
       index: this.#index,
       members: [...this.#members],
       lastEpochs: [...this.#lastEpochs],
       lastCommit: this.#lastCommit,
       voters: [...this.#voters],
+      ...(parked !== undefined && { parked }),
       ...(this.#locks.hasSessions && { locks: this.#locks.snapshot() }),
       ...(this.#version !== FIRST_VERSION && { version: this.#version }),
       ...(home !== undefined &&
@@ -279,6 +338,7 @@ export class LogState {
     logState.#index = logState.#recentFrom = logState.#locksChanged = snapshot.index;
     logState.#lastCommit = snapshot.lastCommit;
     logState.#version = snapshot.version ?? FIRST_VERSION;
+    logState.#parked = new ParkedTransactions(snapshot.parked);
     if (snapshot.locks !== undefined) logState.#locks = AdvisoryLocks.restore(snapshot.locks);
     for (const [node, epoch] of snapshot.members) logState.#members.set(node, epoch);
     for (const [node, epoch] of snapshot.lastEpochs) logState.#lastEpochs.set(node, epoch);

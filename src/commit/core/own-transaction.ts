@@ -1,6 +1,6 @@
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { GidParts } from '../gid.ts';
-import type { ErrorReport } from './types.ts';
+import type { ClientName, ErrorReport } from './types.ts';
 
 /** See the diagram in coordinator.ts. `grouped`: its group goes through the phases in its place, until that is decided or dissolved. */
 export type Phase = 'preparing' | 'collecting' | 'grouped' | 'proposing' | 'decided' | 'aborting';
@@ -15,6 +15,8 @@ export interface OwnTransaction {
   readonly dependsOn: LogIndex;
   /** It is not prepared: its session holds it open until the outcome is known, and then ends it (docs/held.md). */
   readonly held: boolean;
+  /** Its client has prepared it: the log is to park it under this name, not to commit it. */
+  readonly parkAs: ClientName | undefined;
   readonly votes: Map<NodeId, Epoch>;
   /** Of a group: its transactions. */
   readonly members: readonly OwnTransaction[];
@@ -52,6 +54,7 @@ interface Begun {
   readonly serializable?: LogIndex | undefined;
   readonly dependsOn: LogIndex;
   readonly held?: boolean | undefined;
+  readonly parkAs?: ClientName | undefined;
   readonly now: number;
 }
 
@@ -65,6 +68,7 @@ export function newTransaction(begun: Begun, parts: GidParts): OwnTransaction {
     serializable,
     dependsOn,
     held,
+    parkAs: begun.parkAs,
     votes: new Map(),
     members: [],
     group: undefined,

@@ -14,6 +14,7 @@ import * as reports from './reports.ts';
  *
  * A yes is given only after PREPARE is durable (I4). What was voted for is rolled back only when the origin says that it
  * is not under way any more and the log, read up to that moment, has no COMMIT; or when the origin's epoch has ended.
+ * What the log has parked stays `prepared`, on its origin too, until the log ends it (parked.ts).
  */
 export type ParticipantEvent =
   | {
@@ -43,6 +44,8 @@ export type ParticipantEvent =
       /** Whether this node was a member at that entry, so that it must be prepared here (I2). */
       readonly member: boolean;
     }
+  /** The log has parked a transaction of this node's coordinator. */
+  | { readonly type: 'taken-over'; readonly gid: Gid; readonly database: string }
   /** What was `missing` has been replayed from a donor's history, and is prepared. */
   | { readonly type: 'caught-up'; readonly gid: Gid; readonly index: LogIndex; readonly database: string }
   /** This node is no member any more: what it has not prepared comes by catch-up. */
@@ -59,7 +62,12 @@ export type Holder =
   /** A backend: a client's, or a stranger's. Not prepared. `precedence`: its transaction locks whole tables, and gives way to older ones only. */
   | { readonly type: 'backend'; readonly pid: number; readonly precedence?: Gid | undefined }
   /** A transaction of this cluster that is prepared here, or is being replayed here. */
-  | { readonly type: 'transaction'; readonly gid: Gid };
+  | {
+      readonly type: 'transaction';
+      readonly gid: Gid;
+      /** Backends through which the replay waits for it. */
+      readonly between?: readonly number[];
+    };
 
 export type ParticipantEffect =
   | { readonly type: 'apply'; readonly gid: Gid; readonly database: string }
@@ -68,6 +76,8 @@ export type ParticipantEffect =
   | { readonly type: 'rollback-prepared'; readonly gid: Gid; readonly database: string }
   /** This backend's transaction has to give way to `gid`. */
   | { readonly type: 'overrule-backend'; readonly pid: number; readonly error: ErrorReport }
+  /** This node's own transaction is in the way of one that the log commits. */
+  | { readonly type: 'abort'; readonly gid: Gid; readonly error: ErrorReport }
   /** Ask the coordinator of `loser` to give way to `winner`. */
   | {
       readonly type: 'contend';
@@ -129,7 +139,8 @@ export interface ParticipantView {
   isOwn(gid: Gid): boolean;
   /** Whether the log entries applied so far have its COMMIT, not yet carried out here. */
   isCommitted(gid: Gid): boolean;
-  /** Whether its COMMIT is known to be in the log, carried out or not. */
+  isParked(gid: Gid): boolean;
+  /** Whether its COMMIT or ROLLBACK is known to be in the log, carried out or not. */
   isInLog(gid: Gid): boolean;
   /** Whether this node's own transaction is past its decision, or gone: then its locks are about to be released. */
   isSettled(gid: Gid): boolean;
@@ -163,7 +174,7 @@ export class Participant {
       gid: t.gid,
       database: t.database,
       state: t.state,
-      waitsFor: waitsFor(t),
+      waitsFor: this.#view.isParked(t.gid) ? "a client's COMMIT PREPARED or ROLLBACK PREPARED" : waitsFor(t),
     }));
   }
 
@@ -184,6 +195,7 @@ export class Participant {
   undecided(origin: NodeId): Gid[] {
     const gids: Gid[] = [];
     for (const t of this.#transactions.values()) {
+      if (this.#view.isParked(t.gid)) continue;
       if (t.name.node === origin && t.index === 0 && t.state !== 'rolling-back') gids.push(t.gid);
     }
     return gids;
@@ -197,6 +209,9 @@ export class Participant {
         break;
       case 'recovered':
         this.#onRecovered(event.prepared);
+        break;
+      case 'taken-over':
+        this.#add(event.gid, event.database, 0 as LogIndex, 'prepared');
         break;
       case 'committed':
         this.#onCommitted(event.index);
@@ -258,7 +273,7 @@ export class Participant {
     }
     const parts = parseGid(gid);
     const isOver = parts === undefined || this.#view.hasEnded(parts.node, parts.epoch) || this.#view.isInLog(gid);
-    if (isOver || parts.node === this.#self) {
+    if (isOver || parts.node === this.#self || this.#view.isParked(gid)) {
       this.#emit({ type: 'release', gid });
       return;
     }
@@ -390,13 +405,29 @@ export class Participant {
     const unit = this.#view.unitOf(holder.gid);
     const other = parseGid(unit);
     if (other === undefined) return;
-    if (t.index !== 0 || this.#isSettled(holder.gid, other)) return;
+    if (t.index !== 0) return this.#clearWay(t, holder, table);
+    if (this.#view.isParked(holder.gid)) {
+      t.doomed = { type: 'vote', error: reports.lostToParked(holder.gid, table) };
+      return this.#emit({ type: 'cancel-apply', gid: t.gid });
+    }
+    if (this.#isSettled(holder.gid, other)) return;
     if (comparePriority(t.name, other) < 0) {
       this.#emit({ type: 'contend', to: other.node, loser: holder.gid, winner: t.gid, table });
     } else {
       t.doomed = { type: 'vote', error: reports.overruled(unit, other, table) };
       this.#emit({ type: 'cancel-apply', gid: t.gid });
     }
+  }
+
+  /**
+   * All later commits wait for this replay. So a client in between must not keep it waiting for a parked transaction,
+   * and where it was itself parked without this node, what was prepared here on its rows meanwhile has to go.
+   */
+  #clearWay(t: Foreign, holder: Extract<Holder, { type: 'transaction' }>, table: string | undefined): void {
+    for (const pid of holder.between ?? [])
+      this.#emit({ type: 'overrule-backend', pid, error: reports.overruled(t.gid, t.name, table) });
+    if (!this.#view.isSettled(holder.gid))
+      this.#emit({ type: 'abort', gid: holder.gid, error: reports.lostToParked(t.gid, table) });
   }
 
   /** Whether its locks go without anyone having to give way. */
@@ -511,6 +542,7 @@ export class Participant {
     t.notActiveAsOf = undefined;
     this.#leaving.delete(t);
     if (this.#view.isCommitted(t.gid)) return;
+    if (t.state === 'prepared' && this.#view.isParked(t.gid)) return;
     switch (t.state) {
       case 'waiting':
       case 'failed':

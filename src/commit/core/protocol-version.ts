@@ -15,6 +15,9 @@ export const LARGE_OBJECTS = 3;
 /** Since when SERIALIZABLE transactions move to the node that needs them (home.ts). */
 export const HOME_MOVES = 4;
 
+/** Since when clients may prepare transactions themselves (parked.ts). */
+export const PARKED_SINCE = 5;
+
 /** What everybody could read from the beginning. */
 export const FIRST_VERSION = 1;
 
@@ -28,7 +31,7 @@ export const SUBSCRIPTIONS_SINCE = 5;
 export const GROUPS_SINCE = 2;
 
 /** Kinds of log entries that came later. `upgrade` itself is proposed only when all nodes can read what it announces. */
-const SINCE: Readonly<Partial<Record<LogCommand['type'], number>>> = { 'serializable-home': HOME_MOVES };
+const SINCE: Readonly<Partial<Record<LogCommand['type'], number>>> = { 'serializable-home': HOME_MOVES, park: PARKED_SINCE, rollback: PARKED_SINCE };
 
 /** The version of the protocol that the log must have come to before it may hold this command. */
 export const neededVersion = (command: LogCommand): number =>

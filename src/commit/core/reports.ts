@@ -119,3 +119,48 @@ export function notWritable(reason: string, node: NodeId): ErrorReport {
     hint: 'Reads work. Writes work again when a majority of the nodes is reachable and this node has caught up.',
   };
 }
+
+// ---- a client's own two-phase commit
+
+export function nameInUse(name: string): ErrorReport {
+  return { sqlstate: '42710', message: `transaction identifier "${name}" is already in use` };
+}
+
+export function notPrepared(name: string): ErrorReport {
+  return { sqlstate: '42704', message: `prepared transaction with identifier "${name}" does not exist` };
+}
+
+/** A parked transaction gives way to nobody, whatever their priorities. */
+export function lostToParked(winner: Gid, table?: string): ErrorReport {
+  return {
+    sqlstate: '40001',
+    message: 'could not serialize access due to a prepared transaction',
+    detail: `Prepared transaction "${winner}" won${table === undefined ? '' : ` on table "${table}"`}.`,
+    hint: 'The transaction might succeed if retried after COMMIT PREPARED or ROLLBACK PREPARED: see pg_prepared_xacts.',
+  };
+}
+
+/** No member has the changes and locks of a parked transaction. */
+export function holdersAway(name: string, holders: readonly NodeId[]): ErrorReport {
+  const message = `could not commit: no member of the cluster has prepared transaction "${name}"`;
+  if (holders.length === 0) {
+    const detail = 'The data of every node that had it were replaced by a copy.';
+    return { sqlstate: '55000', message, detail, hint: 'End it with ROLLBACK PREPARED.' };
+  }
+  return {
+    sqlstate: '57P03',
+    message,
+    detail: `Nodes that have it: ${holders.join(', ')}.`,
+    hint: 'Bring one of these nodes back, or end the transaction with ROLLBACK PREPARED.',
+  };
+}
+
+/** COMMIT PREPARED or ROLLBACK PREPARED was proposed, and not seen to be carried out in time. */
+export function endUnknown(name: string, gid: Gid): ErrorReport {
+  return {
+    sqlstate: '08007',
+    message: `the outcome of prepared transaction "${name}" is unknown`,
+    detail: `The end of transaction "${gid}" was proposed, but this node has not carried it out yet.`,
+    hint: 'Repeat the statement on any node while pg_prepared_xacts shows the transaction.',
+  };
+}

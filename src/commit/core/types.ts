@@ -5,7 +5,7 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
  *
  * - A *member* is a node whose vote every commit needs, under the epoch at which the log admitted it.
  * - The *log state* is what the log's entries say so far: who is a member, which transactions committed.
- * - A transaction is *dead* when its origin's epoch has ended in the log and no COMMIT entry stands before that end.
+ * - A transaction is *dead* when its origin's epoch has ended in the log and no COMMIT or PARK entry stands before that end.
  */
 export type Members = ReadonlyMap<NodeId, Epoch>;
 
@@ -18,9 +18,25 @@ export interface ErrorReport {
   readonly fields?: Record<string, string> | undefined;
 }
 
+/** What a client's own PREPARE TRANSACTION calls a transaction, and the role that ran it. */
+export interface ClientName {
+  readonly name: string;
+  readonly owner: string;
+}
+
+/** What a coordinator's proposal tells the leader. Not logged. */
+interface Proposed {
+  /** It is SERIALIZABLE, or has such members: in which term its node took it (home.ts). */
+  readonly serializable?: LogIndex | undefined;
+  /** Counts the proposals of one run of a node, so that copies on their way to a leader can be told apart. */
+  readonly attempt?: number | undefined;
+  /** How far the origin has committed; said only by one that has lacked a parked transaction (parked.ts). */
+  readonly committed?: LogIndex | undefined;
+}
+
 /** An entry of the decision log, as written by its leader. Times are wall-clock milliseconds and decide nothing. */
 export type LogCommand =
-  | {
+  | (Proposed & {
       readonly type: 'commit';
       readonly gid: Gid;
       /** Of a group: the transactions that it stands for, by the names that their clients know. */
@@ -31,17 +47,27 @@ export type LogCommand =
       readonly dependsOn: LogIndex;
       /** Set when the origin's client waits until every member has committed (`remote_apply`). */
       readonly notify: boolean;
-      /** It is SERIALIZABLE, or has such members: in which term its node took it (home.ts). Not logged. */
-      readonly serializable?: LogIndex | undefined;
-      /** Counts the proposals of one run of a node, so that copies on their way to a leader can be told apart. Not logged. */
-      readonly attempt?: number | undefined;
-    }
+      /** Of a parked transaction: the node whose client said COMMIT PREPARED. */
+      readonly finishedBy?: NodeId | undefined;
+    })
+  /** Every member has prepared it, and keeps it so until a COMMIT or ROLLBACK entry, whichever epochs end. */
+  | (Proposed & ClientName & {
+      readonly type: 'park';
+      readonly gid: Gid;
+      readonly database: string;
+      readonly time: number;
+      readonly isSerializable: boolean;
+    })
+  /** Ends a parked transaction. No other kind needs an entry to be rolled back. */
+  | { readonly type: 'rollback'; readonly gid: Gid; readonly finishedBy: NodeId }
   /** Begins an epoch of `node`: its number is this entry's index. Ends the node's former epoch, if that is open. */
   | {
       readonly type: 'admit';
       readonly node: NodeId;
       /** The node's newest epoch when it asked: a request that was overtaken by another one changes nothing. */
       readonly previous: Epoch;
+      /** Parked transactions that the node held, and that its data have no longer. */
+      readonly lost?: readonly Gid[] | undefined;
       readonly time: number;
     }
   /** Ends an epoch of `node`. */
@@ -113,7 +139,13 @@ export type Rejection =
   | { readonly type: 'votes-missing'; readonly nodes: readonly NodeId[] }
   /** It is SERIALIZABLE, and another node takes those, or has taken them meanwhile. */
   | { readonly type: 'not-home' }
-  /** The log has this COMMIT already. */
+  /** The origin has to commit this entry first: a parked transaction that it did not hold. */
+  | { readonly type: 'origin-lacks'; readonly index: LogIndex }
+  /** Only these nodes hold the parked transaction of that name, and none is a member. */
+  | { readonly type: 'holders-away'; readonly name: string; readonly nodes: readonly NodeId[] }
+  /** Another transaction is parked under that name. */
+  | { readonly type: 'name-in-use'; readonly name: string }
+  /** The log has this COMMIT or PARK already. */
   | { readonly type: 'already-committed' }
   /** The proposer has not read enough of the log for the leader to tell whether its COMMIT is in it. Not final. */
   | { readonly type: 'behind' }

@@ -25,6 +25,7 @@ function participant(self: typeof one, prepared: readonly Gid[]): Participant {
     isOwn: () => false,
     isCommitted: () => false,
     isInLog: () => false,
+    isParked: () => false,
     isSettled: () => true,
     unitOf: (gid) => gid,
   });

@@ -1,0 +1,121 @@
+import type { CoordinatorOutcome, CoordinatorSettings } from '../../commit/core/coordinator.ts';
+import type { LogState } from '../../commit/core/log-state.ts';
+import { hasHolderAmong } from '../../commit/core/parked.ts';
+import * as reports from '../../commit/core/reports.ts';
+import type { LogCommand } from '../../commit/core/types.ts';
+import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
+
+/** A client's COMMIT PREPARED or ROLLBACK PREPARED. A node has one at a time for each transaction. */
+export interface FinishRequest {
+  readonly type: 'finish';
+  readonly gid: Gid;
+  /** What the client calls the transaction. */
+  readonly name: string;
+  readonly commit: boolean;
+  /** `remote_apply`: the client waits for every member. */
+  readonly everywhere: boolean;
+}
+
+/** The outcome is that of the statement: `committed` says that it has done what it was to do, a rollback too. */
+export interface Finished {
+  readonly type: 'finished';
+  readonly gid: Gid;
+  readonly outcome: CoordinatorOutcome;
+}
+
+interface FinisherView {
+  readonly logState: () => LogState;
+  /** Whether this node's PostgreSQL has carried out the entry that ends the transaction. */
+  readonly isDone: (gid: Gid, index: LogIndex) => boolean;
+  readonly wall: () => number;
+  readonly propose: (command: LogCommand) => void;
+  readonly emit: (effect: Finished) => void;
+}
+
+interface Finishing extends FinishRequest {
+  readonly begun: number;
+  sent: number;
+  /** Of the entry that does what was asked. */
+  index?: LogIndex;
+  /** The other nodes that have committed that entry. */
+  readonly reached: Set<NodeId>;
+}
+
+/**
+ * Ends parked transactions for this node's clients. That takes neither votes nor an epoch, and the leader appends only
+ * the first end of each. So a request is repeated until the log has an end, and refusals need not be heard.
+ */
+export class Finisher {
+  readonly #settings: CoordinatorSettings;
+  readonly #view: FinisherView;
+  readonly #requests = new Map<Gid, Finishing>();
+
+  constructor(settings: CoordinatorSettings, view: FinisherView) {
+    this.#settings = settings;
+    this.#view = view;
+  }
+
+  begin(request: FinishRequest, now: number): void {
+    const { gid, name, commit } = request;
+    if (this.#requests.has(gid)) throw new Error(`${gid} is being finished already`);
+    const logState = this.#view.logState();
+    const parked = logState.parked.get(gid);
+    if (parked === undefined) return this.#answer(gid, { type: 'aborted', error: reports.notPrepared(name) });
+    if (commit && !hasHolderAmong(parked, logState.members))
+      return this.#answer(gid, { type: 'aborted', error: reports.holdersAway(name, parked.holders) });
+    const finishing: Finishing = { ...request, begun: now, sent: now, reached: new Set() };
+    this.#requests.set(gid, finishing);
+    this.#propose(finishing);
+  }
+
+  #propose({ gid, commit, everywhere }: Finishing): void {
+    const { logState, wall, propose } = this.#view;
+    const database = logState().parked.get(gid)?.database;
+    if (database === undefined) return;
+    const finishedBy = this.#settings.self;
+    if (!commit) return propose({ type: 'rollback', gid, finishedBy });
+    const dependsOn = logState().index;
+    propose({ type: 'commit', gid, database, time: wall(), dependsOn, notify: everywhere, finishedBy });
+  }
+
+  onEnd(index: LogIndex, { type, gid, finishedBy }: Extract<LogCommand, { type: 'commit' | 'rollback' }>): void {
+    const request = this.#requests.get(gid);
+    if (request === undefined) return;
+    if (finishedBy === this.#settings.self && request.commit === (type === 'commit')) request.index = index;
+    else this.#answer(gid, { type: 'aborted', error: reports.notPrepared(request.name) });
+  }
+
+  onCommittedElsewhere(node: NodeId, committed: LogIndex): void {
+    for (const { index = Infinity, reached } of this.#requests.values()) if (committed >= index) reached.add(node);
+  }
+
+  /** Answers the clients that have nothing left to wait for. */
+  settle(): void {
+    if (this.#requests.size === 0) return;
+    const others = [...this.#view.logState().members.keys()].filter((node) => node !== this.#settings.self);
+    for (const { gid, index, everywhere, reached } of this.#requests.values()) {
+      if (index === undefined || !this.#view.isDone(gid, index)) continue;
+      if (!everywhere || others.every((node) => reached.has(node))) this.#answer(gid, { type: 'committed', index });
+    }
+  }
+
+  leaderChanged(): void {
+    for (const request of this.#requests.values()) this.#propose(request);
+  }
+
+  tick(now: number): void {
+    for (const request of this.#requests.values()) {
+      if (now - request.begun >= this.#settings.decisionTimeout) {
+        this.#answer(request.gid, { type: 'unknown', error: reports.endUnknown(request.name, request.gid) });
+      } else if (now - request.sent >= this.#settings.resendAfter) {
+        request.sent = now;
+        this.#propose(request);
+      }
+    }
+  }
+
+  #answer(gid: Gid, outcome: CoordinatorOutcome): void {
+    this.#requests.delete(gid);
+    this.#view.emit({ type: 'finished', gid, outcome });
+  }
+}

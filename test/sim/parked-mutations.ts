@@ -1,0 +1,41 @@
+const PARKED = 'src/commit/core/parked.ts';
+const PARTICIPANT = 'src/commit/core/participant.ts';
+const LOG_STATE = 'src/commit/core/log-state.ts';
+const NODE = 'src/cluster/core/node-core.ts';
+const FINISHER = 'src/cluster/core/finisher.ts';
+
+/** Deliberate faults in the clients' own two-phase commit; see mutations.ts. */
+export const PARKED_MUTATIONS = [
+  {
+    name: 'parked: ends with its epoch',
+    edits: [[PARTICIPANT, "if (t.state === 'prepared' && this.#view.isParked(t.gid)) return;", '']],
+  },
+  {
+    name: 'parked: is left out of snapshots',
+    edits: [[LOG_STATE, 'new ParkedTransactions(snapshot.parked)', 'new ParkedTransactions()']],
+  },
+  {
+    name: 'parked: others commit while no holder votes',
+    edits: [[PARKED, 'one.holders.length > 0 && !hasHolderAmong(one, members)', 'false']],
+  },
+  {
+    name: 'parked: a member that lacks it writes on after its COMMIT',
+    edits: [[PARKED, 'index !== undefined && committed < index', 'false']],
+  },
+  {
+    name: 'parked: a copy counts as a holder',
+    edits: [[NODE, "return held.filter((gid) => this.#participant.state(gid) !== 'prepared');", 'return [];']],
+  },
+  {
+    name: 'parked: SERIALIZABLE transactions go on at another node',
+    edits: [[LOG_STATE, 'if (!this.#parked.areJudgedBy(node)) return false;', '']],
+  },
+  {
+    name: 'parked: two have one name',
+    edits: [[LOG_STATE, 'this.#parked.named(name) !== undefined', 'false']],
+  },
+  {
+    name: 'parked: two clients are told that they have ended it',
+    edits: [[FINISHER, 'finishedBy === this.#settings.self && ', '']],
+  },
+] as const;

@@ -1,0 +1,47 @@
+import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
+import type { Gid } from '../../src/runtime/ids.ts';
+import type { SimNode } from './node.ts';
+import { Violation } from './trace.ts';
+
+/** The oracle's own account of the transactions that clients prepare, and the rules for them. */
+export class ParkedOracle {
+  /** All that a client has sent PREPARE TRANSACTION for. */
+  readonly asked = new Set<Gid>();
+  /** Parked now: the client's name, and the nodes that had it prepared at the PARK entry. */
+  readonly open = new Map<Gid, { readonly name: string; readonly holders: readonly number[] }>();
+  /** True for those that were committed. */
+  readonly ended = new Map<Gid, boolean>();
+  readonly #nodes: () => readonly SimNode[];
+
+  constructor(nodes: () => readonly SimNode[]) {
+    this.#nodes = nodes;
+  }
+
+  park(gid: Gid, name: string, holders: readonly number[]): void {
+    if (this.ended.has(gid) || [...this.open.values()].some((one) => one.name === name))
+      throw new Violation('one PARK', `${gid} is parked twice, or "${name}" is in use`);
+    this.open.set(gid, { name, holders });
+  }
+
+  end(gid: Gid, commit: boolean): void {
+    if (!this.open.delete(gid)) throw new Violation('one end', `the log ends ${gid}, which is not parked`);
+    if (commit && !this.isSomewhere(gid)) throw new Violation('I2', `the log commits ${gid}, which no node has`);
+    this.ended.set(gid, commit);
+  }
+
+  isSomewhere(gid: Gid): boolean {
+    return this.#nodes().some(({ postgres }) => postgres.prepared.has(gid));
+  }
+
+  rolledBack(node: number, gid: Gid): void {
+    if (this.open.get(gid)?.holders.includes(node) === true)
+      throw new Violation('I8', `node ${node} rolls back ${gid}, which is parked`);
+  }
+
+  /** The answer to PREPARE TRANSACTION. Of one that somebody has rolled back since, both answers are true. */
+  answered(gid: Gid, told: CoordinatorOutcome['type']): void {
+    if (told === 'unknown' || this.ended.get(gid) === false) return;
+    if ((this.open.has(gid) || this.ended.has(gid)) !== (told === 'committed'))
+      throw new Violation('I6', `PREPARE TRANSACTION of ${gid} is answered as ${told}`);
+  }
+}

@@ -1,0 +1,70 @@
+import type { Finished, FinishRequest } from '../../src/cluster/core/finisher.ts';
+import type { ClientName } from '../../src/commit/core/types.ts';
+import type { Gid } from '../../src/runtime/ids.ts';
+import type { SimNode } from './node.ts';
+import { Violation } from './trace.ts';
+import type { World } from './world.ts';
+
+const keyOf = ({ id, run }: SimNode, gid: Gid): string => `${id} ${run} ${gid}`;
+
+/** Ends what clients have prepared: sooner or much later, through any node, and at times through two at once. */
+export class TransactionManager {
+  /** Whether clients still prepare transactions. */
+  isActive = true;
+  /** Nothing is ended meanwhile. */
+  isAway = false;
+  readonly #world: World;
+  readonly #requests = new Map<string, FinishRequest>();
+  readonly #succeeded = new Set<Gid>();
+
+  constructor(world: World) {
+    this.#world = world;
+  }
+
+  /** The name under which a client prepares this transaction, if it does. Names are few, so that some collide. */
+  draw(gid: Gid): ClientName | undefined {
+    const { rng, settings, oracle } = this.#world;
+    if (!this.isActive || !rng.chance(settings.twoPhase)) return undefined;
+    oracle.parked.asked.add(gid);
+    return { name: `x${rng.below(8)}`, owner: 'app' };
+  }
+
+  parked({ gid, name }: { readonly gid: Gid; readonly name: string }): void {
+    const { rng, loop, hasFaults } = this.#world;
+    loop.after(rng.between(0, rng.pick(hasFaults ? [10, 300, 2000] : [10, 100])), () => this.#finish(gid, name));
+  }
+
+  #finish(gid: Gid, name: string): void {
+    const { rng, loop, oracle, nodes, settings } = this.#world;
+    if (!oracle.parked.open.has(gid)) return;
+    loop.after(rng.pick([1, 30, 100]), () => this.#finish(gid, name));
+    const node = rng.pick(nodes);
+    if (this.isAway || !node.process.alive) return;
+    loop.in(node.process, 0.1, () => {
+      if (this.#requests.has(keyOf(node, gid)) || !node.core.logState.parked.has(gid)) return;
+      const [commit, everywhere] = [rng.chance(0.7), rng.chance(settings.everywhere)];
+      const request: FinishRequest = { type: 'finish', gid, name, commit, everywhere };
+      this.#requests.set(keyOf(node, gid), request);
+      node.feed(request);
+    });
+  }
+
+  finished(node: SimNode, { gid, outcome }: Finished): void {
+    const { oracle, nodes } = this.#world;
+    const request = this.#requests.get(keyOf(node, gid));
+    if (request === undefined) throw new Violation('one answer', `nobody waits for the end of ${gid}`);
+    this.#requests.delete(keyOf(node, gid));
+    const statement = request.commit ? 'COMMIT PREPARED' : 'ROLLBACK PREPARED';
+    const told = outcome.type === 'committed' ? 'done' : outcome.error.sqlstate;
+    this.#world.count(`${statement} ${told}`);
+    const isDenied = told === '42704' || (told === '55000' && oracle.parked.isSomewhere(gid));
+    if (isDenied && oracle.parked.open.has(gid)) throw new Violation('I8', `${statement} ${gid} fails with ${told}`);
+    if (outcome.type !== 'committed') return;
+    if (oracle.parked.ended.get(gid) !== request.commit || this.#succeeded.has(gid))
+      throw new Violation('I6', `${statement} ${gid} succeeds on node ${node.id}, and another statement has ended it`);
+    this.#succeeded.add(gid);
+    for (const id of [node.id, ...(request.everywhere ? node.core.logState.members.keys() : [])])
+      if (!oracle.hasAll(nodes[id - 1].postgres, outcome.index))
+        throw new Violation('visibility', `${statement} ${gid} is answered, and node ${id} lacks it`);
+  }
+}
