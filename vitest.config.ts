@@ -28,7 +28,7 @@ const BY_TURNS = [
   ],
   [
     ...['faults/full-stop', 'faults/witness', 'faults/slot-lost', 'faults/commit-order', 'consistency/workloads'],
-    ...['postgres/replay-large', 'faults/peer-tls'],
+    ...['postgres/replay-large', 'faults/peer-tls', 'faults/two-phase'],
   ],
   [
     ...['faults/vanish', 'faults/return', 'consistency/faults', 'consistency/scenarios/scenarios', 'faults/backup'],

@@ -36,6 +36,7 @@ import { EVENT_TRIGGERS } from './sql/triggers.ts';
 import { SHARED_OBJECTS_PRIVILEGES_SQL, SHARED_OBJECTS_SQL } from './sql/shared-objects.ts';
 import { SECOND_RUN_SQL } from './sql/second-run.ts';
 import { SUBSCRIPTIONS_SQL } from './sql/subscriptions.ts';
+import { TWO_PHASE_PRIVILEGES_SQL, TWO_PHASE_SQL, TWO_PHASE_UNINSTALL_SQL } from './sql/two-phase.ts';
 import { UNINSTALL_SQL } from './sql/uninstall.ts';
 import { SESSION_STATE_PRIVILEGES_SQL, SESSION_STATE_SQL } from './sql/session-state.ts';
 import { UNREADABLE_TYPES_SQL } from './sql/unreadable-types.ts';
@@ -63,6 +64,7 @@ const SQL = [
   SECOND_RUN_SQL,
   ...[ROWS_SQL, MADE_TABLES_SQL, REWRITE_SQL, OUTCOME_SQL, LARGE_OBJECTS_SQL, SHARED_OBJECTS_SQL, OWNERS_SQL],
   ...[REPLAYED_LARGE_OBJECTS_SQL, CLUSTER_VIEWS_SQL, GATE_SQL, KEPT_CURSORS_SQL, USER_EVENT_TRIGGERS_SQL],
+  TWO_PHASE_SQL,
   ...[ROW_SIZE_SQL, LOCKED_TYPES_SQL, UNSEEN_CHANGES_SQL, HELD_SQL, WRITTEN_SQL, REFRESH_SQL, MOVE_ALL_SQL, JOBS_SQL],
   ...[NOTIFICATIONS_SQL, TEMPORARY_TABLES_SQL, TEMPORARY_FUNCTIONS_SQL, OWN_OBJECTS_SQL, SESSION_STATE_SQL],
   ...[PRIVILEGES_SQL, MADE_TABLES_PRIVILEGES_SQL, OUTCOME_PRIVILEGES_SQL, UNSEEN_CHANGES_PRIVILEGES_SQL],
@@ -75,7 +77,7 @@ const SQL = [
     SESSION_STATE_PRIVILEGES_SQL,
   ],
   ...[SEQUENCE_BOUNDS_PRIVILEGES_SQL, CLUSTER_VIEWS_PRIVILEGES_SQL, HELD_PRIVILEGES_SQL],
-  ...[GATE_PRIVILEGES_SQL, KEPT_CURSORS_PRIVILEGES_SQL],
+  ...[GATE_PRIVILEGES_SQL, KEPT_CURSORS_PRIVILEGES_SQL, TWO_PHASE_PRIVILEGES_SQL],
 ].join('\n');
 const FINGERPRINT = createHash('sha256').update(SQL).update(JSON.stringify(EVENT_TRIGGERS)).digest('hex').slice(0, 16);
 
@@ -162,6 +164,7 @@ export async function uninstallCatalog(client: ClientBase): Promise<void> {
     for (const { name } of EVENT_TRIGGERS) await client.query(`DROP EVENT TRIGGER IF EXISTS ${name}`);
     if (rows[0]?.found) await client.query(UNINSTALL_SQL);
     await client.query(NOTIFICATIONS_UNINSTALL_SQL);
+    await client.query(TWO_PHASE_UNINSTALL_SQL);
     await client.query(`DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
     await client.query('DROP SCHEMA IF EXISTS multimaster CASCADE');
     await client.query('COMMIT');

@@ -3,7 +3,7 @@ import { HOME_MOVES } from '../commit/core/protocol-version.ts';
 import { formatGid, parseGid } from '../commit/gid.ts';
 import { Turns, type Turn } from '../commit/turns.ts';
 import * as reports from '../commit/core/reports.ts';
-import type { ErrorReport } from '../commit/core/types.ts';
+import type { ClientName } from '../commit/core/types.ts';
 import { PgError } from '../runtime/errors.ts';
 import { STEPS } from '../runtime/hybrid-clock.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
@@ -18,8 +18,10 @@ import type {
   ReadLevel,
 } from '../session/ports.ts';
 import type { CatchUp } from './catch-up/catch-up.ts';
+import { ClientTwoPhase } from './client-two-phase.ts';
 import type { CommitCourse, CommitEnded } from './commit-course.ts';
 import type { NodeEffect } from './core/types.ts';
+import { toPgError, toReport } from './error-reports.ts';
 import { InDoubtList, type InDoubt } from './in-doubt.ts';
 import type { LockConnection } from './lock-stand-in.ts';
 import type { ClusterNode } from './node.ts';
@@ -91,7 +93,7 @@ interface OwnCommit extends CommitCourse {
 /** What the core has to say to sessions. */
 export type ClientEffect = Extract<
   NodeEffect,
-  { type: 'answer' | 'confirm-held' | 'lock-answer' | 'locks-lost' | 'confirm-locks' }
+  { type: 'answer' | 'finished' | 'confirm-held' | 'lock-answer' | 'locks-lost' | 'confirm-locks' }
 >;
 
 /** Steps of the clock for which a transaction that lost a conflict lends its priority to those that follow it. */
@@ -101,6 +103,7 @@ const SENIORITY = 30_000 * STEPS;
 export class ClientCommits implements Commits {
   readonly turns: Turns;
   readonly reads: ReadBarrier;
+  readonly twoPhase: ClientTwoPhase;
   readonly advisoryLocks: NodeLocks | undefined;
   readonly #options: ClientCommitsOptions;
   readonly #own = new Map<Gid, OwnCommit>();
@@ -116,6 +119,7 @@ export class ClientCommits implements Commits {
     const { self, outcomes } = options;
     this.#inDoubt = new InDoubtList(() => this.#node.core, self);
     this.#serializable = new SerializableHome(self);
+    this.twoPhase = new ClientTwoPhase(options);
     this.turns = new Turns(options.retryPatience);
     this.reads = new ReadBarrier({
       ...{ self, cluster: options.cluster },
@@ -247,6 +251,7 @@ export class ClientCommits implements Commits {
     level: CommitLevel,
     serializable?: LogIndex,
     held?: HeldTransaction,
+    parkAs?: ClientName,
   ): PendingCommit {
     const { replica } = this.#options;
     replica.expectWrite(database);
@@ -257,7 +262,7 @@ export class ClientCommits implements Commits {
     const outcome = new Promise<CommitOutcome>((resolve) =>
       this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve }),
     );
-    this.#node.step({ type: 'begin', gid, database, everywhere, serializable, held: held !== undefined });
+    this.#node.step({ type: 'begin', gid, database, everywhere, serializable, held: held !== undefined, parkAs });
     faultPoint('coordinator.prepare.before-send');
     return {
       outcome,
@@ -301,6 +306,7 @@ export class ClientCommits implements Commits {
 
   perform(effect: ClientEffect): void {
     if (effect.type === 'answer') this.#answer(effect);
+    else if (effect.type === 'finished') this.twoPhase.onFinished(effect);
     else if (effect.type === 'confirm-held')
       this.#options.replica.confirmHeld(effect.gid, () => this.#node.step({ ...effect, type: 'still-held' }));
     else this.advisoryLocks?.perform(effect);
@@ -378,12 +384,4 @@ function phasesOf({ begun, prepared, decoded, proposed, decided }: OwnCommit): C
     commit: seconds(decided, now),
     total: (now - begun) / 1000,
   };
-}
-
-function toPgError({ sqlstate, message, detail, hint, fields }: ErrorReport): PgError {
-  return new PgError(sqlstate, message, { detail, hint, ...(fields && { fields }) });
-}
-
-function toReport({ sqlstate, message, detail, hint, fields }: PgError): ErrorReport {
-  return { sqlstate, message, detail, hint, fields: { ...fields } };
 }

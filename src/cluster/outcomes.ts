@@ -24,6 +24,8 @@ export interface OutcomesOptions {
   /** How far this node has read the log. */
   readonly applied: () => LogIndex;
   readonly hasEnded: (node: NodeId, epoch: Epoch) => boolean;
+  /** Not for a witness, which nobody asks. */
+  readonly isParked?: (gid: Gid) => boolean;
   /** Whether a transaction of this node is under way, or may yet be prepared. */
   readonly isUnderWay: (gid: Gid) => boolean;
   readonly send: (to: NodeId, message: OutcomeMessage) => boolean;
@@ -69,7 +71,7 @@ export class Outcomes {
     const { self } = this.#options;
     const parts = parseGid(gid);
     if (parts === undefined) throw new Error(`not the name of a transaction: ${gid}`);
-    await this.#readUpToNow();
+    await this.readUpToNow();
     const found = this.#inLog(gid, parts.node, parts.epoch);
     if (found !== undefined) return found;
     // Its epoch is open: only its origin knows whether it may still come.
@@ -77,7 +79,8 @@ export class Outcomes {
   }
 
   #inLog(gid: Gid, node: NodeId, epoch: Epoch): TransactionOutcome | undefined {
-    const { log, applied, hasEnded } = this.#options;
+    const { log, applied, hasEnded, isParked } = this.#options;
+    if (isParked?.(gid) === true) return 'in progress';
     const from = Math.max(log.firstIndex, epoch + 1) as LogIndex;
     if (hasCommit(log.entries(from, applied()), gid)) return 'committed';
     // Its COMMIT can only stand after the ADMIT that began its epoch: is all of that still there?
@@ -90,7 +93,7 @@ export class Outcomes {
     const { isUnderWay } = this.#options;
     if (isUnderWay(gid)) return 'in progress';
     // It may have ended since the log was read: if it committed, that stands in the log by now.
-    await this.#readUpToNow();
+    await this.readUpToNow();
     const { node, epoch } = parseGid(gid) ?? { node: this.#options.self, epoch: 0 as Epoch };
     return this.#inLog(gid, node, epoch) ?? 'aborted';
   }
@@ -105,7 +108,8 @@ export class Outcomes {
     }
   }
 
-  async #readUpToNow(): Promise<void> {
+  /** Resolves when this node has read all that was decided before the call. Rejects with OutcomeUnavailable. */
+  async readUpToNow(): Promise<void> {
     const index = await this.readIndex();
     if (this.#options.applied() >= index) return;
     await new Promise<void>((resolve, reject) => {

@@ -43,7 +43,13 @@ function toArray(command: LogCommand): unknown[] {
     case 'rollback':
       return [ROLLBACK, command.gid, command.finishedBy];
     case 'admit':
-      return [ADMIT, command.node, command.previous, command.time, ...(command.lost === undefined ? [] : [command.lost])];
+      return [
+        ADMIT,
+        command.node,
+        command.previous,
+        command.time,
+        ...(command.lost === undefined ? [] : [command.lost]),
+      ];
     case 'exclude':
       return [EXCLUDE, command.node, command.epoch, command.reason, command.time, command.slow === true];
     case 'voter':

@@ -52,7 +52,8 @@ export async function whenUnused(
   const began = performance.now();
   for (;;) {
     if (force) await endSessions(session, database);
-    const [users] = await session.run<Users>(USERS, [database, String(node)]);
+    const [found] = await session.run<Users>(USERS, [database, String(node)]);
+    const users = { ...found, prepared: found.prepared + session.server.parkedIn(database) };
     if (users.sessions + users.prepared + users.undecided === 0) return;
     if (users.sessions + users.prepared > 0 && performance.now() - began > PATIENCE) throw inUse(message, users);
     await pause(session);

@@ -7,6 +7,8 @@ export interface ServerObjects {
   readonly node: number;
   /** What the log calls a database of the cluster; undefined where it is none. */
   keyOf(name: string): string | undefined;
+  /** How many transactions clients have prepared in a database, through whichever node. */
+  parkedIn(name: string): number;
   /** It keeps what concerns no single database, these jobs among it. */
   isHome(name: string): boolean;
   /**

@@ -31,6 +31,8 @@ interface Tenant {
 export interface DatabasesOptions {
   readonly config: Config;
   readonly replica: () => LocalReplica;
+  /** The transactions that clients have prepared, with the keys of their databases. */
+  readonly parked: () => readonly { readonly database: string }[];
   /** Beside the replica. */
   readonly tenants: () => readonly Tenant[];
   /** Whether another node says that it has dropped this database. */
@@ -129,6 +131,11 @@ export class Databases implements ServerObjects {
 
   nameOf(key: string): string {
     return this.#known?.find((one) => one.key === key)?.name ?? key;
+  }
+
+  parkedIn(name: string): number {
+    const key = this.keyOf(name);
+    return this.#options.parked().filter(({ database }) => database === key).length;
   }
 
   isHome(name: string): boolean {

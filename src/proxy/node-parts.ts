@@ -143,6 +143,7 @@ function createOutcomes(config: Config, { raft, links }: NodeParts, created: () 
     awaitsLeader: () => created().node.core.awaitsLeader,
     applied: () => created().node.core.logState.index,
     hasEnded: (node, epoch) => created().node.core.logState.hasEnded(node, epoch),
+    isParked: (gid) => created().node.core.logState.parked.has(gid),
     isUnderWay: (gid) => created().commits.isUnderWay(gid),
     send: (to, message) => links.send(to, message),
     timeout: config.heartbeat.timeout,

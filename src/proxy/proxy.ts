@@ -172,6 +172,7 @@ export class Proxy {
       ...{ config, log },
       isDroppedElsewhere: (database) => history.isDropped(database, this.#node.core.committed),
       replica: () => this.#replica,
+      parked: () => this.#node.core.logState.parked.list(),
       tenants: () => [this.#subscriptions, this.#jobs, this.#sequences],
     });
     this.#admission = new ServerAdmission(config, {

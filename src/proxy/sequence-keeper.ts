@@ -88,6 +88,11 @@ export class SequenceKeeper implements Sequences {
     return this.#once(database, `multimaster.extend_values(${relation}::pg_catalog.oid, $1::pg_catalog.int4[])`);
   }
 
+  /** Not shared with a claim that is under way, which may have looked before the caller took its values. */
+  claim(database: string, relation: number): Promise<boolean> {
+    return this.#repeat(database, `multimaster.claim_apart(${relation}::pg_catalog.oid, $1::pg_catalog.int4[])`);
+  }
+
   /** A duplicate key in this table may come from a sequence that has run into another node's values. Answers whether it had. */
   suspect(database: string, schema: string, table: string): Promise<boolean> {
     const name = `${literal(schema)}, ${literal(table)}`;

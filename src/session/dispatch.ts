@@ -338,6 +338,8 @@ export class Dispatcher {
       case 'commit':
         if (kind.chain) return new Script(context, text, [statement]).run();
         return commitQuery(context, this.#sql);
+      case 'prepare-transaction':
+        return new Script(context, text, [statement]).run();
       default:
         // In a failed block PostgreSQL refuses everything else itself.
         if (context.link.status === 'T') return new Script(context, text, [statement]).run();

@@ -3,6 +3,7 @@ import { asParsed, judgeLater, judgeParse } from './judge.ts';
 import type { ParsedText } from './judge.ts';
 import { parseMessage } from './injected.ts';
 import { isPersistent, isPersistentText, isRepeatable } from './repeatable.ts';
+import { asksPrepared } from './prepared-view.ts';
 import { asks } from './questions.ts';
 import { UNKNOWN, type Prepared } from './statements.ts';
 import { readParse } from '../wire/frontend-fields.ts';
@@ -54,6 +55,7 @@ function announce(
     },
     locks,
     asks: asks(bytes, textStart, textEnd),
+    asksPrepared: asksPrepared(bytes, textStart, textEnd),
     setsReads: setsReads === true || changesReads(kind),
     ...((kind.type === 'lock' || mayCommit(kind)) && { parameterTypes: Buffer.from(bytes.subarray(textEnd + 1, end)) }),
     repeatable: isPersistent(kind)

@@ -1,4 +1,5 @@
 import type { PgError } from '../runtime/errors.ts';
+import type { ClientName } from '../commit/core/types.ts';
 import type { Turn } from '../commit/turns.ts';
 import type { Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
 import type { JobStatement } from '../sql/jobs.ts';
@@ -182,11 +183,49 @@ export interface Commits {
    * To be called when PREPARE TRANSACTION is sent. From then on only the coordinator decides.
    * `prepared` must be called with the server's answer: undefined on success. The promise never rejects.
    * An error of class 08 means that the connection broke before the answer: the transaction may or may not be prepared.
-   * `held`: it is not prepared, but held by its session.
+   * `held`: it is not prepared, but held by its session. `parkAs`: its client has prepared it, and `committed` says
+   * that it is parked.
    */
-  begin(gid: Gid, database: string, level: CommitLevel, serializable?: LogIndex, held?: HeldTransaction): PendingCommit;
+  begin(
+    gid: Gid,
+    database: string,
+    level: CommitLevel,
+    serializable?: LogIndex,
+    held?: HeldTransaction,
+    parkAs?: ClientName,
+  ): PendingCommit;
   /** Another node takes part, which would have a held transaction if this one lost it. */
   canHold?(): boolean;
+  readonly twoPhase?: TwoPhase;
+}
+
+/** A row of pg_prepared_xacts. `gid` is the cluster's name for it, `time` in wall-clock milliseconds. */
+export interface PreparedXact extends ClientName {
+  readonly gid: Gid;
+  readonly time: number;
+  readonly database: string;
+}
+
+/** COMMIT PREPARED or ROLLBACK PREPARED, and the session that runs it. */
+export interface Finish {
+  readonly name: string;
+  readonly commit: boolean;
+  readonly database: string;
+  readonly role: string;
+  readonly isSuperuser: boolean;
+  readonly level: CommitLevel;
+}
+
+/** The transactions that clients have prepared, through whichever node (docs/two-phase.md). No promise rejects. */
+export interface TwoPhase {
+  /** Why none can be prepared yet. */
+  refusal(): PgError | undefined;
+  /** As far as this node has read the log. */
+  known(): readonly PreparedXact[];
+  /** Brings `known` up to the moment of the call, or answers why it can't. */
+  refresh(): Promise<PgError | undefined>;
+  /** Answers the log entry that has ended the transaction. */
+  finish(request: Finish): Promise<LogIndex | PgError>;
 }
 
 /** Takes the locks that a transaction has taken on this node, other than by changing rows, to the other nodes. */
@@ -267,6 +306,8 @@ export interface Sequences {
   readonly nodes: readonly NodeId[];
   /** The content of the transactional logical message that tells the other nodes what multimaster.claim_values() has answered. */
   carry(gid: Gid, claims: string): string;
+  /** Claims what this node has handed out of a sequence, in a transaction of its own. Answers whether it has. */
+  claim(database: string, relation: number): Promise<boolean>;
   /** Gets new values for a sequence, by its object id. Never rejects. */
   extend(database: string, relation: number): Promise<boolean>;
   /** The same for those of a table that has had a duplicate key. Answers whether one of them had run into another node's values. */

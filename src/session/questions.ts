@@ -3,6 +3,9 @@ import { Frontend } from '../wire/codes.ts';
 import { readBind } from '../wire/frontend-fields.ts';
 import { answered, settled } from './context.ts';
 import type { Context, Procedure } from './context.ts';
+import { asksPrepared } from './prepared-view.ts';
+import { refuseNext } from './procedures/fail.ts';
+import { showPrepared } from './procedures/two-phase.ts';
 import { literal } from '../runtime/sql-text.ts';
 
 /** What the SQL functions read their answers from; see catalog/sql/outcome.ts. */
@@ -43,7 +46,7 @@ export class Questions {
     }
     if (context.link.status === 'E') return undefined;
     const found = this.#search(context);
-    if (found.names === undefined) return undefined;
+    if (found.names === undefined && !found.prepared) return undefined;
     if (!found.whole && context.stream.buffered < SEARCHED) return 'wait';
     return this.#answer(context, found.names, found);
   }
@@ -54,10 +57,13 @@ export class Questions {
     whole: boolean;
     extended: boolean;
     asksViews: boolean;
+    prepared: boolean;
   } {
+    let prepared = false;
     let names: Set<string> | undefined;
     let asksViews = false;
     let extended = true;
+    let hasParse = false;
     const look = (bytes: Buffer, start: number, end: number) => {
       names ??= new Set();
       const text = bytes.toString('latin1', start, Math.min(end, start + SEARCHED));
@@ -68,15 +74,22 @@ export class Questions {
       switch (type) {
         case Frontend.query:
           extended = false;
+          prepared ||= asksPrepared(bytes, start, end);
           if (asks(bytes, start, end)) look(bytes, start, end);
           return true;
         case Frontend.parse:
+          hasParse = true;
+          prepared ||= asksPrepared(bytes, start, end);
           if (asks(bytes, start, end)) look(bytes, start, end);
           return false;
         case Frontend.bind:
           // Of a statement prepared just now, or long ago: then it is not known what it asks.
           if (names === undefined) {
-            if (!statements.find(readBind(bytes, start, end)?.statement ?? '').asks) return false;
+            const name = readBind(bytes, start, end)?.statement ?? '';
+            const statement = statements.find(name);
+            // The unnamed statement is mostly about to be replaced.
+            if (name !== '' || !hasParse) prepared ||= statement.asksPrepared === true;
+            if (!statement.asks) return false;
             asksViews = true;
           }
           look(bytes, start, end);
@@ -89,14 +102,18 @@ export class Questions {
           return true;
       }
     });
-    return { names, whole, extended, asksViews };
+    return { names, whole, extended, asksViews, prepared };
   }
 
   *#answer(
     context: Context,
-    names: ReadonlySet<string>,
-    { extended, asksViews }: { readonly extended: boolean; readonly asksViews: boolean },
+    names: ReadonlySet<string> | undefined,
+    { extended, asksViews, prepared }: Readonly<Record<'extended' | 'asksViews' | 'prepared', boolean>>,
   ): Procedure {
+    const refusal = prepared ? yield* showPrepared(context, extended ? 'extended' : 'simple') : undefined;
+    if (refusal !== undefined) return yield* refuseNext(context, refusal);
+    this.#done = true;
+    if (names === undefined) return;
     yield* settled(context);
     let answers: Answers | undefined;
     void this.#ask(context, names, asksViews).then((found) => {
@@ -104,7 +121,6 @@ export class Questions {
       context.wake();
     });
     while (answers === undefined) yield;
-    this.#done = true;
     const value = literal(JSON.stringify(answers));
     const sql = `SELECT pg_catalog.set_config('${SETTING}', ${value}, false)`;
     yield* answered(context.inject(extended ? 'extended' : 'simple', sql));

@@ -13,6 +13,8 @@ export interface Prepared {
   readonly text: ClientText | undefined;
   /** It calls a function that the proxy has to answer; see questions.ts. */
   readonly asks: boolean;
+  /** Its text names pg_prepared_xacts. */
+  readonly asksPrepared?: boolean;
   /** It may change how new the session's reads must be. */
   readonly setsReads: boolean;
   /** Of a statement that locks or calls: the types of its parameters, as in its Parse. */

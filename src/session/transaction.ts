@@ -1,3 +1,4 @@
+import type { ClientName } from '../commit/core/types.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
 import type { InjectedSegment } from './segments.ts';
 
@@ -29,4 +30,10 @@ export class Transaction {
   stands = false;
   /** What `Commits.admitSerializable` said of it. */
   homeTerm: LogIndex | undefined;
+  /** Its client has said PREPARE TRANSACTION. */
+  parkAs: ClientName | undefined;
+  /** It has a transaction id only in order to be parked. */
+  onlyReads = false;
+  /** See sql/renames.ts. */
+  renames = false;
 }

@@ -31,6 +31,12 @@ export interface Instead {
   readonly own?: { readonly before: number; readonly length: number };
 }
 
+export interface FinishPrepared {
+  readonly type: 'finish-prepared';
+  readonly name: string;
+  readonly tag: 'COMMIT PREPARED' | 'ROLLBACK PREPARED';
+}
+
 /**
  * What a statement is to the session. The names say what the session does, not what the grammar calls it.
  */
@@ -67,6 +73,8 @@ export type StatementKind =
     }
   | { readonly type: 'commit'; readonly chain: boolean }
   | { readonly type: 'rollback'; readonly chain: boolean }
+  | { readonly type: 'prepare-transaction'; readonly name: string }
+  | FinishPrepared
   /** SAVEPOINT, RELEASE, ROLLBACK TO. */
   | { readonly type: 'savepoint'; readonly command: string }
   /** Takes advisory locks of the whole cluster, or lets go of them. */
@@ -102,8 +110,6 @@ export type StatementKind =
       readonly hint: string;
       /** 0A000 unless it says otherwise. */
       readonly sqlstate?: string;
-      /** It ends the transaction block, also where it fails. */
-      readonly ends?: boolean;
     };
 
 /** Which prepared statements are gone after DEALLOCATE and DISCARD. */

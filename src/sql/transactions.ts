@@ -1,12 +1,7 @@
 import type { StatementKind } from './kinds.ts';
-import { CHECK_SETTING, MAYBE, READ_SETTING, SETTING, unsupported } from './kinds.ts';
+import { CHECK_SETTING, MAYBE, READ_SETTING, SETTING } from './kinds.ts';
 import { child, flag, list, text } from './parser.ts';
 import type { Node } from './parser.ts';
-
-const USER_TWO_PHASE = unsupported(
-  'the two-phase commit commands are used by the cluster itself',
-  'End the transaction with COMMIT: it is prepared on every node before it commits.',
-);
 
 /** BEGIN, COMMIT and their relatives ("TransactionStmt"). */
 export function classifyTransaction(node: Node): StatementKind {
@@ -26,9 +21,11 @@ export function classifyTransaction(node: Node): StatementKind {
     case 'TRANS_STMT_ROLLBACK_TO':
       return { type: 'savepoint', command: 'ROLLBACK TO SAVEPOINT' };
     case 'TRANS_STMT_PREPARE':
-      return { ...USER_TWO_PHASE, ends: true };
+      return { type: 'prepare-transaction', name: text(node, 'gid') };
+    case 'TRANS_STMT_COMMIT_PREPARED':
+      return { type: 'finish-prepared', name: text(node, 'gid'), tag: 'COMMIT PREPARED' };
     default:
-      return USER_TWO_PHASE;
+      return { type: 'finish-prepared', name: text(node, 'gid'), tag: 'ROLLBACK PREPARED' };
   }
 }
 

@@ -302,7 +302,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
 
     it('refuses what it cannot replicate, and fails the transaction it stands in', async () => {
       const client = await proxy.connect();
-      const sql = "PREPARE TRANSACTION 'x'";
+      const sql = "SECURITY LABEL ON LARGE OBJECT 1 IS 'x'";
       await expect(client.query(sql)).rejects.toMatchObject({ code: '0A000' });
       await expect(client.query(extended(sql))).rejects.toMatchObject({ code: '0A000' });
       await client.query('BEGIN');

@@ -205,7 +205,11 @@ export class Oracle {
   }
 
   /** I2: if the log has COMMIT(gid), every member at that index has it prepared. */
-  #everyMemberPrepared(index: number, { gid, members: parts }: Pick<Commit, 'gid' | 'members'>, members: ReadonlyMap<number, number>): void {
+  #everyMemberPrepared(
+    index: number,
+    { gid, members: parts }: Pick<Commit, 'gid' | 'members'>,
+    members: ReadonlyMap<number, number>,
+  ): void {
     for (const id of members.keys()) {
       const node = this.#nodes()[id - 1];
       if (this.held.has(gid) && id === Number(gid.split(':')[2])) continue;

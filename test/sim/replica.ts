@@ -511,7 +511,9 @@ export class Replica {
 
   #fetch(one: CatchUp): void {
     const { world, postgres } = this.#node;
-    world.loop.in(this.#node.process, world.rng.wait(2), () => {
+    // A donor reads its WAL from where a parked transaction began.
+    const latency = world.oracle.parked.asked.has(one.gid) ? 40 : 2;
+    world.loop.in(this.#node.process, world.rng.wait(latency), () => {
       if (one.cancelled || postgres.process.life !== this.#life) return;
       const found = this.#fromDonors(one.index, ({ history }) => history.find(({ index }) => index === one.index));
       if (found === undefined) return this.#fetch(one);

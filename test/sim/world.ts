@@ -2,6 +2,7 @@ import type { NodeEffect, NodeEvent } from '../../src/cluster/core/types.ts';
 import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
 import { nodeId, type Gid, type NodeId } from '../../src/runtime/ids.ts';
+import { isAtWork, takeCopy } from './copies.ts';
 import { describeEffect, describeEvent } from './describe.ts';
 import { stopOnPurpose } from './departure.ts';
 import { Faults } from './faults.ts';
@@ -163,6 +164,12 @@ export class World {
       pass(400);
       for (const { postgres } of away) if (!postgres.process.alive) postgres.start();
       pass(300);
+    }
+    if (this.nodes.length > 2 && this.rng.chance(0.5)) {
+      const [copied] = nodes;
+      this.#until('the node is at work', () => isAtWork(copied));
+      takeCopy(this, copied);
+      this.#until('the copy is a member', () => isAtWork(copied));
     }
     this.manager.isAway = false;
   }

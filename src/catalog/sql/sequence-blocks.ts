@@ -278,6 +278,8 @@ BEGIN
   -- The counters go back beyond this transaction for up to a second. A look at a sequence locks it, and PREPARE TRANSACTION refuses one with PostgreSQL's own temporary objects.
   IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
   FOREACH relation IN ARRAY touched LOOP
+    -- By claim_apart(), which the transaction's snapshot may not show.
+    CONTINUE WHEN relation::oid::text = ANY (string_to_array(current_setting('multimaster.claimed', true), ','));
     claim := multimaster.claim(relation, moved, nodes);
     IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
   END LOOP;

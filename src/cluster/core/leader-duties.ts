@@ -73,7 +73,8 @@ export class LeaderDuties {
    */
   isOvertaken(command: LogCommand): boolean {
     const isLock = command.type === 'lock' || command.type === 'unlock';
-    if ((command.type !== 'commit' && command.type !== 'park' && !isLock) || command.attempt === undefined) return false;
+    if ((command.type !== 'commit' && command.type !== 'park' && !isLock) || command.attempt === undefined)
+      return false;
     const origin = isLock ? command : parseGid(command.gid);
     if (origin === undefined) return false;
     const { node, epoch } = origin;

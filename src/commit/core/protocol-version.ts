@@ -31,7 +31,11 @@ export const SUBSCRIPTIONS_SINCE = 5;
 export const GROUPS_SINCE = 2;
 
 /** Kinds of log entries that came later. `upgrade` itself is proposed only when all nodes can read what it announces. */
-const SINCE: Readonly<Partial<Record<LogCommand['type'], number>>> = { 'serializable-home': HOME_MOVES, park: PARKED_SINCE, rollback: PARKED_SINCE };
+const SINCE: Readonly<Partial<Record<LogCommand['type'], number>>> = {
+  'serializable-home': HOME_MOVES,
+  park: PARKED_SINCE,
+  rollback: PARKED_SINCE,
+};
 
 /** The version of the protocol that the log must have come to before it may hold this command. */
 export const neededVersion = (command: LogCommand): number =>

@@ -51,13 +51,14 @@ export type LogCommand =
       readonly finishedBy?: NodeId | undefined;
     })
   /** Every member has prepared it, and keeps it so until a COMMIT or ROLLBACK entry, whichever epochs end. */
-  | (Proposed & ClientName & {
-      readonly type: 'park';
-      readonly gid: Gid;
-      readonly database: string;
-      readonly time: number;
-      readonly isSerializable: boolean;
-    })
+  | (Proposed &
+      ClientName & {
+        readonly type: 'park';
+        readonly gid: Gid;
+        readonly database: string;
+        readonly time: number;
+        readonly isSerializable: boolean;
+      })
   /** Ends a parked transaction. No other kind needs an entry to be rolled back. */
   | { readonly type: 'rollback'; readonly gid: Gid; readonly finishedBy: NodeId }
   /** Begins an epoch of `node`: its number is this entry's index. Ends the node's former epoch, if that is open. */

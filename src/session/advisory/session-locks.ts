@@ -55,6 +55,10 @@ export class SessionLocks {
     return this.#held.size > 0;
   }
 
+  get mayEndWithTransaction(): boolean {
+    return this.any && this.#untilEnd;
+  }
+
   /** False when others may have been given what this session believes to hold. */
   get isSure(): boolean {
     return this.#held.size === 0 || this.#session?.isSure === true;

@@ -186,6 +186,11 @@ export class Batch {
         return yield* this.#block.rollback(kind.chain, forward);
       case 'begin':
         return yield* this.#beginBlock(kind, forward);
+      case 'prepare-transaction':
+        return yield* this.#block.prepare(kind.name, forward);
+      case 'finish-prepared':
+        if (this.#block.state === 'none') return yield* this.#block.finish(kind);
+        break;
       case 'ddl':
         return yield* this.#block.ddl(textOf(prepared), forward);
       case 'job':
@@ -198,7 +203,7 @@ export class Batch {
           this.#write({ type: 'write', certain: false, copyIn: false }, forward),
         );
       case 'unsupported':
-        return yield* this.#block.refuse(refused(kind.reason, kind.hint, kind.sqlstate), kind.ends);
+        return yield* this.#block.refuse(refused(kind.reason, kind.hint, kind.sqlstate));
       case 'set-read-only':
         return yield* this.#setReadOnly(kind);
       case 'write':

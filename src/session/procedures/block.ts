@@ -1,6 +1,6 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
-import type { LockStatement } from '../../sql/kinds.ts';
+import type { FinishPrepared, LockStatement } from '../../sql/kinds.ts';
 import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { takeLocks } from '../advisory/taking.ts';
 import { beginUnforeseen, claimUnforeseen } from '../advisory/unforeseen.ts';
@@ -13,6 +13,7 @@ import { announceDdl, endDdl } from './ddl.ts';
 import { beginChained, commitExplicit, endDoomed, keepModes } from './explicit.ts';
 import { failTransaction, undo } from './fail.ts';
 import { runJob } from './job.ts';
+import { finishPrepared, prepareTransaction } from './two-phase.ts';
 
 const NO_TRANSACTION = new PgError('25P01', 'there is no transaction in progress', { severity: 'WARNING' });
 export const ALREADY_IN_TRANSACTION = new PgError('25001', 'there is already a transaction in progress', {
@@ -71,7 +72,17 @@ export class Block {
     this.state = this.#context.link.status === 'I' ? 'none' : 'explicit';
   }
 
-  *commit(chain: boolean, forward: Forward): Procedure {
+  commit(chain: boolean, forward: Forward): Procedure {
+    return this.#end(forward, () => this.#commit(chain, 'COMMIT'));
+  }
+
+  /** PREPARE TRANSACTION. */
+  prepare(name: string, forward: Forward): Procedure {
+    return this.#end(forward, () => this.#prepare(name));
+  }
+
+  /** Ends the block by `end`, if there is one and it has not failed. */
+  *#end(forward: Forward, end: () => Procedure): Procedure {
     const context = this.#context;
     const protocol = this.#protocol;
     // A cut outside a block would end the statement's portal.
@@ -83,6 +94,12 @@ export class Block {
       return;
     }
     if (context.link.status !== 'T') return yield* this.#leaveToServer(forward);
+    yield* end();
+  }
+
+  *#commit(chain: boolean, tag: string): Procedure {
+    const context = this.#context;
+    const protocol = this.#protocol;
     if (this.state === 'implicit') {
       if (chain) return yield* this.#refuseChain('COMMIT');
       context.client.push(noticeResponse(NO_TRANSACTION));
@@ -92,11 +109,34 @@ export class Block {
     const { error, modes } = yield* commitExplicit(context, protocol.style, chain);
     if (error === undefined) {
       if (chain) yield* beginChained(context, protocol.style, modes);
-      context.sendComplete('COMMIT');
+      context.sendComplete(tag);
     } else {
       protocol.fail(error);
     }
     this.followServer();
+  }
+
+  *#prepare(name: string): Procedure {
+    const { style } = this.#protocol;
+    if (this.state === 'implicit') {
+      // PostgreSQL prepares the implicit block of a Query; that of a batch it commits, with this tag.
+      if (style === 'extended') return yield* this.#commit(false, 'ROLLBACK');
+      this.#context.client.push(noticeResponse(NO_TRANSACTION));
+    }
+    const error = yield* prepareTransaction(this.#context, style, name);
+    if (error === undefined) this.#context.sendComplete('PREPARE TRANSACTION');
+    else this.#protocol.fail(error);
+    this.followServer();
+  }
+
+  /** COMMIT PREPARED or ROLLBACK PREPARED, where there is no block. In one, PostgreSQL has the error. */
+  *finish(statement: FinishPrepared): Procedure {
+    const protocol = this.#protocol;
+    if (!(yield* protocol.cut())) return;
+    protocol.release();
+    const error = yield* finishPrepared(this.#context, protocol.style, statement);
+    if (error === undefined) this.#context.sendComplete(statement.tag);
+    else protocol.fail(error);
   }
 
   *rollback(chain: boolean, forward: Forward): Procedure {
@@ -218,15 +258,12 @@ export class Block {
   }
 
   /** An error of the session's own, with the effect that one of the server's has. */
-  *refuse(error: PgError, endsBlock = false): Procedure {
+  *refuse(error: PgError): Procedure {
     const protocol = this.#protocol;
     if (!(yield* protocol.cut())) return;
     protocol.release();
     this.#context.hooks.count('refused');
-    if (!endsBlock) return yield* this.#fail(errorResponse(error));
-    yield* rollBack(this.#context, protocol.style);
-    this.followServer();
-    protocol.fail(errorResponse(error));
+    yield* this.#fail(errorResponse(error));
   }
 
   *#fail(error: Buffer): Procedure {

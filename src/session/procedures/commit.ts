@@ -11,6 +11,7 @@ import { heldExpression, heldLocks } from '../advisory/held.ts';
 import { claimLocks } from '../advisory/unforeseen.ts';
 import { isToBeHeld, readyToHold } from './held.ts';
 import { dueListening, listen } from './listening.ts';
+import { parkingRefusal } from './parking-refusal.ts';
 import { reportToken } from './reads.ts';
 import { claimExpression, extended, readClaims, tellClaims, valuesLost } from './sequences.ts';
 import type { SequenceClaims } from './sequences.ts';
@@ -19,7 +20,7 @@ import { tellSharedObjects } from './shared-objects.ts';
 
 /** Sends the question whether the open transaction wrote; to be given to `commitTransaction`. */
 export function askWhetherWritten(context: Context, style: Style, chain = false): InjectedSegment {
-  if (context.temporary.actsAtCommit)
+  if (context.temporary.actsAtCommit && context.transaction.parkAs === undefined)
     context.transaction.onCommit = context.injectFixed(style, 'SELECT multimaster.end_temporary_tables()');
   const { sharedRows, savepoints } = context.transaction;
   const { setsSequences, ddl } = context;
@@ -57,7 +58,7 @@ const HELD_MARK = 'advisory locks: ';
 function refusalOf(context: Context, row: readonly (string | null)[]): PgError | undefined {
   if (row[0] === HOLDABLE_CURSOR) return WITH_HOLDABLE_CURSOR;
   // In a procedure it is refused for good, on whichever node: multimaster.ready_to_hold().
-  if (!context.isSerializable || context.gate !== undefined) return undefined;
+  if (!context.isSerializable || context.gate !== undefined || context.transaction.onlyReads) return undefined;
   const admitted = context.commits.admitSerializable(context.link.idleAt);
   if (admitted instanceof PgError) return admitted;
   context.transaction.homeTerm = admitted;
@@ -159,6 +160,9 @@ function* commitRead(context: Context, style: Style): Procedure<CommitError> {
 
 /** `written`: synchronous_commit, and whether the transaction has to be held (catalog/sql/held.ts). */
 function* commitWrite(context: Context, style: Style, written: string | null): Procedure<CommitError> {
+  const refusal = parkingRefusal(context);
+  if (refusal !== undefined) return yield* giveUp(context, style, errorResponse(refusal));
+  const { homeTerm, parkAs } = context.transaction;
   const held = isToBeHeld(context, written) ? yield* readyToHold(context, style) : undefined;
   if (Buffer.isBuffer(held)) return yield* giveUp(context, style, failureOf(context, held));
   const listening = yield* listeningOf(context, style);
@@ -180,7 +184,7 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
       : `SELECT multimaster.hold(${literal(context.ddl.held?.(held.xid, gid) ?? '')})`;
   const prepare = context.inject(style, end);
   const level = written?.endsWith('remote_apply') === true ? 'remote_apply' : 'on';
-  const pending = context.commits.begin(gid, context.database, level, context.transaction.homeTerm, held);
+  const pending = context.commits.begin(gid, context.database, level, homeTerm, held, parkAs);
   let outcome: CommitOutcome | undefined;
   void pending.outcome.then((value) => {
     outcome = value;
@@ -196,7 +200,8 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
     context.forgetTransaction();
     hooks.count('aborted');
     if (link.status !== 'I') return yield* giveUp(context, style, prepare.failed);
-    return explained(prepare.failed ?? errorResponse(error));
+    const failed = prepare.failed ?? errorResponse(error);
+    return parkAs === undefined ? explained(failed) : failed;
   }
   if (held !== undefined && error === undefined) yield* held.serve(pending);
   while (outcome === undefined) yield;

@@ -5,6 +5,7 @@ import { STATEMENT_SETTINGS, withoutDefaults } from '../../catalog/statement-set
 import { PgError } from '../../runtime/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { GrammarFailure } from '../../sql/grammar.ts';
+import { renamesWithoutLock } from '../../sql/renames.ts';
 import { readyForBounds } from '../../sql/sequence-bounds.ts';
 import type { Style } from '../injected.ts';
 import type { AnnouncedDdl } from '../ports.ts';
@@ -15,8 +16,8 @@ import { tellSharedObjects } from './shared-objects.ts';
 import { concernsTemporary } from './temporary.ts';
 
 /** The bytes of its UTF-8 in hexadecimal: independent of client_encoding. */
-const inUtf8 = (text: string): string => `pg_catalog.encode(pg_catalog.convert_to(${text}, 'UTF8'), 'hex')`;
-const fromHex = (hex: string): string => Buffer.from(hex, 'hex').toString();
+export const inUtf8 = (text: string): string => `pg_catalog.encode(pg_catalog.convert_to(${text}, 'UTF8'), 'hex')`;
+export const fromHex = (hex: string): string => Buffer.from(hex, 'hex').toString();
 
 const STATE_SQL = `SELECT ${[
   'current_user::pg_catalog.text',
@@ -94,6 +95,7 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   if (context.temporary.isChanged) return undefined;
   const ddl = yield* describeDdl(context, style, text);
   if (Buffer.isBuffer(ddl)) return ddl;
+  context.transaction.renames ||= renamesWithoutLock(ddl.statement);
   const { message, token } = context.ddl.announce(
     context.transactionName(),
     ORDINAL_STEP * ++context.transaction.ordinal,

@@ -18,6 +18,7 @@ interface Asked {
 /** `written`: what the probe has said of the transaction (catalog/sql/held.ts). */
 export function isToBeHeld({ gate, transaction, isSerializable, commits }: Context, written: string | null): boolean {
   if (gate !== undefined) return true;
+  if (transaction.parkAs !== undefined) return false;
   // These signs may be wrong: where nothing can be held PREPARE TRANSACTION is worth a try.
   return (
     (transaction.mustBeHeld || written?.startsWith('held ') === true) && !isSerializable && commits.canHold?.() === true

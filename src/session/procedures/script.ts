@@ -176,12 +176,16 @@ export class Script {
         return yield* this.#block.commit(kind.chain, () => this.#forwardControl(part));
       case 'rollback':
         return yield* this.#block.rollback(kind.chain, () => this.#forwardControl(part));
+      case 'prepare-transaction':
+        return yield* this.#block.prepare(kind.name, () => this.#forwardControl(part));
+      case 'finish-prepared':
+        return yield* this.#block.state === 'none' && this.#isSingle ? this.#block.finish(kind) : this.#plain(part);
       case 'ddl':
         return yield* this.#ddl(part);
       case 'job':
         return yield* this.#job(part, kind.job);
       case 'unsupported':
-        return yield* this.#block.refuse(refused(kind.reason, kind.hint, kind.sqlstate), kind.ends);
+        return yield* this.#block.refuse(refused(kind.reason, kind.hint, kind.sqlstate));
       case 'set-read-only':
         return yield* this.#setReadOnly(kind);
       case 'show-read-only':

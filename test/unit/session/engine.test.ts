@@ -228,7 +228,7 @@ describe('a session, with its bytes cut at every place', () => {
   it('ends the block with a PREPARE TRANSACTION that is refused, as PostgreSQL does with one that fails', async () => {
     const bench = new Bench();
     const sql = "PREPARE TRANSACTION 'x'";
-    const refused = ['E ERROR 0A000 the two-phase commit commands are used by the cluster itself', 'Z I'];
+    const refused = ['E ERROR 0A000 two-phase commit is not supported here', 'Z I'];
     await bench.say(send.query('BEGIN'), send.query('INSERT 1'));
     expect(await bench.say(send.query(sql), send.query('INSERT 2'))).toEqual([...refused, 'C INSERT 0 1', 'Z I']);
     await bench.say(send.query('BEGIN'));

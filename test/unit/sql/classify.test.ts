@@ -140,9 +140,6 @@ const REFUSED = [
   "declare c cursor with hold for select lo_put(1, 0, 'b')",
   "security label on large object 1 is 'x'",
   'create event trigger e on login execute function f()',
-  "prepare transaction 'x'",
-  "commit prepared 'x'",
-  "rollback prepared 'x'",
 ];
 
 /** What they do in detail stands in jobs.test.ts. */

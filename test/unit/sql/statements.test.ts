@@ -19,6 +19,7 @@ const NO_STATEMENT = new Set(
 
 function outcome(kind: StatementKind): string {
   if (['read', 'begin', 'savepoint', 'rollback'].includes(kind.type)) return 'local';
+  if (kind.type === 'prepare-transaction' || kind.type === 'finish-prepared') return 'on every node';
   if (kind.type === 'commit') return 'on every node where the transaction wrote';
   if (kind.type === 'write' && (kind.temporary !== undefined || kind.listens === true)) return 'local';
   if (kind.type === 'write' && !kind.certain) return 'replicated where it writes';

@@ -1,0 +1,85 @@
+/** Set by the proxy before a statement that names pg_prepared_xacts: the parked transactions, as JSON. */
+export const PREPARED_SETTING = 'multimaster.prepared';
+
+/** As PostgreSQL defines the view. */
+const SERVERS_ROWS = `
+  SELECT p.transaction, p.gid, p.prepared, u.rolname AS owner, d.datname AS database
+  FROM pg_prepared_xact() p LEFT JOIN pg_authid u ON p.ownerid = u.oid LEFT JOIN pg_database d ON p.dbid = d.oid`;
+
+const ANSWER = `nullif(current_setting('${PREPARED_SETTING}', true), '')`;
+/** Any other statement would find the answer to an earlier one. */
+const IS_ANSWERED = `(SELECT ${ANSWER} IS NOT NULL AND current_query() ~* 'pg_prepared_xacts')`;
+
+/** A client's own two-phase commit (docs/two-phase.md). Past the proxy, pg_prepared_xacts shows what it always does. */
+export const TWO_PHASE_SQL = `
+-- Only once: a prepared transaction that has read the view keeps a lock on it.
+DO $do$
+BEGIN
+  IF strpos(pg_get_viewdef('pg_catalog.pg_prepared_xacts'::regclass), '${PREPARED_SETTING}') > 0 THEN RETURN; END IF;
+  CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS ${SERVERS_ROWS} WHERE NOT ${IS_ANSWERED}
+  UNION ALL
+  SELECT (SELECT p.transaction FROM pg_prepared_xact() p WHERE p.gid = a.gid), a.name, to_timestamp(a.time / 1000),
+    a.owner, a.database
+  FROM jsonb_to_recordset(${ANSWER}::jsonb) a (gid text, name text, time float8, owner name, database name)
+  WHERE ${IS_ANSWERED};
+END
+$do$;
+
+-- Refuses what PostgreSQL would, had it seen the client's name, notifications and temporary tables, and gives the
+-- transaction an id, so that it is coordinated. Answers whether it had one. "parked": how many there are.
+CREATE OR REPLACE FUNCTION multimaster.ready_to_park(name text, parked integer, listens boolean) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  wrote boolean := pg_current_xact_id_if_assigned() IS NOT NULL;
+  most integer := current_setting('max_prepared_transactions');
+BEGIN
+  IF pg_my_temp_schema() <> 0 AND EXISTS (
+    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
+    WHERE l.pid = pg_backend_pid() AND (
+      c.relnamespace = pg_my_temp_schema() OR l.classid = 'pg_namespace'::regclass AND l.objid = pg_my_temp_schema()
+      -- What the transaction has dropped may have been temporary.
+      OR l.locktype = 'relation' AND current_setting('multimaster.has_temporary', true) = 'on'
+        AND pg_table_is_visible(l.relation) IS NULL)
+  ) THEN
+    RAISE feature_not_supported USING MESSAGE = 'cannot PREPARE a transaction that has operated on temporary objects';
+  ELSIF octet_length(name) >= 200 THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('transaction identifier "%s" is too long', name);
+  ELSIF parked >= most / 2 THEN
+    RAISE out_of_memory USING MESSAGE = 'maximum number of prepared transactions reached',
+      DETAIL = 'Clients may use half of max_prepared_transactions: every COMMIT needs one of the others.',
+      HINT = format('Increase max_prepared_transactions (currently %s).', most);
+  ELSIF listens OR current_setting('multimaster.notifies', true) = 'on' THEN
+    RAISE feature_not_supported USING MESSAGE = 'cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY';
+  END IF;
+  -- Or one that has changed nothing would be taken for one that has changed temporary tables only.
+  PERFORM set_config('multimaster.has_temporary', '', true), pg_current_xact_id();
+  RETURN wrote;
+END
+$function$;
+
+-- Object ids of the sequences that the transaction has only taken values of, and that claim_values() would write about.
+CREATE OR REPLACE FUNCTION multimaster.unclaimed_sequences() RETURNS text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT string_agg(l.relation::text, ',')
+  FROM (
+    SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
+    GROUP BY relation HAVING bool_and(mode = 'RowExclusiveLock')
+  ) l
+  JOIN multimaster.sequence_run k ON k.sequence = l.relation
+  WHERE CASE WHEN k.filenode = pg_relation_filenode(l.relation)
+    THEN (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
+$function$;
+
+-- claim() in a transaction of the proxy's own. Answers what the other nodes have to be told.
+CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, nodes integer[]) RETURNS text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
+  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, false, nodes) c WHERE c ? 'blocks'
+$function$;
+`;
+
+/** After PRIVILEGES_SQL. */
+export const TWO_PHASE_PRIVILEGES_SQL = `
+GRANT EXECUTE ON FUNCTION multimaster.ready_to_park(text, integer, boolean), multimaster.unclaimed_sequences() TO PUBLIC;
+`;
+
+export const TWO_PHASE_UNINSTALL_SQL = `CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS ${SERVERS_ROWS}`;

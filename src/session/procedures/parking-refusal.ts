@@ -1,0 +1,30 @@
+import { PgError } from '../../runtime/errors.ts';
+import { refused } from '../context.ts';
+import type { Context } from '../context.ts';
+
+const ADVISORY_LOCKS = refused(
+  'cannot PREPARE a transaction that holds advisory locks in a coordinated database',
+  'Lock a row instead, or take the advisory lock for the session.',
+);
+const RENAMES = refused(
+  'cannot PREPARE a transaction that has renamed a schema, a role or an enum label in a coordinated database',
+  'End the transaction with COMMIT.',
+);
+const NAMES_IN_USE = new PgError(
+  '55006',
+  'cannot rename a schema, a role or an enum label while transactions are prepared',
+  {
+    hint: 'Retry when pg_prepared_xacts is empty.',
+  },
+);
+
+/**
+ * Why a transaction can't be parked, or can't commit beside those that are. The cluster's advisory locks end with their
+ * session; and a node that lacks a parked transaction replays it after its commit, by the names that it was written with.
+ */
+export function parkingRefusal({ transaction, advisory, commits }: Context): PgError | undefined {
+  if (transaction.parkAs === undefined)
+    return transaction.renames && (commits.twoPhase?.known().length ?? 0) > 0 ? NAMES_IN_USE : undefined;
+  if (transaction.renames) return RENAMES;
+  return advisory.mayEndWithTransaction ? ADVISORY_LOCKS : undefined;
+}
