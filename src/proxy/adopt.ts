@@ -1,3 +1,4 @@
+import { CLIENTS_GIDS } from '../catalog/sql/two-phase.ts';
 import { parseGid } from '../commit/gid.ts';
 import { forgetBypasses } from '../cluster/bypass-record.ts';
 import { IdentityFile, judgePostgres, newIdentity } from '../cluster/identity/identity.ts';
@@ -69,6 +70,7 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
  * A copy has what was prepared on the other node at that moment. Of the transactions of others this node has voted for none: what the log commits of them is fetched as
  * a whole, and until then they would only stand in the way, of new replication slots above all. The other node's own stay: the copy may have been made between two
  * commits of a group, of which the rest is to follow (docs/groups.md).
+ * What its clients have prepared themselves is in no group, and may stay for days: that goes too.
  */
 async function dropPrepared(config: Config, copied: number): Promise<void> {
   for (const { name: database } of await readDatabases(config)) {
@@ -77,9 +79,10 @@ async function dropPrepared(config: Config, copied: number): Promise<void> {
       const { rows } = await client.ask<{ gid: string }>(
         'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()',
       );
+      const parked = new Set((await client.ask<{ gid: string }>(CLIENTS_GIDS)).rows.map(({ gid }) => gid));
       for (const { gid } of rows) {
         const name = parseGid(gid);
-        if (name?.cluster === config.cluster.name && name.node !== copied)
+        if (name?.cluster === config.cluster.name && (name.node !== copied || parked.has(gid)))
           await client.ask(`ROLLBACK PREPARED ${literal(gid)}`);
       }
     } finally {

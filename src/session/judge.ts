@@ -154,7 +154,8 @@ const MISREAD = refused(
 
 /** The text that would run in its place was made of the readable one, in which some of the client's bytes are blanked. */
 function isMisread({ link }: Context, { kind, start, end }: Statement, text: Buffer): boolean {
-  if (insteadOf(kind) === undefined) return false;
+  if (insteadOf(kind) === undefined && kind.type !== 'prepare-transaction' && kind.type !== 'finish-prepared')
+    return false;
   const own = text.subarray(start, end);
   return !own.equals(readable(own, link));
 }

@@ -1,7 +1,10 @@
+import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
-import { startCluster, type TestCluster } from '../support/cluster.ts';
+import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
+import { program, startCluster, type TestCluster } from '../support/cluster.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { PATIENCE, transcript, TwoPhaseCluster } from '../support/two-phase.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -31,7 +34,8 @@ async function start(...names: string[]): Promise<void> {
 }
 
 beforeAll(async () => {
-  cluster = await (await startCluster({ relays: false, env: { PGMM_FAULT_DIR: faults } })).ready();
+  const settings = { raft: { retain_entries: 100 } };
+  cluster = await (await startCluster({ relays: false, settings, env: { PGMM_FAULT_DIR: faults } })).ready();
   nodes = new TwoPhaseCluster(cluster);
   await nodes.allReady();
   await nodes.on(1, 'CREATE TABLE t (id int PRIMARY KEY, n int)', 'INSERT INTO t SELECT generate_series(0, 9), 0');
@@ -67,7 +71,7 @@ it('is committed everywhere when a node dies within COMMIT PREPARED', async () =
   await expectValue(3, 1);
 });
 
-it('outlives a crash of all nodes, with its locks, also where a proxy installs its functions anew', async () => {
+it('outlives its log entry, a crash of all nodes and a new installation, with its locks', async () => {
   await nodes.on(1, 'CREATE TABLE altered (id serial CHECK (id > 0))', 'CREATE VIEW shown AS TABLE altered');
   await nodes.prepare(
     1,
@@ -79,6 +83,14 @@ it('outlives a crash of all nodes, with its locks, also where a proxy installs i
   );
   for (const node of [1, 2])
     await transcript(cluster.node(node).postgresUri, ["UPDATE multimaster.installation SET fingerprint = ''"]);
+  const [, early] = await transcript(cluster.node(1).uri, [
+    'BEGIN',
+    'SELECT multimaster.current_gid()',
+    add(0),
+    'COMMIT',
+  ]);
+  const writeAndAsk = [...Array<string>(50).fill(add(0)), `SELECT multimaster.outcome('${early}')`];
+  await waitFor('the log is compacted', async () => (await nodes.on(1, ...writeAndAsk)) === 'unknown', PATIENCE);
   for (const node of ['1', '2', '3']) await cluster.dev('kill', node);
   await start('1', '2', '3');
   await nodes.expectEverywhere(LIST, 'x');
@@ -108,6 +120,25 @@ it('wins against writers of a node that was away at PREPARE, which commits it an
   expect(await nodes.on(3, "COMMIT PREPARED 'x'")).toBe('COMMIT');
   await expectValue(5, 1 + (await racing).filter((answer) => answer === 'COMMIT').length);
   expect(await nodes.on(3, epochs)).toBe(before);
+});
+
+it('reaches a holder whose data were replaced by a copy of its origin', async () => {
+  await nodes.on(1, 'CREATE SEQUENCE restarted');
+  await nodes.prepare(1, 'x', add(7), 'ALTER SEQUENCE restarted RESTART WITH 5');
+  const { config } = new PlaygroundDirectory(cluster.dir).node(3);
+  await promisify(execFile)(process.execPath, [
+    ...program(false),
+    'reclone',
+    '--config',
+    config,
+    '--from',
+    '1',
+    '--wait',
+  ]);
+  await writes(3);
+  expect(await nodes.on(3, 'BEGIN', add(7), 'COMMIT')).toBe('40001');
+  expect(await nodes.on(3, "COMMIT PREPARED 'x'")).toBe('COMMIT');
+  await expectValue(7, 1);
 });
 
 it('is not said to be gone by a node without a majority', async () => {

@@ -276,7 +276,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: "takes an earlier run's admission for its own",
-    edits: [[NODE, 'const isOld = index <= this.#startedAt;', 'const isOld = false;']],
+    edits: [[NODE, 'const isOld = index <= this.#startedAt ||', 'const isOld =']],
   },
   {
     name: 'finds no COMMIT twice',
@@ -306,7 +306,7 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [
       [
         NODE,
-        'this.#announcements.begin(event.gid, this.#queue.handedOut);',
+        'this.#announcements.begin(event.gid, dependsOn);',
         'this.#announcements.begin(event.gid, 0 as LogIndex);',
       ],
     ],

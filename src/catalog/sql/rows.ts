@@ -7,8 +7,15 @@
  *   dropped. Replay does the same to the relation itself (apply/sent-rows.ts), so the WAL of the other nodes tells it as changes of that one.
  */
 export const ROWS_SQL = `
-CREATE TABLE IF NOT EXISTS multimaster.replayed_statement (statement text NOT NULL);
-ALTER TABLE multimaster.replayed_statement REPLICA IDENTITY FULL;
+-- Not altered again: a prepared transaction that has written to it can end only after the installation.
+DO $do$
+BEGIN
+  CREATE TABLE IF NOT EXISTS multimaster.replayed_statement (statement text NOT NULL);
+  IF (SELECT relreplident <> 'f' FROM pg_class WHERE oid = to_regclass('multimaster.replayed_statement')) THEN
+    ALTER TABLE multimaster.replayed_statement REPLICA IDENTITY FULL;
+  END IF;
+END
+$do$;
 COMMENT ON TABLE multimaster.replayed_statement IS 'Always empty: what is written here runs on the other nodes.';
 
 CREATE OR REPLACE FUNCTION multimaster.run_on_others(statement text) RETURNS void

@@ -1,6 +1,13 @@
 /** Set by the proxy before a statement that names pg_prepared_xacts: the parked transactions, as JSON. */
 export const PREPARED_SETTING = 'multimaster.prepared';
 
+/** The gids of the transactions that this server's clients have prepared, by the mark of ready_to_park(). */
+export const CLIENTS_GIDS = `
+  SELECT p.gid FROM pg_catalog.pg_prepared_xacts p
+  JOIN pg_catalog.pg_locks x ON x.transactionid = p.transaction AND x.granted
+  JOIN pg_catalog.pg_locks m ON m.virtualtransaction = x.virtualtransaction
+  WHERE m.relation = pg_catalog.to_regclass('multimaster.held') AND m.mode = 'RowShareLock'`;
+
 /** As PostgreSQL defines the view. */
 const SERVERS_ROWS = `
   SELECT p.transaction, p.gid, p.prepared, u.rolname AS owner, d.datname AS database
@@ -51,6 +58,8 @@ BEGIN
   ELSIF listens OR current_setting('multimaster.notifies', true) = 'on' THEN
     RAISE feature_not_supported USING MESSAGE = 'cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY';
   END IF;
+  -- A mark that shows in a copy of this server, where no log is at hand.
+  LOCK TABLE multimaster.held IN ROW SHARE MODE;
   -- Or one that has changed nothing would be taken for one that has changed temporary tables only.
   PERFORM set_config('multimaster.has_temporary', '', true), pg_current_xact_id();
   RETURN wrote;

@@ -41,6 +41,8 @@ const CONTROL: readonly PeerMessage[] = [
     { type: 'unlock', ...lock, locks: undefined } as const,
     { type: 'lock-waits', ...lock, blocks: [2] } as const,
     { type: 'upgrade', version: 2 } as const,
+    { type: 'park', gid, database: 'd', time: 1, name: 'x', owner: 'o', isSerializable: false } as const,
+    { type: 'rollback', gid, finishedBy: one } as const,
     { type: 'free-locks', node: one, epoch: epoch(2) } as const,
     { type: 'serializable-home', node: one, epoch: epoch(2) } as const,
   ].map((command) => ({ t: 'propose', term: 3, command, votes: [], asOf: index }) as const),

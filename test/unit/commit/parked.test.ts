@@ -1,0 +1,68 @@
+import { expect, it } from 'vitest';
+import { LogState } from '../../../src/commit/core/log-state.ts';
+import { PARKED_SINCE } from '../../../src/commit/core/protocol-version.ts';
+import type { LogCommand } from '../../../src/commit/core/types.ts';
+import { decodeCommand, decodeSnapshot, encodeCommand, encodeSnapshot } from '../../../src/commit/log-codec.ts';
+import { logIndex, nodeId, type Epoch, type Gid, type NodeId } from '../../../src/runtime/ids.ts';
+
+const [one, two] = [nodeId(1), nodeId(2)];
+const gid = 'pgmm:c:1:1:1:1' as Gid;
+const PARK = { type: 'park', gid, database: 'd', time: 5, name: 'x', owner: 'o', isSerializable: true } as const;
+const COMMIT = { type: 'commit', database: 'd', time: 6, dependsOn: logIndex(0), notify: false } as const;
+const COMMIT_PREPARED = { ...COMMIT, gid, finishedBy: two };
+const EXCLUDE_ONE = { type: 'exclude', node: one, epoch: 1 as Epoch, reason: '', time: 0 } as const;
+/** Of node 2, when entry 4 has admitted it. */
+const WRITE = { ...COMMIT, gid: 'pgmm:c:2:4:1:1' as Gid };
+
+const admit = (node: NodeId, lost?: Gid[]): LogCommand => ({
+  type: 'admit',
+  node,
+  previous: 0 as Epoch,
+  time: 0,
+  lost,
+});
+
+/** Node 1 has parked a transaction with entry 3, as the only member. */
+function parkedAnd(...later: LogCommand[]): LogState {
+  const state = new LogState();
+  for (const command of [admit(one), { type: 'upgrade', version: PARKED_SINCE } as const, PARK, ...later])
+    state.apply(logIndex(state.index + 1), decodeCommand(encodeCommand(command)));
+  return state;
+}
+
+const verdict = (state: LogState, command: LogCommand, asOf: number = state.index): string | undefined =>
+  state.check(command, state.members, logIndex(asOf), 1)?.type;
+
+it('parks nothing before all nodes can read that', () => {
+  expect(verdict(new LogState(), PARK)).toBe('too-early');
+});
+
+it('knows a late copy of a PARK, also after its ROLLBACK', () => {
+  expect(verdict(parkedAnd(), PARK, 2)).toBe('already-committed');
+  expect(verdict(parkedAnd({ type: 'rollback', gid, finishedBy: one }), PARK, 2)).toBe('already-committed');
+});
+
+it('admits no holder that has yet to read of what it holds', () => {
+  expect(verdict(parkedAnd(), admit(one), 2)).toBe('behind');
+  expect(verdict(parkedAnd(), admit(two), 2)).toBeUndefined();
+});
+
+it('commits nothing while the holders are away, and all but the parked one when they have lost it', () => {
+  const away = parkedAnd(admit(two), EXCLUDE_ONE);
+  expect([verdict(away, WRITE), verdict(away, COMMIT_PREPARED)]).toEqual(['holders-away', 'holders-away']);
+  const lost = parkedAnd(admit(two), admit(one, [gid]));
+  expect([verdict(lost, WRITE), verdict(lost, COMMIT_PREPARED)]).toEqual([undefined, 'holders-away']);
+});
+
+it('remembers in a snapshot who has to bring it in', () => {
+  const state = LogState.restore(decodeSnapshot(encodeSnapshot(parkedAnd(admit(two), COMMIT_PREPARED).snapshot())));
+  expect(verdict(state, { ...WRITE, committed: logIndex(4) })).toBe('origin-lacks');
+  expect(verdict(state, { ...WRITE, committed: logIndex(5) })).toBeUndefined();
+});
+
+it("refuses another node's SERIALIZABLE transactions that overlap it", () => {
+  const inTerm = (term: number): LogCommand => ({ ...WRITE, serializable: logIndex(term), committed: logIndex(6) });
+  expect(verdict(parkedAnd(admit(two), admit(one)), inTerm(4))).toBe('not-home');
+  const ended = parkedAnd(admit(two), admit(one), COMMIT_PREPARED);
+  expect([verdict(ended, inTerm(4)), verdict(ended, inTerm(6))]).toEqual(['not-home', undefined]);
+});
