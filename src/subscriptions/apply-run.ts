@@ -119,7 +119,9 @@ export class ApplyRun {
         const { relations, restartIdentity } = readTruncate(message);
         const wanted = await this.#open(relations);
         if (wanted.length > 0) await this.#rows.truncate(wanted, restartIdentity);
+        break;
       }
+      default:
     }
     return undefined;
   }

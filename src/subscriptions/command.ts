@@ -80,7 +80,10 @@ export class SubscriptionCommand {
     const slot = definition?.slot ?? null;
     const detach = slot === null ? [] : [`${this.#alter} DISABLE`, `${this.#alter} SET (slot_name = NONE)`];
     await this.#rehearse([...detach, sql].join('; '));
-    if (definition === null) return this.#tell('NOTICE', `subscription "${name}" does not exist, skipping`);
+    if (definition === null) {
+      this.#tell('NOTICE', `subscription "${name}" does not exist, skipping`);
+      return;
+    }
     if (slot !== null) await this.#dropSlot(definition, slot);
     await this.#commit([...detach, sql]);
   }

@@ -48,7 +48,7 @@ export class WaivedChecks {
 }
 
 function violatedTable({ sqlstate, fields }: PgError): string | undefined {
-  const { s: schema, t: name }: Partial<Record<string, string>> = fields;
+  const { s: schema, t: name } = fields as Partial<Record<string, string>>;
   return sqlstate === CHECK_VIOLATION && schema !== undefined && name !== undefined
     ? tableName({ schema, name })
     : undefined;
