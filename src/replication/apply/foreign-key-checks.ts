@@ -12,8 +12,18 @@ export interface ForeignKeyCheck {
   /** Of what is at the positions of the foreign key. */
   readonly values: readonly (Buffer | null)[];
   /** False where the row may have had this key before, and no parent then either: its constraint may be NOT VALID. */
-  readonly isNew: boolean;
+  isNew: boolean;
 }
+
+/** To be run before an update that does not say whether it changes a key. It finds no row where the key is new and has no parent. */
+export interface Probe {
+  readonly statement: Statement;
+  /** What is checked at the end, in a careful replay. */
+  readonly check: ForeignKeyCheck | undefined;
+}
+
+/** How such updates are checked: by a probe each, at the end by their distinct keys, or both. */
+export type Checking = 'probe' | 'late' | 'both';
 
 /** Distinct keys that are remembered before they are checked on the way. */
 const MANY = 10_000;
@@ -119,30 +129,31 @@ export class ForeignKeyChecks {
     return this.#checks.values();
   }
 
-  /**
-   * Remembers what a row change has to have checked. Gives statements to be run before it, for updates that don't say
-   * whether they change the key, unless `late`: then every key that was written is checked at the end, changed or not.
-   */
-  add(table: TableStatements, change: RowChange, late: boolean): Statement[] {
-    const before: Statement[] = [];
+  /** Remembers what a row change has to have checked. */
+  add(table: TableStatements, change: RowChange, checking: Checking): Probe[] {
+    const before: Probe[] = [];
     if (change.row === undefined) return before;
     for (const placed of table.foreignKeys) {
       const answer = changed(table, placed, change);
       if (answer === 'no') continue;
       const values = keyOf(placed, change);
       if (values === undefined) continue;
-      if (answer === 'unknown' && !late) before.push(table.keyOrParent(placed, change, values));
-      else this.#remember({ table, placed, values, isNew: answer === 'yes' });
+      const isNew = answer === 'yes';
+      const check = isNew || checking !== 'probe' ? this.#remember({ table, placed, values, isNew }) : undefined;
+      if (!isNew && checking !== 'late') before.push({ statement: table.keyOrParent(placed, change, values), check });
     }
     return before;
   }
 
-  #remember(check: ForeignKeyCheck): void {
+  #remember(check: ForeignKeyCheck): ForeignKeyCheck {
     const { table, placed, values } = check;
     // Lengths keep keys apart whose values hold the separator.
     const parts = values.map((value) => (value === null ? 'null' : `${value.length}:${value.toString('latin1')}`));
     const key = `${table.name} ${placed.foreignKey.name} ${parts.join(',')}`;
-    if (check.isNew || !this.#checks.has(key)) this.#checks.set(key, check);
+    const known = this.#checks.get(key) ?? check;
+    known.isNew ||= check.isNew;
+    this.#checks.set(key, known);
+    return known;
   }
 }
 

@@ -12,6 +12,7 @@ import {
   ForeignKeyChecks,
   foreignKeyViolation,
   functionsMaySkipChecks,
+  type Checking,
   type ForeignKeyCheck,
 } from './foreign-key-checks.ts';
 import { decodeLocks, LOCKS_RECORD, type Locks, type RowLocks } from '../row-locks/lock-record.ts';
@@ -113,6 +114,7 @@ export class TransactionReplay {
   readonly #careful: boolean;
   readonly #large: boolean;
   readonly #isDecided: boolean;
+  readonly #checking: Checking;
   readonly #tables = new Map<number, TableStatements>();
   readonly #relations = new Map<number, { readonly relation: Relation; readonly key: string }>();
   readonly #checks = new ForeignKeyChecks();
@@ -138,6 +140,8 @@ export class TransactionReplay {
     this.#careful = careful;
     this.#large = large;
     this.#isDecided = isDecided;
+    // The few updates of a small transaction are looked at one by one; of a large one the distinct keys are fewer.
+    this.#checking = large ? 'late' : careful ? 'both' : 'probe';
     if (together !== undefined) {
       this.#bulk = new BulkChanges(
         {
@@ -272,11 +276,14 @@ export class TransactionReplay {
     if (table === undefined) return this.#load(change.relation).then(() => this.#onRow(change));
     this.rows += 1;
     if (table.info.isView) this.#openView(table.name);
-    // The few updates of a small transaction are looked at one by one; of a large one the distinct keys are fewer.
-    const late = this.#large || this.#careful;
-    const before = table.foreignKeys.length > 0 ? this.#checks.add(table, change, late) : [];
+    const before = table.foreignKeys.length > 0 ? this.#checks.add(table, change, this.#checking) : [];
     this.#flushInserts();
-    for (const statement of before) this.#context.pipeline.prepared(statement, this.#onParent);
+    for (const { statement, check } of before) {
+      this.#context.pipeline.prepared(statement, (rows) => {
+        if (check === undefined) this.#onParent(rows);
+        else check.isNew ||= rows === 0;
+      });
+    }
     this.#send(table, change);
     return this.#afterRow();
   }
@@ -325,7 +332,7 @@ export class TransactionReplay {
     if (table.info.isView) this.#openView(table.name);
     if (table.foreignKeys.length > 0) {
       const change = readRowChange(record);
-      if (this.#checks.add(table, change, this.#large || this.#careful).length > 0) return this.#onRow(change);
+      if (this.#checks.add(table, change, this.#checking).length > 0) return this.#onRow(change);
     }
     if (!bulk.add(table, record)) return this.#onRow(readRowChange(record));
     this.rows += 1;
