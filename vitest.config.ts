@@ -24,11 +24,11 @@ const PATIENT = ['logical-copy', 'retention', 'tablespace'].map((name) => `test/
 const BY_TURNS = [
   [
     ...['faults/amnesia', 'faults/referee-redis', 'faults/clocks', 'faults/retention', 'faults/logical-copy'],
-    ...['faults/referee', 'faults/groups', 'faults/join', 'faults/day', 'faults/large-row'],
+    ...['faults/referee', 'faults/groups', 'faults/join', 'faults/day', 'faults/large-row', 'postgres/row-locks'],
   ],
   [
     ...['faults/full-stop', 'faults/witness', 'faults/slot-lost', 'faults/commit-order', 'consistency/workloads'],
-    ...['postgres/replay-large', 'faults/peer-tls', 'faults/two-phase'],
+    ...['postgres/replay-large', 'faults/peer-tls', 'faults/two-phase', 'postgres/databases', 'faults/nemesis'],
   ],
   [
     ...['faults/vanish', 'faults/return', 'consistency/faults', 'consistency/scenarios/scenarios', 'faults/backup'],
@@ -36,7 +36,7 @@ const BY_TURNS = [
   ],
   [
     ...['faults/manual', 'faults/tablespace', 'postgres/dev-lifecycle', 'postgres/reclone-sequences'],
-    ...['faults/join-interrupted', 'faults/restore-third-vote'],
+    ...['faults/join-interrupted', 'faults/restore-third-vote', 'faults/planned-stop'],
   ],
 ].map((names) => names.map((name) => `test/${name}.test.ts`));
 const commit = spawnSync('git', ['rev-parse', '--short=7', 'HEAD'], { encoding: 'utf8' }).stdout;

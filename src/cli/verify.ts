@@ -103,7 +103,8 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
       notes.push(...order.notes.map((note) => `${name}: ${note}`));
       compared.push({ name, tables: data.tables, rows: data.rows, objects: schema.objects, commits: order.commits });
       // Prepared transactions, slots and origins are the server's, whichever database they are seen from.
-      if (index === databases.length - 1) differences.push(...(await checkState(snapshots, options.maxSlotLag)));
+      if (index === databases.length - 1)
+        differences.push(...(await checkState(snapshots, options.maxSlotLag, databases[0])));
     } finally {
       await closeSnapshots(snapshots);
     }

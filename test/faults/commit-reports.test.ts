@@ -26,9 +26,11 @@ describe('what a node reports of its commits', () => {
     await cluster.ready();
     client = new pg.Client(cluster.node(1).uri);
     await client.connect();
-    // The check passes everywhere but on node 3, whose PostgreSQL is told from the others by its port.
-    await client.query(`CREATE TABLE t (v text
-      CHECK (v <> 'private row' OR current_setting('po' || 'rt') <> '${cluster.node(3).postgresPort}'))`);
+    await client.query('SET LOCAL synchronous_commit = remote_apply; CREATE TABLE t (v text)');
+    const direct = new pg.Client({ connectionString: cluster.node(3).postgresUri });
+    await direct.connect();
+    await direct.query(`SET session_replication_role = replica; ALTER TABLE t ADD CHECK (v <> 'private row')`);
+    await direct.end();
   });
   afterAll(async () => {
     await client.end();
@@ -71,7 +73,7 @@ describe('what a node reports of its commits', () => {
 
   it('names the node that refused a commit, and quotes no row', async () => {
     const gid = await write('private row');
-    await expect(client.query('COMMIT')).rejects.toMatchObject({ code: '23514' });
+    await expect(client.query('COMMIT')).rejects.toMatchObject({ code: '23514', constraint: 't_v_check' });
     const line = await logged('commit aborted', gid);
     expect(line).toMatchObject({ phase: 'vote', nodes: [3], sqlstate: '23514' });
     expect(await traced(gid)).toMatchObject({ traceId: line.traceId, status: { code: 2, message: '23514 in vote' } });

@@ -3,8 +3,15 @@ import { agree, describeCommitted } from './snapshot.ts';
 import type { Snapshot } from './snapshot.ts';
 import { byNode } from './tables.ts';
 
+/** Bytes more that the slots of all databases but the first may lag, as their readers rest (replication/live-reader.ts). */
+const RESTING_LAG = 1024 ** 3;
+
 /** What a cluster at rest has none of: prepared transactions, slots that lag, nodes that have committed less than others. */
-export async function checkState(snapshots: readonly Snapshot[], maxSlotLag: number): Promise<Difference[]> {
+export async function checkState(
+  snapshots: readonly Snapshot[],
+  maxSlotLag: number,
+  first: string,
+): Promise<Difference[]> {
   const differences: Difference[] = [];
   if (!agree(snapshots)) {
     const nodes = byNode(snapshots, ({ committed }) => describeCommitted(committed));
@@ -20,8 +27,9 @@ export async function checkState(snapshots: readonly Snapshot[], maxSlotLag: num
     }
     const slots = await client.query<{ slot: string; lag: string; active: boolean }>(
       `SELECT slot_name AS slot, active, pg_current_wal_lsn() - confirmed_flush_lsn AS lag FROM pg_replication_slots
-       WHERE slot_name LIKE 'pgmm%' AND slot_name NOT LIKE 'pgmm_history%' AND slot_type = 'logical' AND pg_current_wal_lsn() - confirmed_flush_lsn > $1`,
-      [maxSlotLag],
+       WHERE slot_name LIKE 'pgmm%' AND slot_name NOT LIKE 'pgmm_history%' AND slot_type = 'logical'
+         AND pg_current_wal_lsn() - confirmed_flush_lsn > $1::int8 + CASE database WHEN $3 THEN 0 ELSE $2::int8 END`,
+      [maxSlotLag, RESTING_LAG, first],
     );
     for (const { slot, lag, active } of slots.rows) {
       const value = `${lag} bytes behind, ${active ? 'in use' : 'not in use'}`;
