@@ -476,6 +476,8 @@ describe.each([
           await client.query('BEGIN');
           await client.query(`SELECT takes(${key})`);
         }
+        // A node that has not read of the other's lock yet lets its session take it, which then loses instead of waiting.
+        expect([await tries(await connect(1), '204'), await tries(await connect(2), '203')]).toEqual([false, false]);
         const one = begin(a.query('SELECT takes(204)'));
         await waitFor('a waits', () => waits(1, 204));
         const other = begin(b.query('SELECT takes(203)'));

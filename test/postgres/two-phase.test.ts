@@ -38,6 +38,10 @@ const SCRIPTS: Record<string, string[]> = {
     ...['CREATE TEMP TABLE s (n int) ON COMMIT DELETE ROWS', 'BEGIN', 'TABLE s', PREPARE],
     ...['BEGIN', 'DROP TABLE s', PREPARE, 'BEGIN', PREPARE, COMMIT],
   ],
+  'temporary functions': [
+    ...['CREATE FUNCTION pg_temp.f() RETURNS int RETURN 1', 'BEGIN', 'DROP FUNCTION pg_temp.f()', PREPARE],
+    ...['BEGIN', 'CREATE FUNCTION pg_temp.g() RETURNS int RETURN 1', PREPARE, LIST],
+  ],
   "the session's advisory lock": ['SELECT pg_advisory_lock(1)', 'BEGIN', PREPARE, COMMIT],
 };
 

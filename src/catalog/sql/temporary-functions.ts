@@ -6,6 +6,8 @@ export const TEMPORARY_FUNCTIONS_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_function(before text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
 BEGIN
+  -- For two-phase.ts: no lock shows it.
+  PERFORM pg_catalog.set_config('multimaster.temporary_function', 'on', true);
   EXECUTE pg_catalog.concat(before, ' ', coalesce(
     (SELECT pg_catalog.quote_ident(n.nspname) FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()), 'pg_temp'
   ), definition);
@@ -34,6 +36,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   support text := 'multimaster.support_' || pg_backend_pid();
 BEGIN
+  PERFORM pg_catalog.set_config('multimaster.temporary_function', 'on', true);
   PERFORM multimaster.execute_quietly('CREATE TYPE ' || support);
   INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
   SELECT 'pg_proc'::regclass, p.oid, 0, 'pg_type'::regclass, t.oid, 0, 'a' FROM pg_proc p, pg_type t

@@ -40,7 +40,7 @@ DECLARE
   wrote boolean := pg_current_xact_id_if_assigned() IS NOT NULL;
   most integer := current_setting('max_prepared_transactions');
 BEGIN
-  IF pg_my_temp_schema() <> 0 AND EXISTS (
+  IF current_setting('multimaster.temporary_function', true) = 'on' OR pg_my_temp_schema() <> 0 AND EXISTS (
     SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
     WHERE l.pid = pg_backend_pid() AND (
       c.relnamespace = pg_my_temp_schema() OR l.classid = 'pg_namespace'::regclass AND l.objid = pg_my_temp_schema()
