@@ -242,6 +242,8 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     await waitFor('a copy is in place', () => cluster.log(3, 'proxy').includes('goes on with a copy'), PATIENCE);
     await back(3);
     await back(donor);
+    // Nothing is committed before a second node is back, and both may come at the same moment.
+    await waitFor('writes go on', () => written > 10 || writing.signal.aborted, PATIENCE);
     writing.abort();
     await load;
     expect(written).toBeGreaterThan(10);

@@ -118,7 +118,7 @@ describe('foreign key checks', () => {
   const child = table([{ ...column('id'), key: true }, column('a'), column('v')], [PARENT]);
   const look = (late: boolean, ...messages: Buffer[]) => {
     const checks = new ForeignKeyChecks();
-    const before = messages.flatMap((message) => checks.add(child, readRowChange(message), late));
+    const before = messages.flatMap((message) => checks.add(child, readRowChange(message), late ? 'late' : 'probe'));
     return { before: before.length, keys: [...checks].map(({ values }) => values.map(String).join()) };
   };
 
@@ -158,14 +158,14 @@ describe('foreign key checks', () => {
       ['1,1:2', ''],
       ['1', '1:2,'],
     ] as const) {
-      checks.add(t, readRowChange(m.insert(1, ['1', a, v])), false);
+      checks.add(t, readRowChange(m.insert(1, ['1', a, v])), 'probe');
     }
     expect(checks.size).toBe(4);
   });
 
   it('say it as PostgreSQL does', () => {
     const checks = new ForeignKeyChecks();
-    checks.add(child, readRowChange(m.insert(1, ['1', '5', null])), false);
+    checks.add(child, readRowChange(m.insert(1, ['1', '5', null])), 'probe');
     const [check] = [...checks];
     expect(foreignKeyViolation(check)).toMatchObject({
       sqlstate: '23503',
