@@ -109,6 +109,12 @@ describe('a cluster that subscribes to an ordinary server', () => {
     await expect.poll(arrived, PATIENCE).toEqual(['(2,b,,t)', '(4,d,,t)']);
   });
 
+  it('copies a table that was published later, after REFRESH PUBLICATION', async () => {
+    await publisher.query('CREATE TABLE later AS SELECT 1 AS n; ALTER PUBLICATION filtered ADD TABLE later');
+    await c.each('CREATE TABLE later (n int)', 'ALTER SUBSCRIPTION s REFRESH PUBLICATION');
+    await expectArrived('later', `"Tick's"`);
+  });
+
   it('names the one transaction that fails, which can be skipped', async () => {
     await c.on(
       2,
