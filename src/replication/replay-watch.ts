@@ -28,6 +28,8 @@ const MAX_PATIENCE = 200;
 const LONG = 1000;
 /** The same as MAX_PATIENCE of one that was found waiting for nobody. */
 const PATIENCE_AT_WORK = 50;
+/** Looks in a row that find nobody in the way, after which a replay is left alone twice as long. */
+const IN_VAIN = 8;
 
 interface Patience {
   readonly holder: string;
@@ -42,6 +44,7 @@ export class ReplayWatch {
   /** Replays that were looked at, and when to look at them again. */
   readonly #patience = new Map<Gid, Patience>();
   #lookedAtWork = 0;
+  #inVain = 0;
   #stopped = false;
 
   constructor(options: ReplayWatchOptions) {
@@ -51,7 +54,14 @@ export class ReplayWatch {
   /** A replay has begun: an idle node has nothing to look at. */
   begin(): void {
     if (this.#stopped) return;
-    this.#looking ??= setTimeout(() => void this.#look(), this.#options.conflictCheckAfter);
+    this.#looking ??= setTimeout(() => void this.#look(), this.#firstLook);
+  }
+
+  /** Milliseconds of a replay before it is looked at. Where replays are slow and never blocked, looks only slow them more. */
+  get #firstLook(): number {
+    const { conflictCheckAfter } = this.#options;
+    const longest = Math.max(conflictCheckAfter, PATIENCE_AT_WORK);
+    return Math.min(conflictCheckAfter * 2 ** Math.floor(this.#inVain / IN_VAIN), longest);
   }
 
   /** A replay is over. */
@@ -65,18 +75,21 @@ export class ReplayWatch {
   }
 
   async #look(): Promise<void> {
-    const { databases, conflictCheckAfter, log } = this.#options;
+    const { databases, log } = this.#options;
+    const age = this.#firstLook;
     let isBusy = false;
     try {
       for (const database of databases()) {
         const isDue = (gid: Gid) => (this.#patience.get(gid)?.until ?? 0) <= performance.now();
-        const due = [...database.pool.runningSince(performance.now() - conflictCheckAfter).values()].filter(isDue);
+        const due = [...database.pool.runningSince(performance.now() - age).values()].filter(isDue);
         if (due.length === 0) continue;
-        const blocked = database.blocked(conflictCheckAfter, isDue);
+        const blocked = database.blocked(age, isDue);
+        this.#inVain += 1;
         const before = new Map(due.map((gid) => [gid, this.#patience.get(gid)]));
         for (const gid of due) this.#wait(gid, '', before.get(gid), PATIENCE_AT_WORK);
         for (const { gid, blocked: found } of await blocked) {
           const { holder } = found;
+          this.#inVain = 0;
           this.#report(gid, found, database);
           this.#wait(gid, holder.type === 'prepared' ? holder.gid : String(holder.pid), before.get(gid), MAX_PATIENCE);
         }
