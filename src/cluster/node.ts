@@ -82,6 +82,8 @@ export class ClusterNode {
   #stepping = false;
   #postgresUp = false;
   #ticker: NodeJS.Timeout | undefined;
+  /** For the effect `wake`. */
+  #alarm: NodeJS.Timeout | undefined;
 
   constructor(options: ClusterNodeOptions) {
     this.#options = options;
@@ -99,6 +101,7 @@ export class ClusterNode {
   }
 
   stop(): void {
+    clearTimeout(this.#alarm);
     clearTimeout(this.#ticker);
     this.#ticker = undefined;
   }
@@ -149,7 +152,7 @@ export class ClusterNode {
       let next: NodeEvent | undefined;
       while ((next = this.#events.shift()) !== undefined) {
         let isRefused = false;
-        for (const effect of this.core.step(next)) {
+        for (const effect of this.core.step(next, performance.now())) {
           if (effect.type !== 'append') this.#perform(effect);
           else if (!isRefused) isRefused = !this.#append(effect);
         }
@@ -186,6 +189,10 @@ export class ClusterNode {
       case 'locks-lost':
       case 'confirm-locks':
         return commits?.perform(effect);
+      case 'wake':
+        clearTimeout(this.#alarm);
+        if (effect.after !== undefined) this.#alarm = setTimeout(() => this.step({ type: 'wake' }), effect.after);
+        return;
       case 'members-changed': {
         const members = [...this.core.logState.members].map(([node, epoch]) => ({ node, epoch }));
         log.info({ index: this.core.logState.index, members, state: this.core.state }, 'membership changed');

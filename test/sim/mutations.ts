@@ -13,6 +13,7 @@ export interface Mutation {
 const COORDINATOR = 'src/commit/core/coordinator.ts';
 const OWN = 'src/commit/core/own-transaction.ts';
 const ANNOUNCEMENTS = 'src/cluster/core/announcements.ts';
+const RETURNING = 'src/cluster/core/returning-clients.ts';
 const PARTICIPANT = 'src/commit/core/participant.ts';
 const QUEUE = 'src/commit/core/commit-queue.ts';
 const LANES = 'src/commit/core/commit-lanes.ts';
@@ -574,6 +575,10 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'knows what is to be committed by the name of the group alone',
     edits: [[QUEUE, 'members === undefined ? [gid] : [gid, ...members];', '(members === undefined ? [gid] : [gid]);']],
+  },
+  {
+    name: 'a group waits for clients that do not come back',
+    edits: [[RETURNING, 'if (!haveCome && now < awaited.until) {', 'if (!haveCome) {']],
   },
   {
     name: 'sends groups before all nodes know them',

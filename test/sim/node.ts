@@ -52,6 +52,8 @@ export class SimNode implements Endpoint {
   #sequence = 0;
   readonly #events: NodeEvent[] = [];
   #stepping = false;
+  /** Only the last one rings. */
+  #alarms = 0;
   /** How fast this node's clocks run, and how wrong its wall clock is. */
   drift = 1;
   skew = 0;
@@ -297,7 +299,7 @@ export class SimNode implements Endpoint {
     while ((next = this.#events.shift()) !== undefined) {
       if (next.type !== 'tick') this.world.noteEvent(this, next);
       let refused = false;
-      for (const effect of this.core.step(next)) {
+      for (const effect of this.core.step(next, this.now)) {
         if (effect.type !== 'append') this.#perform(effect);
         else if (!refused) refused = !this.#append(effect);
       }
@@ -358,10 +360,22 @@ export class SimNode implements Endpoint {
       case 'locks-lost':
       case 'confirm-locks':
         return this.locks.perform(effect);
+      case 'wake':
+        return this.#wakeAfter(effect.after);
       case 'members-changed':
       case 'fenced':
         return;
     }
+  }
+
+  /** As with a timer of the process: in whole milliseconds, and perhaps a little early. */
+  #wakeAfter(after: number | undefined): void {
+    const alarm = ++this.#alarms;
+    if (after === undefined) return;
+    this.world.count('waits for returning clients');
+    this.world.loop.in(this.process, Math.max(Math.floor(after / this.drift), 1), () => {
+      if (alarm === this.#alarms) this.feed({ type: 'wake' });
+    });
   }
 
   /** Acted upon when it is durable; a crash may come before, or between the two. */

@@ -1,4 +1,5 @@
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import { ReturningClients } from './returning-clients.ts';
 
 export interface Announcement {
   readonly database: string;
@@ -34,8 +35,8 @@ interface Own {
 
 /**
  * This node's own transactions on their way to the members, from `begin` until the coordinator releases them. What comes out of the WAL while nothing of this node
- * waits for its decision, and little for its commit, goes at once; what comes meanwhile waits, and then goes as one group. So groups are as large as the load makes them,
- * and nobody waits for a timer.
+ * waits for its decision, and little for its commit, goes at once; what comes meanwhile waits, and then goes as one group, with the clients of the group before if
+ * they come back (returning-clients.ts). So groups are as large as the load makes them, and a single client never waits.
  */
 export class Announcements {
   readonly #limits: GroupLimits;
@@ -49,9 +50,17 @@ export class Announcements {
   readonly #undone = new Set<LogIndex>();
   /** When something was sent last. */
   #lastSent = -Infinity;
+  readonly #returning: ReturningClients;
+  #waitsUntil: number | undefined;
 
   constructor(limits: GroupLimits) {
     this.#limits = limits;
+    this.#returning = new ReturningClients(limits.patience);
+  }
+
+  /** When to ask for `next` again if nothing happens before; undefined where its last answer waits for no such time. */
+  get waitsUntil(): number | undefined {
+    return this.#waitsUntil;
   }
 
   begin(gid: Gid, dependsOn: LogIndex): void {
@@ -74,12 +83,14 @@ export class Announcements {
    * undefined: none may. `now` in monotonic milliseconds.
    */
   next(canJoin: ((gid: Gid) => boolean) | undefined, now: number): readonly Gid[] | undefined {
+    this.#waitsUntil = undefined;
     if (this.#ready.length === 0) return undefined;
     if (canJoin === undefined) return [this.#ready.shift()!];
     const alone = this.#ready.findIndex((gid) => this.#own.get(gid)?.alone === true || !canJoin(gid));
     if (alone !== -1) return this.#ready.splice(alone, 1);
     if (this.#isHeldBack(now)) return undefined;
-    return this.#takeGroup();
+    this.#waitsUntil = this.#returning.waitUntil(this.#ready.length, now);
+    return this.#waitsUntil === undefined ? this.#takeGroup() : undefined;
   }
 
   /** Where commits take longer than decisions, as on a slow disk, many small groups would only stand in line. */
@@ -138,14 +149,21 @@ export class Announcements {
     this.#sent.set(gid, own.changes);
   }
 
-  /** The log commits something of this node's with this entry. */
-  decided(index: LogIndex): void {
+  /** The log commits a transaction or a group of this node's with this entry. To be called before it is released. */
+  decided(gid: Gid, index: LogIndex, now: number): void {
     this.#undone.add(index);
+    const sentAt = this.#underWay.get(gid);
+    if (sentAt === undefined) return;
+    let count = this.#sent.get(gid)?.members?.length ?? 1;
+    for (const { sent } of this.#own.values()) if (!sent) count += 1;
+    this.#returning.decided(Math.min(count, this.#limits.members), sentAt, now);
   }
 
   /** All entries up to this one are committed here. */
-  committed(index: LogIndex): void {
+  committed(index: LogIndex, now: number): void {
+    if (this.#undone.size === 0) return;
     for (const one of this.#undone) if (one <= index) this.#undone.delete(one);
+    if (this.#undone.size === 0) this.#returning.committed(now);
   }
 
   get(gid: Gid): Announcement | undefined {

@@ -65,7 +65,12 @@ export class NodeCore {
   readonly #finisher: Finisher;
   #lastAsk = -Infinity;
   #leaderLostAt = -Infinity;
+  /** Of the last tick. */
   #now = 0;
+  /** Of the event in progress. */
+  #instant = 0;
+  /** For when a `wake` was asked last. */
+  #wakeAt: number | undefined;
   #wall = 0;
   #effects: NodeEffect[] = [];
 
@@ -246,8 +251,10 @@ export class NodeCore {
     );
   }
 
-  step(event: NodeEvent): readonly NodeEffect[] {
+  /** `now`: the clock of the ticks, read for this event, as groups are formed in less than a tick. */
+  step(event: NodeEvent, now = event.type === 'tick' ? event.now : this.#now): readonly NodeEffect[] {
     this.#effects = [];
+    this.#instant = now;
     this.#dispatch(event);
     this.#announceReady();
     this.#drainQueue();
@@ -324,6 +331,10 @@ export class NodeCore {
         return this.#locks.onLate(event.session);
       case 'locks-confirmed':
         return this.#locks.onConfirmed(event.sentAt, event.index, this.#logState.index);
+      case 'wake':
+        // A timer may be early.
+        this.#wakeAt = undefined;
+        return;
       case 'tick':
         return this.#onTick(event.now, event.wall);
     }
@@ -383,7 +394,7 @@ export class NodeCore {
   #decide(entry: DecidedCommit, member: boolean): void {
     const { gid, members, index, database, dependsOn } = entry;
     if (this.#coordinator.has(gid)) {
-      this.#announcements.decided(index);
+      this.#announcements.decided(gid, index, this.#instant);
       this.#coordinate({ type: 'decided', gid, index });
     } else {
       this.#participate({ type: 'decided', gid, members, index, database, dependsOn, member });
@@ -569,7 +580,7 @@ export class NodeCore {
 
   /** What is ready goes to the members, as far as it need not wait for more; see Announcements. */
   #announceReady(): void {
-    const now = this.#now;
+    const now = this.#instant;
     const canJoin = this.#logState.version >= GROUPS_SINCE ? (gid: Gid) => this.#coordinator.canJoin(gid) : undefined;
     let unit: readonly Gid[] | undefined;
     while ((unit = this.#announcements.next(canJoin, now)) !== undefined) {
@@ -580,9 +591,12 @@ export class NodeCore {
       }
       const gid = groupGid(unit, ++this.#groups);
       this.#announcements.sendGroup(gid, unit, now);
-      this.#coordinate({ type: 'group', gid, members: unit, now });
+      this.#coordinate({ type: 'group', gid, members: unit, now: this.#now });
       this.#announceToAll(gid);
     }
+    const at = this.#announcements.waitsUntil;
+    if (at !== this.#wakeAt) this.#effects.push({ type: 'wake', after: at === undefined ? undefined : at - now });
+    this.#wakeAt = at;
   }
 
   #announceToAll(gid: Gid): void {
@@ -652,7 +666,7 @@ export class NodeCore {
   #onProgress(): void {
     if (this.#state === 'recovering') return;
     const index = this.#queue.committed;
-    this.#announcements.committed(index);
+    this.#announcements.committed(index, this.#instant);
     this.#participate({ type: 'committed', index });
     this.#coordinate({ type: 'committed', node: this.#settings.self, index });
     this.#locks.onCommitted();

@@ -104,6 +104,8 @@ export type NodeEvent =
   | { readonly type: 'lock-late'; readonly session: number }
   /** The answer to `confirm-locks`. */
   | { readonly type: 'locks-confirmed'; readonly sentAt: number; readonly index: LogIndex }
+  /** The time that the effect `wake` has named is over. */
+  | { readonly type: 'wake' }
   /** Monotonic and wall-clock milliseconds. The latter is only written down. */
   | { readonly type: 'tick'; readonly now: number; readonly wall: number };
 
@@ -131,6 +133,8 @@ export type NodeEffect =
   | { readonly type: 'gap'; readonly from: LogIndex; readonly to: LogIndex }
   | LockEffect
   | Finished
+  /** Answer with `wake` after so many milliseconds, in the place of what was asked before; undefined: not at all. */
+  | { readonly type: 'wake'; readonly after: number | undefined }
   | { readonly type: 'members-changed' }
   /** This voter's memory counts from now on: Raft may be told so when that is durable. */
   | { readonly type: 'counts'; readonly founders: Founders | null }

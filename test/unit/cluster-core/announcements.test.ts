@@ -39,8 +39,8 @@ test('a decision that takes long holds up nobody', () => {
 
 test('groups wait while two entries of this node stand in line for their commit, but not for ever', () => {
   own.release(a);
-  own.decided(logIndex(7));
-  own.decided(logIndex(9));
+  own.decided(c, logIndex(7), 0);
+  own.decided(d, logIndex(9), 0);
   decode(b);
   expect(own.next(anyone, 49)).toBeUndefined();
   expect(own.next(anyone, 50)).toEqual([b]);
@@ -48,8 +48,42 @@ test('groups wait while two entries of this node stand in line for their commit,
   own.release(b);
   decode(c);
   expect(own.next(anyone, 60)).toBeUndefined();
-  own.committed(logIndex(8));
+  own.committed(logIndex(8), 60);
   expect(own.next(anyone, 60)).toEqual([c]);
+});
+
+/** One that was sent at 0 is decided at 6, while `b` is ready, and committed at 10. */
+function commitFirst(): void {
+  decode(b);
+  own.decided(a, logIndex(7), 6);
+  own.release(a);
+  expect(own.next(anyone, 6)).toBeUndefined();
+  own.committed(logIndex(7), 10);
+  expect([own.next(anyone, 10), own.waitsUntil]).toEqual([undefined, 30]);
+}
+
+test('a group waits for the client of the one before, and goes when that is back', () => {
+  commitFirst();
+  decode(c);
+  expect([own.next(anyone, 12), own.waitsUntil]).toEqual([[b, c], undefined]);
+});
+
+test('after a wait in vain the next group goes at the decision before it', () => {
+  commitFirst();
+  expect(own.next(anyone, 30)).toEqual([b]);
+  own.send(b, 30);
+  decode(c);
+  own.decided(b, logIndex(8), 36);
+  own.release(b);
+  expect(own.next(anyone, 36)).toEqual([c]);
+});
+
+test('a single client never waits', () => {
+  own.decided(a, logIndex(7), 6);
+  own.release(a);
+  own.committed(logIndex(7), 10);
+  decode(b);
+  expect(own.next(anyone, 11)).toEqual([b]);
 });
 
 test('what must not go with others goes at once, and what is of another database by itself', () => {

@@ -1,0 +1,56 @@
+/** The clients of a group are awaited for so many times as long as their group took, from its announcement to its commit. */
+const WAIT = 2;
+/** Groups that go without waiting after waits in vain, at the most. */
+const LONGEST_REST = 256;
+
+/**
+ * Clients that write without a pause come back as soon as they are answered. If the next group went without them, they
+ * would take turns with it for good: each half would wait for the other's decision, and every node would do twice as
+ * many. So the next group waits for them.
+ *
+ * Nobody can know whether they come, or whether they then wait for a row of those that wait for them. So each wait in
+ * vain doubles the number of groups that go without one, and each that pays takes one off.
+ */
+export class ReturningClients {
+  /** Milliseconds. */
+  readonly #longest: number;
+  #awaited: { readonly count: number; readonly sentAt: number; isCommitted: boolean; until: number } | undefined;
+  #hasWaited = false;
+  #rest = 0;
+  #resting = 0;
+
+  constructor(longest: number) {
+    this.#longest = longest;
+  }
+
+  /** What was sent at `sentAt` is decided. `count`: its transactions, and those that have been prepared since. */
+  decided(count: number, sentAt: number, now: number): void {
+    this.#hasWaited = false;
+    this.#awaited = this.#resting > 0 ? undefined : { count, sentAt, isCommitted: false, until: now + this.#longest };
+    if (this.#resting > 0) this.#resting -= 1;
+  }
+
+  /** Its clients are answered. */
+  committed(now: number): void {
+    const awaited = this.#awaited;
+    if (awaited === undefined || awaited.isCommitted) return;
+    awaited.isCommitted = true;
+    awaited.until = now + Math.min(WAIT * (now - awaited.sentAt), this.#longest);
+  }
+
+  /** Until when so many transactions that are ready wait for more; undefined: they go now. */
+  waitUntil(ready: number, now: number): number | undefined {
+    const awaited = this.#awaited;
+    if (awaited === undefined) return undefined;
+    const haveCome = ready >= awaited.count;
+    if (!haveCome && now < awaited.until) {
+      this.#hasWaited = true;
+      return awaited.until;
+    }
+    this.#awaited = undefined;
+    if (!this.#hasWaited) return undefined;
+    if (haveCome) this.#rest = Math.max(this.#rest - 1, 0);
+    else this.#resting = this.#rest = Math.min(2 * this.#rest + 1, LONGEST_REST);
+    return undefined;
+  }
+}

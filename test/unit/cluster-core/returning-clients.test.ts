@@ -1,0 +1,32 @@
+import { expect, test } from 'vitest';
+import { ReturningClients } from '../../../src/cluster/core/returning-clients.ts';
+
+/** One group of two, of which one is ready early. Answers whether that one had to wait. */
+function round(clients: ReturningClients, comesBack: boolean): boolean {
+  clients.decided(2, 0, 5);
+  clients.committed(10);
+  const until = clients.waitUntil(1, 10);
+  if (until !== undefined) expect(comesBack ? clients.waitUntil(2, 11) : clients.waitUntil(1, until)).toBeUndefined();
+  return until !== undefined;
+}
+
+const rounds = (clients: ReturningClients, count: number, comesBack: boolean): number[] =>
+  Array.from({ length: count }, (_, i) => i).filter(() => round(clients, comesBack));
+
+test('clients that never come back are awaited ever more seldom, down to one group in 257', () => {
+  expect(rounds(new ReturningClients(100), 1100, false)).toEqual([0, 2, 6, 14, 30, 62, 126, 254, 510, 767, 1024]);
+});
+
+test('clients that come back are awaited by every group, from the end of a rest on', () => {
+  const clients = new ReturningClients(100);
+  rounds(clients, 3, false);
+  expect(rounds(clients, 6, true)).toEqual([3, 4, 5]);
+});
+
+test('nobody is awaited for longer than the limit, whether the commit is slow or does not come', () => {
+  const clients = new ReturningClients(100);
+  clients.decided(2, 0, 400);
+  expect(clients.waitUntil(1, 400)).toBe(500);
+  clients.committed(450);
+  expect(clients.waitUntil(1, 450)).toBe(550);
+});
