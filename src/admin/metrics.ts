@@ -99,6 +99,8 @@ export class Metrics {
   readonly #eventLoopLag: Histogram;
   readonly #sqlstates = new Map<string, CounterChild>();
   readonly #kinds = new Map<string, CounterChild>();
+  /** By kind. Every read is counted, and a counter with labels hashes them each time. */
+  readonly #uncollected = new Map<string, number>();
   readonly #nodes = new Map<number, { committed: GaugeChild; lag: GaugeChild; lagBytes: GaugeChild }>();
 
   constructor() {
@@ -172,9 +174,17 @@ export class Metrics {
     this.#lagBytes = gauge('lag_bytes', "This node's WAL since what a node has committed, to a few seconds.", ['node']);
     this.#retainedWal = gauge('slot_retained_wal_bytes', 'WAL that PostgreSQL keeps for a replication slot.', ['slot']);
     this.#aborts = counter('aborts_total', 'Transactions that did not commit, by SQLSTATE.', ['sqlstate']);
-    this.#intercepted = counter('intercepted_statements_total', 'Statements that were not passed on as they came.', [
-      'kind',
-    ]);
+    this.#intercepted = new Counter({
+      name: 'pgmm_intercepted_statements_total',
+      help: 'Statements that were not passed on as they came.',
+      labelNames: ['kind'],
+      registers,
+      collect: () => {
+        for (const [kind, count] of this.#uncollected)
+          child(this.#kinds, kind, (name) => this.#intercepted.labels({ kind: name })).inc(count);
+        this.#uncollected.clear();
+      },
+    });
     this.#eventLoopLag = histogram('event_loop_lag_seconds', 'How late a timer fires: time spent in one go.', LATENCY);
   }
 
@@ -200,8 +210,8 @@ export class Metrics {
   }
 
   /** `kind` names what was done with a statement: `begin`, `commit`, `ddl`, `copy`, … */
-  countIntercepted(kind: string): void {
-    child(this.#kinds, kind, (name) => this.#intercepted.labels({ kind: name })).inc();
+  countIntercepted(kind: string, count = 1): void {
+    this.#uncollected.set(kind, (this.#uncollected.get(kind) ?? 0) + count);
   }
 
   /** `lag` in entries of the log, `lagBytes` of WAL. */

@@ -81,7 +81,7 @@ export class Engine implements ConflictVictim {
   #hasTurn = false;
   #pumping = false;
   #authenticating = true;
-  /** When the server last answered something, in monotonic milliseconds. */
+  /** When the server last answered a transaction that has precedence, in monotonic milliseconds. */
   #answeredAt = 0;
   /** Got something else for the rest of a CopyData message: whatever the server finds wrong with that, the client must not hear of it. */
   #padded: Segment | undefined;
@@ -370,7 +370,7 @@ export class Engine implements ConflictVictim {
   }
 
   #onSegmentDone(segment: Segment): void {
-    this.#answeredAt = performance.now();
+    if (this.#context.transaction.stands) this.#answeredAt = performance.now();
     if (segment === this.#context.gate) this.#context.leaveGate();
     if (segment instanceof PassSegment && segment.retry) this.#retry = segment;
   }

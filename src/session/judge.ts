@@ -1,4 +1,5 @@
 import type { PgError } from '../runtime/errors.ts';
+import { Needle } from '../runtime/needle.ts';
 import type { Statement } from '../sql/classify.ts';
 import { isSafe } from '../sql/encodings.ts';
 import type { StatementKind } from '../sql/kinds.ts';
@@ -61,16 +62,15 @@ const PLAIN_WRITE: Plain = { type: 'plain', certain: true, copyIn: false, locks:
 const LOCKING_MAYBE: Plain = { ...PLAIN_MAYBE, locks: true };
 const LOCKING_WRITE: Plain = { ...PLAIN_WRITE, locks: true };
 
-const EXPORTS_SNAPSHOT = Buffer.from('pg_export_snapshot(');
+const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 
 const FIRST_WORD = /^\s*(insert|update|delete|merge)\b/i;
 
 /** Judges the text of a Query. */
 export function judge(context: Context, bytes: Buffer, start: number, end: number): Judgement {
-  if (mentionsSetval(bytes.subarray(start, end))) context.setsSequences = true;
+  if (mentionsSetval(bytes, start, end)) context.setsSequences = true;
   const reading = context.link;
-  if (reading.status === 'T' && bytes.subarray(start, end).includes(EXPORTS_SNAPSHOT))
-    context.transaction.mustBeHeld = true;
+  if (reading.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0) context.transaction.mustBeHeld = true;
   if (reading.standardStrings && isSafe(reading.encoding)) return judgeReadable(context, bytes, start, end);
   const text = bytes.subarray(start, end);
   const changed = readable(text, reading);
@@ -253,7 +253,7 @@ export function judgeParse(context: Context, bytes: Buffer, start: number, end: 
 export function asParsed(judgement: Judged): ParsedText {
   switch (judgement.type) {
     case 'read':
-      return { kind: READ, text: undefined, locks: false, query: true };
+      return PARSED_READ;
     case 'plain':
       return {
         kind: judgement.copyIn ? { type: 'write', certain: true, copyIn: true } : judgement.certain ? WRITE : MAYBE,
@@ -281,6 +281,8 @@ export function asParsed(judgement: Judged): ParsedText {
       return { kind: judgement.mayControl ? NOT_UNDERSTOOD : MAYBE, text: undefined, locks: true, query: false };
   }
 }
+
+const PARSED_READ: ParsedText = { kind: READ, text: undefined, locks: false, query: true };
 
 /** Where PostgreSQL refuses the text as well, it does so at its Parse. */
 const NOT_UNDERSTOOD = unsupported('the query is not understood', 'Send its statements one by one.');

@@ -17,7 +17,7 @@ import { INPUT_TOO_LARGE, TOO_MANY_CLIENTS, UserConnections } from './access/lim
 import { cancelOnServer } from './cancel.ts';
 import { certifiedName, ClientTls, type ListenerTls } from './client-tls.ts';
 import type { SessionEvent, Traffic } from './context.ts';
-import { ServerSocket, connectToServer } from './connect.ts';
+import { connectToServer } from './connect.ts';
 import type { ServerAddress } from './connect.ts';
 import type { EngineOptions } from './engine.ts';
 import { InputRounds } from './input-rounds.ts';
@@ -197,15 +197,13 @@ class ClientListener implements Listener {
     const admitted = await this.#admit(socket, plan.who);
     if (admitted === undefined) return;
     const { authenticate, readOnly } = admitted;
+    const server = await this.#connect(socket);
+    if (server === undefined) return;
     if (plan.type === 'relay') {
-      const server = await this.#connect(socket, () => connectToServer(this.#options.server));
-      if (server === undefined) return;
       server.write(startupMessage(packet.version, packet.parameters));
       new Relay({ client: socket, server, authentication: authenticate(server), instead: plan.instead }).start(rest);
       return;
     }
-    const server = await this.#connect(socket, () => ServerSocket.open(this.#options.server));
-    if (server === undefined) return;
     // Maintenance may have begun meanwhile, or other clients may have taken the last places.
     if (this.#refuse(socket)) {
       server.destroy();
@@ -213,7 +211,7 @@ class ClientListener implements Listener {
     }
     settle();
     const session = this.#createSession(socket, server, {
-      ...{ authentication: authenticate(server.socket), database: plan.database },
+      ...{ authentication: authenticate(server), database: plan.database },
       readOnly: plan.readOnly ?? readOnly,
     });
     session.start(startupMessage(packet.version, plan.parameters), rest);
@@ -272,17 +270,14 @@ class ClientListener implements Listener {
   }
 
   /** Undefined when the server can't be reached, which the client is told, or the client has gone away meanwhile. */
-  async #connect<Connection extends Socket | ServerSocket>(
-    socket: Socket,
-    open: () => Promise<Connection>,
-  ): Promise<Connection | undefined> {
+  async #connect(socket: Socket): Promise<Socket | undefined> {
     try {
-      const connection = await open();
+      const connection = await connectToServer(this.#options.server);
       const { keepalive } = this.#options;
       if (keepalive !== undefined) {
-        tuneSocket(socketOf(connection), keepalive);
+        tuneSocket(connection, keepalive);
         // Each may keep the other waiting.
-        for (const one of [socket, socketOf(connection)]) waitForSlowReader(one, keepalive);
+        for (const one of [socket, connection]) waitForSlowReader(one, keepalive);
       }
       if (!socket.destroyed) return connection;
       connection.destroy();
@@ -294,7 +289,7 @@ class ClientListener implements Listener {
 
   #createSession(
     socket: Socket,
-    server: ServerSocket,
+    server: Socket,
     { database, readOnly, authentication }: Pick<EngineOptions, 'database' | 'readOnly' | 'authentication'>,
   ): Session {
     const { commits, ddl, locks, registry, log, metrics } = this.#options;
@@ -384,6 +379,3 @@ const CANCEL_INTERVAL = 20;
 const STALLED = 1000;
 
 const keyOf = (pid: number, key: Buffer): string => `${pid} ${key.toString('latin1')}`;
-
-const socketOf = (connection: Socket | ServerSocket): Socket =>
-  connection instanceof ServerSocket ? connection.socket : connection;

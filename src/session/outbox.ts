@@ -1,3 +1,11 @@
+/** Parts of one output below this are joined: one small copy is cheaper than several writes. */
+const JOIN_BELOW = 16 * 1024;
+
+export interface Writer {
+  /** False when it asks for a pause. */
+  write(bytes: Buffer, start: number, end: number): boolean;
+}
+
 /**
  * Bytes on their way to one socket, in order. What came in one chunk and goes out in one piece stays one range: nothing is
  * copied, and one event of input causes one write.
@@ -33,6 +41,22 @@ export class Outbox {
     const parts = this.#parts;
     if (parts.length > 0) this.#parts = [];
     return parts;
+  }
+
+  /** Writes everything so far, and begins anew. False when the writer asks for a pause. */
+  writeTo(writer: Writer): boolean {
+    const bytes = this.#bytes;
+    if (this.#parts.length === 0) {
+      this.#bytes = undefined;
+      return bytes === undefined || writer.write(bytes, this.#start, this.#end);
+    }
+    const parts = this.take();
+    let length = 0;
+    for (const part of parts) length += part.length;
+    if (length <= JOIN_BELOW) return writer.write(Buffer.concat(parts, length), 0, length);
+    let room = true;
+    for (const part of parts) room = writer.write(part, 0, part.length) && room;
+    return room;
   }
 
   #seal(): void {

@@ -47,17 +47,16 @@ function announce(
   const { name, nameEnd, textStart, textEnd } = fields;
   // The other nodes run what this one does.
   const kept = kind.type === 'ddl' ? (kind.instead?.sql ?? text) : text;
+  // Without spreads, which would make a class of its own for each object: some clients parse every statement.
   const prepared: Prepared = {
-    ...{
-      name,
-      kind,
-      text: kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) ? context.clientText(kept ?? '') : undefined,
-    },
+    name,
+    kind,
+    text: kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) ? context.clientText(kept ?? '') : undefined,
     locks,
     asks: asks(bytes, textStart, textEnd),
     asksPrepared: asksPrepared(bytes, textStart, textEnd),
     setsReads: setsReads === true || changesReads(kind),
-    ...((kind.type === 'lock' || mayCommit(kind)) && { parameterTypes: Buffer.from(bytes.subarray(textEnd + 1, end)) }),
+    parameterTypes: kind.type === 'lock' || mayCommit(kind) ? Buffer.from(bytes.subarray(textEnd + 1, end)) : undefined,
     repeatable: isPersistent(kind)
       ? isPersistentText(context, bytes, textStart, textEnd)
       : query && setsReads !== true && isRepeatable(context, bytes, textStart, textEnd),

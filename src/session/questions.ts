@@ -1,4 +1,5 @@
 import { PgError } from '../runtime/errors.ts';
+import { Needle } from '../runtime/needle.ts';
 import { Frontend } from '../wire/codes.ts';
 import { readBind } from '../wire/frontend-fields.ts';
 import { answered, settled } from './context.ts';
@@ -10,7 +11,7 @@ import { literal } from '../runtime/sql-text.ts';
 
 /** What the SQL functions read their answers from; see catalog/sql/outcome.ts. */
 const SETTING = 'multimaster.answers';
-const MARK = Buffer.from('multimaster');
+const MARK = new Needle('multimaster');
 const FUNCTION =
   /\bmultimaster"?\s*\.\s*"?(outcome|current_gid|in_doubt|token|nodes|transactions|conflicts|events|settings)\b/;
 /** Those that read `Answers.cluster`. */
@@ -152,6 +153,6 @@ function reveal(context: Context): string {
 
 /** Whether a statement's text names one of them. */
 export function asks(bytes: Buffer, start: number, end: number): boolean {
-  const at = bytes.subarray(start, Math.min(end, start + SEARCHED)).indexOf(MARK);
-  return at >= 0 && FUNCTION.test(bytes.toString('latin1', start + at, Math.min(end, start + SEARCHED)));
+  const at = MARK.find(bytes, start, Math.min(end, start + SEARCHED));
+  return at >= 0 && FUNCTION.test(bytes.toString('latin1', at, Math.min(end, start + SEARCHED)));
 }

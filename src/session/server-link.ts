@@ -200,7 +200,7 @@ export class ServerLink implements ServerSink {
     segment.done = true;
     segment.status = this.status;
     this.copying = false;
-    for (const prepared of segment.parses.slice(segment.parsed)) this.#statements.withdraw(prepared);
+    for (let i = segment.parsed; i < segment.parses.length; i++) this.#statements.withdraw(segment.parses[i]);
     if (segment.failed === undefined) for (const forgets of segment.forgets) this.#forget(forgets);
     if (this.status === 'I') {
       this.idleAt = performance.now();

@@ -1,14 +1,10 @@
 import type { Socket } from 'node:net';
+import { DirectSocket } from '../runtime/direct-socket.ts';
 import type { PgError } from '../runtime/errors.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
 import { Engine, SERVER_GONE } from './engine.ts';
 import type { EngineOptions } from './engine.ts';
-import type { ServerSocket } from './connect.ts';
 import type { Reader } from './input-rounds.ts';
-import type { Outbox } from './outbox.ts';
-
-/** Parts of one output below this are joined: one small copy is cheaper than a vector of writes. */
-const JOIN_BELOW = 16 * 1024;
 
 export interface SessionOptions extends Omit<EngineOptions, 'run' | 'dropServer'> {
   readonly onClose: () => void;
@@ -21,7 +17,8 @@ export class Session implements Reader {
   readonly engine: Engine;
   readonly #client: Socket;
   readonly #server: Socket;
-  readonly #connection: ServerSocket;
+  readonly #directClient: DirectSocket;
+  readonly #directServer: DirectSocket;
   readonly #options: SessionOptions;
   #clientGone = false;
   #serverGone = false;
@@ -29,16 +26,18 @@ export class Session implements Reader {
   /** A write that the other side has not taken yet. */
   #clientFull = false;
   #serverFull = false;
+  #isClientPaused = true;
   /** Nobody is read from now. */
   #isHeld = false;
   #draining: PgError | undefined;
   #lost: PgError | undefined;
 
-  /** Both sockets are connected. */
-  constructor(client: Socket, server: ServerSocket, options: SessionOptions) {
+  /** Both sockets are connected, and the client's is paused. */
+  constructor(client: Socket, server: Socket, options: SessionOptions) {
     this.#client = client;
-    this.#server = server.socket;
-    this.#connection = server;
+    this.#server = server;
+    this.#directClient = new DirectSocket(client);
+    this.#directServer = new DirectSocket(server);
     this.#options = options;
     this.engine = new Engine({
       ...options,
@@ -85,7 +84,7 @@ export class Session implements Reader {
 
   hold(): void {
     this.#isHeld = true;
-    this.#client.pause();
+    this.#regulateClient();
     this.#server.pause();
   }
 
@@ -99,7 +98,7 @@ export class Session implements Reader {
   #listen(): void {
     const client = this.#client;
     const server = this.#server;
-    client.on('data', (chunk: Buffer) => this.#fromClient(chunk));
+    this.#directClient.give((chunk) => this.#fromClient(chunk));
     client.on('drain', () => {
       this.#clientFull = false;
       this.#regulateServer();
@@ -108,15 +107,14 @@ export class Session implements Reader {
     client.on('error', () => undefined);
     client.on('end', () => this.#onClientGone());
     client.on('close', () => this.#onClientGone());
-    this.#connection.onData = (chunk) => this.#fromServer(chunk);
-    // What the client's socket did not take at once stays in the buffer that was read into.
-    this.#connection.inUse = () => client.writableLength > 0;
+    this.#directServer.lend((chunk) => this.#fromServer(chunk));
     server.on('drain', () => {
       this.#serverFull = false;
       this.#regulateClient();
     });
     server.on('error', () => undefined);
     server.on('close', () => this.#onServerGone());
+    server.resume();
   }
 
   #fromClient(chunk: Buffer): void {
@@ -145,7 +143,7 @@ export class Session implements Reader {
 
   #afterInput(): void {
     if (this.#closed) return;
-    if (!this.#serverGone && !write(this.#server, this.engine.toServer)) this.#serverFull = true;
+    if (!this.#serverGone && !this.engine.toServer.writeTo(this.#directServer)) this.#serverFull = true;
     this.#writeClient();
     this.#regulateClient();
     if (this.#clientFull) this.#regulateServer();
@@ -159,15 +157,18 @@ export class Session implements Reader {
       this.engine.toClient.take();
       return;
     }
-    if (write(this.#client, this.engine.toClient)) return;
+    if (this.engine.toClient.writeTo(this.#directClient)) return;
     this.#clientFull = true;
     this.#server.pause();
   }
 
   #regulateClient(): void {
     if (this.#clientGone) return;
-    if (this.#isHeld || this.#serverFull || this.engine.congested) this.#client.pause();
-    else if (this.#client.isPaused()) this.#client.resume();
+    const pauses = this.#isHeld || this.#serverFull || this.engine.congested;
+    if (pauses === this.#isClientPaused) return;
+    this.#isClientPaused = pauses;
+    if (pauses) this.#client.pause();
+    else this.#client.resume();
   }
 
   #regulateServer(): void {
@@ -224,19 +225,4 @@ export class Session implements Reader {
     this.#server.destroySoon();
     this.#options.onClose();
   }
-}
-
-/** False when the socket asks for a pause. */
-function write(socket: Socket, outbox: Outbox): boolean {
-  if (outbox.empty) return true;
-  const parts = outbox.take();
-  if (parts.length === 1) return socket.write(parts[0]);
-  let length = 0;
-  for (const part of parts) length += part.length;
-  if (length <= JOIN_BELOW) return socket.write(Buffer.concat(parts, length));
-  socket.cork();
-  let room = true;
-  for (const part of parts) room = socket.write(part);
-  socket.uncork();
-  return room;
 }

@@ -18,7 +18,7 @@ export interface Prepared {
   /** It may change how new the session's reads must be. */
   readonly setsReads: boolean;
   /** Of a statement that locks or calls: the types of its parameters, as in its Parse. */
-  readonly parameterTypes?: Buffer;
+  readonly parameterTypes?: Buffer | undefined;
   /** As the whole of an implicit transaction it may be run again; see repeatable.ts. */
   readonly repeatable: boolean;
 }

@@ -4,6 +4,9 @@ import type { TransactionStatus } from './codes.ts';
 
 /** Reads the zero-terminated string at `at`; undefined when it does not end before `limit`. */
 export function cstringEnd(bytes: Buffer, at: number, limit: number): number | undefined {
+  // Names are short, and a call into the runtime costs as much as many bytes.
+  const near = Math.min(limit, bytes.length, at + 16);
+  for (let i = at; i < near; i++) if (bytes[i] === 0) return i;
   const end = bytes.indexOf(0, at);
   return end < 0 || end >= limit ? undefined : end;
 }
