@@ -40,8 +40,8 @@ export class CpuSnapshot {
     return new CpuSnapshot(processes);
   }
 
-  /** Seconds of these processes with all their descendants, those that have ended included. */
-  family(roots: readonly number[]): number {
+  /** These processes with all their descendants. */
+  members(roots: readonly number[]): ReadonlySet<number> {
     const members = new Set(roots);
     for (let grown = true; grown;) {
       grown = false;
@@ -51,8 +51,13 @@ export class CpuSnapshot {
         grown = true;
       }
     }
+    return members;
+  }
+
+  /** Seconds of these processes with all their descendants, those that have ended included. */
+  family(roots: readonly number[]): number {
     let seconds = 0;
-    for (const pid of members) {
+    for (const pid of this.members(roots)) {
       const times = this.#processes.get(pid);
       if (times !== undefined) seconds += times.own + times.ended;
     }

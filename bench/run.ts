@@ -4,6 +4,8 @@ import { Command, InvalidArgumentError } from 'commander';
 import { compare } from './compare.ts';
 import { loading, LOADING_NAMES } from './loading.ts';
 import { BenchError } from './pgbench.ts';
+import { pooler, POOLER_PARTS } from './pooler.ts';
+import type { PoolerOptions } from './pooler.ts';
 import { profile } from './profile.ts';
 import { ROOT } from './targets.ts';
 import { WORKLOAD_NAMES } from './workloads.ts';
@@ -116,6 +118,26 @@ function loadingCommand(): Command {
     });
 }
 
+function poolerCommand(): Command {
+  return common(new Command('pooler'))
+    .description('queries beside pgbouncer, large results beside no proxy, and the memory of idle clients')
+    .argument('[parts...]', `of ${POOLER_PARTS.join(', ')}`)
+    .option('--clients <list>', 'numbers of clients', integerList, [1, 8, 32])
+    .option('--seconds <n>', 'length of one run', integer, 3)
+    .option('--repeats <n>', 'pairs of each kind; the median counts', integer, 5)
+    .option('--scale <n>', "pgbench's scale: 100,000 rows each", integer, 10)
+    .option('--nodes <n>', 'size of the cluster', integer, 3)
+    .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 15)
+    .option('--idle-clients <n>', 'how many stay connected', integer, 5000)
+    .option('--workers <n>', "session.workers (default: the proxy's own choice)", Number)
+    .option('--pgbouncer <program>', 'which pgbouncer', 'pgbouncer')
+    .action(async (names: string[], flags: Omit<PoolerOptions, 'parts'> & CommonFlags) => {
+      if (flags.build) build();
+      const parts = names.map((name) => oneOf(POOLER_PARTS, name));
+      await pooler({ ...flags, parts: parts.length > 0 ? parts : POOLER_PARTS });
+    });
+}
+
 /** Those of the settings that were not given on the command line. */
 function unlessGiven<T extends object>(command: Command, settings: T): Partial<T> {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli';
@@ -154,6 +176,7 @@ function workloadList(text: string): WorkloadName[] {
 const program = new Command('bench')
   .addCommand(benchCommand(), { isDefault: true })
   .addCommand(loadingCommand())
+  .addCommand(poolerCommand())
   .addCommand(profileCommand());
 try {
   await program.parseAsync();

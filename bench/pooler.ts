@@ -1,0 +1,165 @@
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import { startCluster } from '../test/support/cluster.ts';
+import { CpuSnapshot } from './cpu.ts';
+import { idleClientMemory } from './idle-clients.ts';
+import type { IdleOptions } from './idle-clients.ts';
+import { Interrupts } from './interrupts.ts';
+import { median } from './latency.ts';
+import { Pgbench } from './pgbench.ts';
+import { pgbouncerVersion, startPgbouncer } from './pgbouncer.ts';
+import { aligned } from './report.ts';
+import { workload } from './workloads.ts';
+import type { Workload } from './workloads.ts';
+
+export const POOLER_PARTS = ['queries', 'results', 'memory'] as const;
+
+export interface PoolerOptions extends IdleOptions {
+  readonly parts: readonly (typeof POOLER_PARTS)[number][];
+  readonly clients: readonly number[];
+  readonly seconds: number;
+  readonly repeats: number;
+  readonly scale: number;
+  readonly nodes: number;
+  readonly warmUp: number;
+  readonly pgbench?: string | undefined;
+  readonly pgbouncer: string;
+}
+
+/** Where clients connect, and the process that passes their bytes on, if one does. */
+interface Side {
+  readonly port: number;
+  readonly pid?: number;
+}
+
+interface Run {
+  /** Queries or rows a second. */
+  readonly rate: number;
+  /** Microseconds of processor time for each, in the process between. */
+  readonly cost: number;
+}
+
+type Work = (port: number) => Promise<{ readonly count: number; readonly rate: number }>;
+
+const MODES = ['simple', 'extended', 'prepared'];
+const ROWS_PER_SCALE = 100_000;
+/** Of the whole table, in one run. */
+const COPIES = 5;
+
+/** `npm run bench -- pooler`: reads through a proxy beside pgbouncer and beside none, on one and the same server. */
+export async function pooler(options: PoolerOptions): Promise<void> {
+  const interrupts = new Interrupts();
+  try {
+    if (options.parts.some((part) => part !== 'memory')) await measureReads(options, interrupts);
+    if (!options.parts.includes('memory')) return;
+    const kilobytes = await idleClientMemory(options, interrupts);
+    console.log(`${options.idleClients} idle clients: ${kilobytes.toFixed(1)} kB of the proxy's memory each`);
+  } finally {
+    interrupts.end();
+  }
+}
+
+async function measureReads(options: PoolerOptions, interrupts: Interrupts): Promise<void> {
+  const { parts, nodes, postgresBin, workers } = options;
+  const pgbench = await Pgbench.find(options.pgbench);
+  if (parts.includes('queries')) console.log(pgbouncerVersion(options.pgbouncer));
+  const cluster = await startCluster({ nodes, postgresBin, relays: false, settings: { session: { workers } } });
+  try {
+    await cluster.ready();
+    const { uri, pids, postgresPort } = cluster.node(1);
+    const proxy = { port: Number(new URL(uri).port), pid: pids.proxy! };
+    await pgbench.load(proxy.port, options.scale);
+    await psql(postgresPort, ['VACUUM ANALYZE', 'CHECKPOINT']);
+    const pairs = new Pairs(options, pgbench, proxy, interrupts);
+    if (parts.includes('queries')) {
+      // By the socket that the proxy takes, too.
+      const directory = (await psql(postgresPort, ['SHOW unix_socket_directories'])).trim();
+      const server = { host: directory === '' ? '127.0.0.1' : directory, port: postgresPort };
+      const pgbouncer = await startPgbouncer(options.pgbouncer, server);
+      await pairs.queries(pgbouncer).finally(() => pgbouncer.stop());
+    }
+    if (parts.includes('results')) await pairs.results({ port: postgresPort });
+  } finally {
+    await cluster.stop();
+  }
+}
+
+/** The same work on the proxy and on another side in turn. */
+class Pairs {
+  readonly #options: PoolerOptions;
+  readonly #pgbench: Pgbench;
+  readonly #proxy: Side;
+  readonly #interrupts: Interrupts;
+
+  constructor(options: PoolerOptions, pgbench: Pgbench, proxy: Side, interrupts: Interrupts) {
+    this.#options = options;
+    this.#pgbench = pgbench;
+    this.#proxy = proxy;
+    this.#interrupts = interrupts;
+  }
+
+  async queries(pgbouncer: Side): Promise<void> {
+    const { clients, warmUp } = this.#options;
+    const select = (mode: string): Workload => ({ ...workload('select'), args: ['-b', 'select-only', '-M', mode] });
+    for (const mode of MODES) await this.#work(select(mode), 8, Math.ceil(warmUp / MODES.length))(this.#proxy.port);
+    const rows = [['protocol', 'clients', 'pgbouncer tps', 'proxy tps', 'ratio', 'pgbouncer CPU µs', 'proxy CPU µs']];
+    for (const mode of MODES)
+      for (const count of clients)
+        rows.push([mode, String(count), ...(await this.#compare(pgbouncer, this.#work(select(mode), count)))]);
+    console.log(`${aligned(rows).join('\n')}\n`);
+  }
+
+  async results(direct: Side): Promise<void> {
+    const size = this.#options.scale * ROWS_PER_SCALE;
+    const whole = this.#work({ ...workload('select'), args: [], script: 'SELECT * FROM pgbench_accounts;' }, 1);
+    const result: Work = async (port) => {
+      const { count, rate } = await whole(port);
+      return { count: count * size, rate: rate * size };
+    };
+    const copyOut: Work = async (port) => {
+      const began = performance.now();
+      await psql(port, new Array<string>(COPIES).fill(String.raw`\copy pgbench_accounts TO '/dev/null'`));
+      return { count: COPIES * size, rate: (COPIES * size * 1000) / (performance.now() - began) };
+    };
+    const rows = [
+      ['work', 'direct rows/s', 'proxy rows/s', 'ratio'],
+      [`SELECT of ${size} rows`, ...(await this.#compare(direct, result)).slice(0, 3)],
+      [`COPY of ${size} rows to the client`, ...(await this.#compare(direct, copyOut)).slice(0, 3)],
+    ];
+    console.log(`${aligned(rows).join('\n')}\n`);
+  }
+
+  #work(what: Workload, clients: number, seconds = this.#options.seconds): Work {
+    const { scale } = this.#options;
+    return async (port) => {
+      const run = await this.#pgbench.measure({ workload: what, port, clients, seconds, scale, maxTries: 1 });
+      if (run.errors.length > 0) throw new Error(`pgbench failed on port ${port}: ${run.errors.join('; ')}`);
+      return { count: run.transactions, rate: run.tps };
+    };
+  }
+
+  /** Both rates, the ratio, and both costs: medians. */
+  async #compare(other: Side, work: Work): Promise<string[]> {
+    const pairs: (readonly [Run, Run])[] = [];
+    while (pairs.length < this.#options.repeats)
+      pairs.push([await this.#run(other, work), await this.#run(this.#proxy, work)]);
+    const both = (field: keyof Run, digits: number): string[] =>
+      [0, 1].map((side) => median(pairs.map((pair) => pair[side][field])).toFixed(digits));
+    const ratio = median(pairs.map(([theirs, ours]) => ours.rate / theirs.rate));
+    return [...both('rate', 0), ratio.toFixed(2), ...both('cost', 1)];
+  }
+
+  async #run({ port, pid }: Side, work: Work): Promise<Run> {
+    this.#interrupts.check();
+    const seconds = (): number => (pid === undefined ? NaN : (CpuSnapshot.take()?.family([pid]) ?? NaN));
+    const before = seconds();
+    const { count, rate } = await work(port);
+    return { rate, cost: ((seconds() - before) * 1e6) / count };
+  }
+}
+
+/** Answers what the commands print. */
+async function psql(port: number, commands: readonly string[]): Promise<string> {
+  const args = ['-XAtq', '-v', 'ON_ERROR_STOP=1', `postgresql://postgres@127.0.0.1:${port}/postgres`];
+  return (await promisify(execFile)('psql', [...args, ...commands.flatMap((command) => ['-c', command])])).stdout;
+}
