@@ -212,10 +212,7 @@ export class TransactionSpool {
           t.path = join(this.#options.directory, `${gid.replaceAll(':', '-')}.${++this.#count}`);
           t.file = await open(t.path, 'wx+', 0o600);
         }
-        for (const bytes of parts) {
-          await writeAll(t.file, bytes, t.written);
-          t.written += bytes.length;
-        }
+        t.written += await writeAll(t.file, parts, t.written);
       })
       .catch((error: unknown) => {
         t.failure = spoolFailure(error as NodeJS.ErrnoException);
@@ -228,9 +225,17 @@ export class TransactionSpool {
   }
 }
 
-async function writeAll(file: FileHandle, bytes: Buffer, position: number): Promise<void> {
-  for (let done = 0; done < bytes.length;)
-    done += (await file.write(bytes, done, bytes.length - done, position + done)).bytesWritten;
+/** In one trip through the thread pool, unless the disk takes less. Answers how many bytes it was. */
+async function writeAll(file: FileHandle, parts: readonly Buffer[], position: number): Promise<number> {
+  let written = parts.length === 0 ? 0 : (await file.writev(parts, position)).bytesWritten;
+  let end = 0;
+  for (const bytes of parts) {
+    end += bytes.length;
+    while (written < end)
+      written += (await file.write(bytes, bytes.length - (end - written), end - written, position + written))
+        .bytesWritten;
+  }
+  return written;
 }
 
 /** A full disk ends the transaction that filled it, and nothing else. */

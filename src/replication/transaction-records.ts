@@ -59,6 +59,8 @@ export class TransactionRecords {
   #described: Set<number> | undefined;
   /** Names of the tables that the transaction has changed. */
   #changed = new Set<string>();
+  /** The relation of the last change, which is noted and described: the rows of a large transaction come in runs. */
+  #lastNeeded: number | undefined;
   #notifications: Buffer[] = [];
   #changesLargeObjects = false;
   /** Handed over as a part of it, and then another one is begun: one allocation for many records. */
@@ -79,6 +81,7 @@ export class TransactionRecords {
   begin(wanted: boolean): void {
     this.#described = wanted ? new Set() : undefined;
     this.#changed = new Set();
+    this.#lastNeeded = undefined;
     this.#notifications = [];
     this.#changesLargeObjects = false;
     this.#handed = 0;
@@ -87,6 +90,7 @@ export class TransactionRecords {
   /** The server describes no relation again that it has described in a streamed transaction. */
   learnFrom(streamed: TransactionRecords): void {
     for (const [id, relation] of streamed.#relations) this.#relations.set(id, relation);
+    this.#lastNeeded = undefined;
   }
 
   get mark(): RecordsMark {
@@ -102,6 +106,7 @@ export class TransactionRecords {
     this.#notifications.length = notifications;
     // Some descriptions may be among it.
     this.#described?.clear();
+    this.#lastNeeded = undefined;
     return this.#handed;
   }
 
@@ -152,6 +157,7 @@ export class TransactionRecords {
   #onRelation(bytes: Buffer): void {
     const { id, schema, name } = readRelation(bytes);
     const own = isOwn(schema, name);
+    this.#lastNeeded = undefined;
     this.#relations.set(id, { bytes, name: `${schema}.${name}`, own });
     if (this.#described === undefined || own) return;
     this.#described.add(id);
@@ -182,6 +188,7 @@ export class TransactionRecords {
 
   /** The next record is about this relation. False when it is one of this program's own. */
   #need(id: number): boolean {
+    if (id === this.#lastNeeded) return true;
     const relation = this.#relations.get(id);
     if (relation === undefined) throw new Error(`pgoutput did not describe relation ${id}`);
     if (relation.own) return false;
@@ -190,6 +197,7 @@ export class TransactionRecords {
       this.#described.add(id);
       this.#record(relation.bytes, 0, relation.bytes.length);
     }
+    this.#lastNeeded = id;
     return true;
   }
 
@@ -199,7 +207,9 @@ export class TransactionRecords {
     const apart = isLarge(end - at);
     const needed = this.#length + 4 + (apart ? 0 : end - at);
     if (needed > this.#gathered.length) {
-      const larger = Buffer.allocUnsafe(Math.max(needed, Math.min(2 * needed, CHUNK), SMALLEST));
+      // Behind a full chunk comes another one: it need not grow again step by step.
+      const ample = this.#handed > 0 ? CHUNK + SMALLEST : Math.max(Math.min(2 * needed, CHUNK + SMALLEST), SMALLEST);
+      const larger = Buffer.allocUnsafe(Math.max(needed, ample));
       this.#gathered.copy(larger, 0, 0, this.#length);
       this.#gathered = larger;
     }

@@ -130,10 +130,10 @@ export class FrontendWriter {
     return this;
   }
 
-  copyData(data: Uint8Array): this {
-    this.#begin(Frontend.copyData, data.length);
-    this.#buffer.set(data, this.#length);
-    this.#length += data.length;
+  /** Large data are not copied: they must stay as they are. */
+  copyData(data: Buffer): this {
+    this.#begin(Frontend.copyData, data.length, isLarge(data.length) ? data.length : 0);
+    this.#value(data);
     return this;
   }
 

@@ -1,3 +1,4 @@
+import { LARGE } from '../../wire/large-message.ts';
 import type { TuplePlaces } from '../pgoutput/tuple-places.ts';
 import type { Value } from '../pgoutput/tuples.ts';
 
@@ -19,12 +20,15 @@ const LETTER: Readonly<Record<number, number>> = {
 };
 
 const FIRST_SIZE = 64 * 1024;
+const NOTHING: Buffer = Buffer.alloc(0);
 
 /** Gathers rows in COPY's text format. */
 export class CopyText {
   /** Empty until there is something: most transactions have no use for it. */
-  #buffer = Buffer.alloc(0);
+  #buffer = NOTHING;
   #length = 0;
+  /** Of what was taken last: the next will be about as large. */
+  #lastSize = 0;
 
   get length(): number {
     return this.#length;
@@ -51,8 +55,11 @@ export class CopyText {
     this.#byte(NEWLINE);
   }
 
+  /** The bytes stay as they are. */
   take(): Buffer {
-    const bytes = Buffer.from(this.#buffer.subarray(0, this.#length));
+    const bytes = this.#buffer.subarray(0, this.#length);
+    this.#lastSize = this.#length;
+    this.#buffer = NOTHING;
     this.#length = 0;
     return bytes;
   }
@@ -86,7 +93,9 @@ export class CopyText {
 
   #room(bytes: number): void {
     if (this.#length + bytes <= this.#buffer.length) return;
-    const larger = Buffer.allocUnsafe(Math.max(this.#buffer.length * 2, this.#length + bytes, FIRST_SIZE));
+    const larger = Buffer.allocUnsafe(
+      Math.max(this.#buffer.length * 2, this.#length + bytes, FIRST_SIZE + Math.min(this.#lastSize, LARGE)),
+    );
     this.#buffer.copy(larger, 0, 0, this.#length);
     this.#buffer = larger;
   }

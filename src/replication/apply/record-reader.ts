@@ -17,10 +17,16 @@ export class RecordReader {
       yield large.bytes.subarray(4);
       bytes = rest;
     } else if (this.#heldLength > 0) {
+      const lacking = this.#needed() - this.#heldLength;
       this.#held.push(piece);
       this.#heldLength += piece.length;
-      if (this.#heldLength < this.#needed()) return;
-      bytes = Buffer.concat(this.#held, this.#heldLength);
+      if (piece.length < lacking) return;
+      if (this.#held[0].length < 4) bytes = Buffer.concat(this.#held, this.#heldLength);
+      else {
+        // Only the record that was cut is copied.
+        yield Buffer.concat(this.#held, this.#needed()).subarray(4);
+        bytes = piece.subarray(lacking);
+      }
     }
     this.#held = [];
     this.#heldLength = 0;

@@ -37,7 +37,7 @@ const messages = fc
       fc.tuple(name, name).map(([statement, sql]) => new FrontendWriter().parse(statement, sql).take()),
       fc.tuple(name, fc.array(value)).map(([statement, values]) => new FrontendWriter().bind(statement, values).take()),
       name.map((statement) => new FrontendWriter().closeStatement(statement).take()),
-      fc.uint8Array({ maxLength: 60 }).map((data) => new FrontendWriter().copyData(data).take()),
+      fc.uint8Array({ maxLength: 60 }).map((data) => new FrontendWriter().copyData(Buffer.from(data)).take()),
       fc.constant(new FrontendWriter().execute().sync().take()),
     ),
     { maxLength: 8 },

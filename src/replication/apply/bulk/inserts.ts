@@ -1,11 +1,12 @@
+import { LARGE } from '../../../wire/large-message.ts';
 import { TuplePlaces } from '../../pgoutput/tuple-places.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
 import { CopyText } from '../copy-text.ts';
 import type { TableStatements } from '../statements.ts';
 import { MANY, type BulkSink, type Gathering } from './sink.ts';
 
-/** Bytes of COPY data that travel in one command. */
-const COPY_SIZE = 512 * 1024;
+/** Bytes of COPY data that travel in one command: so many that they are sent without being copied. */
+const COPY_SIZE = LARGE;
 
 /** Where the new row of an INSERT record begins. */
 const ROW = 6;
