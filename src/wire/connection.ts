@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net';
 import pg from 'pg';
+import { DirectSocket } from '../runtime/direct-socket.ts';
 import { PgError } from '../runtime/errors.ts';
 import { beginOwnSession, startupOptions } from './own-session.ts';
 import { drained, tuneSocket, waitForSlowReader, type KeepaliveSettings } from '../runtime/sockets.ts';
@@ -50,6 +51,7 @@ export class ServerConnection {
   /** As `server_version_num` counts: 150018, 180004. */
   readonly serverVersion: number;
   readonly #socket: Socket;
+  readonly #direct: DirectSocket;
   #handlers: ResponseHandler[] = [];
   #head = 0;
   #error: PgError | undefined;
@@ -68,7 +70,8 @@ export class ServerConnection {
     this.#socket = socket;
     this.pid = pid;
     this.serverVersion = serverVersion;
-    socket.on('data', (chunk: Buffer) => this.#take(chunk));
+    this.#direct = new DirectSocket(socket);
+    this.#direct.give((chunk) => this.#take(chunk));
     socket.on('error', (error) => this.#end(error.message));
     socket.on('close', () => this.#end('server closed the connection unexpectedly'));
   }
@@ -136,13 +139,12 @@ export class ServerConnection {
       return true;
     }
     this.#handlers.push(handler);
-    if (Buffer.isBuffer(bytes)) return this.#socket.write(bytes);
-    return bytes.map((part) => this.#socket.write(part)).every(Boolean);
+    return Buffer.isBuffer(bytes) ? this.write(bytes) : bytes.map((part) => this.write(part)).every(Boolean);
   }
 
   /** Sends more bytes that belong to the last request: the rest of a pipeline, copy data, a standby status update. */
   write(bytes: Buffer): boolean {
-    return this.#closed !== undefined || this.#socket.write(bytes);
+    return this.#closed !== undefined || this.#direct.write(bytes, 0, bytes.length);
   }
 
   /** Resolves when the socket has room again, or has ended. */

@@ -1,4 +1,5 @@
 import type { Socket } from 'node:net';
+import { DirectSocket } from '../../runtime/direct-socket.ts';
 
 /** No frame is larger; a larger length means a broken or hostile peer. */
 const MAX_FRAME = 256 * 1024 * 1024;
@@ -14,11 +15,13 @@ export class Unreadable extends Error {
  */
 export class FrameWriter {
   readonly #socket: Socket;
+  readonly #direct: DirectSocket;
   #pending: Buffer[] = [];
   #scheduled = false;
 
   constructor(socket: Socket) {
     this.#socket = socket;
+    this.#direct = new DirectSocket(socket);
   }
 
   /** Bytes handed over and not yet taken by the kernel. */
@@ -39,11 +42,10 @@ export class FrameWriter {
   flush(): boolean {
     this.#scheduled = false;
     if (this.#pending.length === 0 || this.#socket.destroyed) return true;
-    const bytes =
-      this.#pending.length === 2 && this.#pending[1].length > 65536 ? undefined : Buffer.concat(this.#pending);
+    const isOneLarge = this.#pending.length === 2 && this.#pending[1].length > 65536;
     let ready = true;
-    if (bytes !== undefined) ready = this.#socket.write(bytes);
-    else for (const part of this.#pending) ready = this.#socket.write(part);
+    for (const part of isOneLarge ? this.#pending : [Buffer.concat(this.#pending)])
+      ready = this.#direct.write(part, 0, part.length);
     this.#pending = [];
     return ready;
   }

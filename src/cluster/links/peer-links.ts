@@ -3,6 +3,7 @@ import net from 'node:net';
 import { once } from 'node:events';
 import { TLSSocket } from 'node:tls';
 import { Packr } from 'msgpackr';
+import { DirectSocket } from '../../runtime/direct-socket.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import { drained, tuneSocket, type KeepaliveSettings } from '../../runtime/sockets.ts';
@@ -434,7 +435,7 @@ export class PeerLinks {
       if (hello.kind === 'control') this.#options.onMessage(from, message as PeerMessage);
       else this.#options.onBulk(from, message as BulkMessage);
     });
-    socket.on('data', (chunk: Buffer) => {
+    new DirectSocket(socket).give((chunk) => {
       this.traffic.received += chunk.length;
       try {
         reader.push(chunk);
