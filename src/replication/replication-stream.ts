@@ -3,7 +3,7 @@ import { PgError } from '../runtime/errors.ts';
 import { Backend } from '../wire/codes.ts';
 import type { ServerConnection } from '../wire/connection.ts';
 import { FrontendWriter } from '../wire/frontend.ts';
-import { readLsn } from './pgoutput/messages.ts';
+import { Message, readLsn } from './pgoutput/messages.ts';
 
 export interface StreamHandlers {
   /** One pgoutput message at `[at, end)` of `bytes`; valid only during the call. */
@@ -22,11 +22,13 @@ const POSTGRES_EPOCH = 946_684_800_000_000n;
 
 const CONNECTION_FAILURE = '08006';
 
-/** So many messages within so many milliseconds are a large transaction. */
+/** So many changed rows in a run are a large transaction. */
 const MANY = 64;
-const AT_ONCE = 5;
-/** Milliseconds for which it then gathers. */
-const GATHER = 1;
+/** Milliseconds for which its rows gather. */
+const GATHER = 0.5;
+const NEVER_NOTIFIED = new Int32Array(new SharedArrayBuffer(4));
+
+const isRow = (type: number): boolean => type === Message.insert || type === Message.update || type === Message.delete;
 
 /** "Streaming Replication Protocol": START_REPLICATION on a logical slot, and the status updates that keep it alive. */
 export class ReplicationStream {
@@ -35,11 +37,10 @@ export class ReplicationStream {
   /** Of the status updates; undefined until the server streams. */
   #timer: NodeJS.Timeout | undefined;
   #stopped = false;
-  /** The reader wants nothing more for now. */
-  #paused = false;
-  #gathering: NodeJS.Timeout | undefined;
-  #messages = 0;
-  #countedAt = 0;
+  /** Since the last message of another kind. */
+  #rows = 0;
+  #isGathering = false;
+  #gatheredAt = 0;
 
   /** `server` is a walsender's connection to the slot's database. */
   constructor(server: ServerConnection, handlers: StreamHandlers) {
@@ -84,29 +85,27 @@ export class ReplicationStream {
   }
 
   pause(): void {
-    this.#paused = true;
     this.#server.pause();
   }
 
   resume(): void {
-    this.#paused = false;
-    if (this.#gathering === undefined) this.#server.resume();
+    this.#server.resume();
   }
 
   /**
-   * A walsender sends each row by itself. Read at once, a large transaction would come in a million pieces, each of which wakes this process up: so it gathers
-   * for a moment.
+   * A walsender sends each row by itself. Read at once, a large transaction would come in a million pieces, each of which
+   * wakes this process up. So a turn of the event loop is made to last while rows stream in: not by a timer, as the
+   * walsender fills a Unix-domain socket in less than the millisecond that the shortest one takes.
    */
   #gather(): void {
-    this.#messages = 0;
-    const before = this.#countedAt;
-    this.#countedAt = performance.now();
-    if (this.#gathering !== undefined || this.#countedAt - before > AT_ONCE) return;
-    this.#server.pause();
-    this.#gathering = setTimeout(() => {
-      this.#gathering = undefined;
-      if (!this.#paused) this.#server.resume();
-    }, GATHER);
+    if (this.#isGathering) return;
+    this.#isGathering = true;
+    setImmediate(() => {
+      const left = this.#gatheredAt + GATHER - performance.now();
+      if (left > 0) Atomics.wait(NEVER_NOTIFIED, 0, 0, left);
+      this.#gatheredAt = performance.now();
+      this.#isGathering = false;
+    });
   }
 
   stop(): void {
@@ -132,8 +131,11 @@ export class ReplicationStream {
   #receive(bytes: Buffer, at: number, end: number): void {
     // What still comes in is read again by the next stream of the slot, which may have begun.
     if (this.#stopped) return;
-    if (++this.#messages === MANY) this.#gather();
-    if (bytes[at] === 0x77) return this.#handlers.message(bytes, at + 25, end);
+    if (bytes[at] === 0x77) {
+      this.#rows = isRow(bytes[at + 25]) ? this.#rows + 1 : 0;
+      if (this.#rows >= MANY) this.#gather();
+      return this.#handlers.message(bytes, at + 25, end);
+    }
     if (bytes[at] !== 0x6b) return;
     this.#handlers.keepalive(readLsn(bytes, at + 1));
     if (bytes[at + 17] === 1) this.#sendStatus();
