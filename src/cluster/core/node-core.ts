@@ -315,7 +315,7 @@ export class NodeCore {
       case 'finish':
         return this.#finisher.begin(event, this.#now);
       case 'prepared':
-        return this.#coordinate({ ...event, now: this.#now });
+        return this.#coordinate({ type: 'prepared', gid: event.gid, now: this.#now });
       case 'prepare-failed':
       case 'prepare-unknown':
       case 'still-held':
@@ -343,7 +343,9 @@ export class NodeCore {
   #onBegin(event: Extract<NodeEvent, { type: 'begin' }>): void {
     const dependsOn = Math.max(this.#queue.handedOut, this.#lastRollback) as LogIndex;
     this.#announcements.begin(event.gid, dependsOn);
-    this.#coordinate({ ...event, dependsOn, now: this.#now });
+    // Field by field, as V8 makes a copy of an event that comes in so many shapes in its slowest way.
+    const { type, gid, database, everywhere, serializable, held, parkAs } = event;
+    this.#coordinate({ type, gid, database, everywhere, serializable, held, parkAs, dependsOn, now: this.#now });
   }
 
   // ---- the log
