@@ -103,6 +103,29 @@ describe('a client whose address has no line', () => {
   });
 });
 
+describe('each method of pg_hba.conf for the client, beside each for its proxy', () => {
+  const METHODS = [
+    ...['trust', 'reject', 'password', 'md5', 'scram-sha-256', 'ldap', 'radius', 'pam', 'bsd', 'oauth'],
+    ...['gss', 'sspi', 'ident', 'peer', 'cert', 'md5 clientcert=verify-ca', 'of-a-later-version'],
+  ];
+  /** The methods for the proxy with which a client is let in. With any other it is refused. */
+  const ADMITTED: Readonly<Partial<Record<string, readonly string[]>>> = {
+    trust: METHODS.filter((method) => method !== 'reject'),
+    password: ['password', 'md5', 'scram-sha-256', 'md5 clientcert=verify-ca'],
+    md5: ['md5', 'scram-sha-256', 'md5 clientcert=verify-ca'],
+    'scram-sha-256': ['md5', 'scram-sha-256', 'md5 clientcert=verify-ca'],
+    ...Object.fromEntries(['ldap', 'radius', 'pam', 'bsd', 'oauth'].map((method) => [method, [method]])),
+  };
+
+  it.each(METHODS)('%s', (method) => {
+    const parties = { applicant: applicant('ann'), client: from('192.0.2.1'), proxy: SOCKET };
+    const admits = (applied: string): boolean =>
+      judgeClient(rules(`local all all ${applied}`, `host all all all ${method}`), parties, 'refuse').type ===
+      'admitted';
+    expect(METHODS.filter(admits)).toEqual(ADMITTED[method] ?? []);
+  });
+});
+
 describe('rules that are looked at before a client comes', () => {
   const look = (lines: HbaRule[], reach: Reach = 'anywhere', proxy = SOCKET): string[] =>
     examineRules({
