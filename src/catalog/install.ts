@@ -2,9 +2,11 @@ import { createHash } from 'node:crypto';
 import type { ClientBase } from 'pg';
 import type { NodeId } from '../runtime/ids.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
+import { CATALOG_WRITES_PRIVILEGES_SQL, CATALOG_WRITES_SQL } from './sql/catalog-writes.ts';
 import { DDL_SQL } from './sql/ddl.ts';
 import { FIRING_SQL } from './sql/firing.ts';
 import { GATE_PRIVILEGES_SQL, GATE_SQL } from './sql/gate.ts';
+import { GENERATED_COLUMNS_PRIVILEGES_SQL, GENERATED_COLUMNS_SQL } from './sql/generated-columns.ts';
 import { GUARD_SQL } from './sql/guard.ts';
 import { HELD_PRIVILEGES_SQL, HELD_SQL } from './sql/held.ts';
 import { IDENTITY_SQL } from './sql/identity.ts';
@@ -43,6 +45,7 @@ import { UNREADABLE_TYPES_SQL } from './sql/unreadable-types.ts';
 import { UNSEEN_CHANGES_PRIVILEGES_SQL, UNSEEN_CHANGES_SQL } from './sql/unseen-changes.ts';
 import { USER_EVENT_TRIGGERS_SQL } from './sql/user-event-triggers.ts';
 import { WAIVED_CHECKS_SQL } from './sql/waived-checks.ts';
+import { WRITING_FUNCTIONS_SQL } from './sql/writing-functions.ts';
 import { WRITTEN_PRIVILEGES_SQL, WRITTEN_SQL } from './sql/written.ts';
 
 /** Raised when the database is not fit for a cluster, or its objects were installed by something that this program can't replace. */
@@ -60,8 +63,9 @@ export const ANNOUNCE_SETTING = 'multimaster.ddl';
 const SQL = [
   ...[SCHEMA_SQL, IDENTITY_SQL, SEQUENCES_SQL, SEQUENCE_BLOCKS_SQL, SEQUENCE_BOUNDS_SQL, GUARD_SQL],
   // What the event triggers call that fire always comes before them: those of an earlier installation fire meanwhile.
+  ...[CATALOG_WRITES_SQL, GENERATED_COLUMNS_SQL],
   ...[FIRING_SQL, NAMES_SQL, UNREADABLE_TYPES_SQL, DDL_SQL, IMPORTED_TABLES_SQL, SUBSCRIPTIONS_SQL, WAIVED_CHECKS_SQL],
-  SECOND_RUN_SQL,
+  ...[SECOND_RUN_SQL, WRITING_FUNCTIONS_SQL],
   ...[ROWS_SQL, MADE_TABLES_SQL, REWRITE_SQL, OUTCOME_SQL, LARGE_OBJECTS_SQL, SHARED_OBJECTS_SQL, OWNERS_SQL],
   ...[REPLAYED_LARGE_OBJECTS_SQL, CLUSTER_VIEWS_SQL, GATE_SQL, KEPT_CURSORS_SQL, USER_EVENT_TRIGGERS_SQL],
   TWO_PHASE_SQL,
@@ -78,6 +82,7 @@ const SQL = [
   ],
   ...[SEQUENCE_BOUNDS_PRIVILEGES_SQL, CLUSTER_VIEWS_PRIVILEGES_SQL, HELD_PRIVILEGES_SQL],
   ...[GATE_PRIVILEGES_SQL, KEPT_CURSORS_PRIVILEGES_SQL, TWO_PHASE_PRIVILEGES_SQL],
+  ...[CATALOG_WRITES_PRIVILEGES_SQL, GENERATED_COLUMNS_PRIVILEGES_SQL],
 ].join('\n');
 const FINGERPRINT = createHash('sha256').update(SQL).update(JSON.stringify(EVENT_TRIGGERS)).digest('hex').slice(0, 16);
 
@@ -271,6 +276,11 @@ async function fixExisting(client: ClientBase, moved: boolean): Promise<void> {
      WHERE c.relkind = 'r' AND c.relpersistence <> 't' AND c.oid >= 16384
        AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
        AND c.relnamespace::regnamespace::text NOT LIKE 'pg\\_temp\\_%'`,
+  );
+  await client.query(
+    `SELECT multimaster.fix_generated_unless_locked(c.oid::regclass) FROM pg_class c
+     WHERE c.relkind = 'r' AND c.relpersistence = 'p'
+       AND c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.attgenerated = 's')`,
   );
   await client.query(
     `SELECT multimaster.align_sequence(c.oid::regclass, $1) FROM pg_class c JOIN pg_sequence s ON s.seqrelid = c.oid

@@ -25,14 +25,17 @@ const REFUSED = unsupported(
 
 /**
  * INSERT, UPDATE, DELETE or MERGE. No change of a catalog is decoded, so what migrations do there, such as
- * `DELETE FROM pg_enum`, is replayed like a schema statement. Statistics are each node's own.
+ * `DELETE FROM pg_enum`, is replayed like a schema statement. Any other write to a catalog is refused at
+ * COMMIT (catalog/sql/catalog-writes.ts).
  */
 export function classifyWrite(node: Node): StatementKind {
   const [schema, name] = ['schemaname', 'relname'].map((key) => text(child(node, 'relation'), key));
   if (!CATALOGS.includes(name) || !['', 'pg_catalog'].includes(schema)) return WRITE;
   const columns = list(node, 'targetList').map((target) => text(child(target, 'ResTarget'), 'name'));
-  if (columns.length > 0 && columns.every((column) => STATISTICS.test(column))) return WRITE;
-  return NOT_REPLAYABLE.test(JSON.stringify(node)) ? REFUSED : DDL;
+  // A large number of rows or pages is not the number of an object.
+  const setsStatistics = columns.length > 0 && columns.every((column) => STATISTICS.test(column));
+  const judged = setsStatistics && !JSON.stringify(node).includes('"ParamRef"') ? { ...node, targetList: [] } : node;
+  return NOT_REPLAYABLE.test(JSON.stringify(judged)) ? REFUSED : DDL;
 }
 
 export const classifyDo = (node: Node): StatementKind =>

@@ -205,13 +205,60 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     await c.expectSame();
   });
 
+  it('is the same on all nodes, or is refused, where a function only claims to be IMMUTABLE', async () => {
+    await c.each(
+      `CREATE FUNCTION chance(int) RETURNS float IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1 * random(); END'`,
+      `CREATE TABLE drawn (n int, zero float GENERATED ALWAYS AS (chance(n)) STORED, v int);
+        INSERT INTO drawn SELECT 0 FROM generate_series(1, 300); UPDATE drawn SET v = 1; UPDATE drawn SET v = 2`,
+      'ALTER TABLE drawn DISABLE TRIGGER ALL',
+    );
+    for (const sql of [
+      'INSERT INTO drawn VALUES (1)',
+      'UPDATE drawn SET n = 1',
+      'CREATE TABLE heir () INHERITS (drawn); INSERT INTO heir VALUES (1)',
+      'ALTER TABLE drawn ADD other float GENERATED ALWAYS AS (chance(v)) STORED',
+    ])
+      expect([sql, (await c.refusal(c.next(), sql))?.code]).toEqual([sql, '42P17']);
+    await c.run('ALTER TABLE drawn ADD other int GENERATED ALWAYS AS (inner_one(v)) STORED');
+    // The origin does not compute it again.
+    await c.on(1, `SET LOCAL timezone = 'Asia/Tokyo'`, 'UPDATE stamped SET day = day + 1');
+    await c.expectSame();
+  });
+
+  it('writes once where a CHECK writes, and is refused where anything else does', async () => {
+    await c.each(
+      'CREATE TABLE seen (n int)',
+      `CREATE FUNCTION see(int) RETURNS bool LANGUAGE sql AS 'INSERT INTO public.seen VALUES ($1) RETURNING true'`,
+      `CREATE FUNCTION looks(int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN public.see($1); END'`,
+      'CREATE DOMAIN watched AS int CHECK (see(VALUE))',
+      'CREATE TABLE checked (n int CHECK (looks(n))); CREATE TABLE of_domain (n watched[])',
+      'INSERT INTO checked VALUES (1), (2)',
+      'ALTER TABLE checked ADD CHECK (see(-n)) NOT VALID',
+      'UPDATE checked SET n = 3 WHERE n = 2',
+    );
+    for (const sql of [
+      'ALTER TABLE checked ADD CHECK (see(0))',
+      'CREATE INDEX ON checked (looks(n))',
+      'ALTER DOMAIN watched ADD CHECK (looks(VALUE))',
+      `INSERT INTO of_domain VALUES ('{1}')`,
+    ])
+      expect([sql, (await c.refusal(c.next(), sql))?.code]).toEqual([sql, '0A000']);
+    expect(await c.rows('SELECT array_agg(n ORDER BY n) FROM seen')).toEqual([['{-3,1,2,3}']]);
+  });
+
   it('lets a node return that meets such rows', { timeout: 180_000 }, async () => {
     await c.run('CREATE TABLE offer (id int CHECK (id > 0), expires timestamptz CHECK (expires >= now()))');
+    await c.run(`CREATE DOMAIN future AS timestamptz CHECK (VALUE >= now());
+      CREATE TABLE booking (at future PRIMARY KEY, more future[], before future REFERENCES booking)`);
     await c.client(3).end();
     await c.cluster.dev('kill', '3', 'proxy');
     await Promise.all([1, 2].map((node) => c.on(node, 'INSERT INTO offer VALUES (1, now())')));
     // Whichever is the donor, one of them comes as it was replayed there.
     for (const node of [1, 2]) await c.on(node, `ALTER TABLE rewritten ADD r${node} float DEFAULT random()`);
+    const soon = `now() + interval '2 s'`;
+    for (const node of [1, 2, 1]) await c.on(node, `INSERT INTO booking VALUES (${soon}, ARRAY[${soon}], ${soon})`);
+    const past = 'SELECT FROM booking HAVING max(at) < now()';
+    await waitFor('the bookings are past', async () => (await c.on(1, past)).rowCount === 1);
     await c.cluster.dev('start', '3');
     await waitFor('node 3 is back', () => isReady(c.cluster, 3), { timeoutMs: 120_000 });
     expect((await c.refusal(2, `INSERT INTO offer VALUES (1, '2000-01-01')`))?.code).toBe('23514');

@@ -175,6 +175,37 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
+  it('are refused where a catalog is written inside something else', async () => {
+    const write = `UPDATE pg_enum SET enumlabel = 'y' WHERE enumlabel = 'z'`;
+    await c.each(
+      `CREATE FUNCTION relabel() RETURNS void LANGUAGE sql AS $$ ${write} $$`,
+      'CREATE VIEW labels AS SELECT enumlabel FROM pg_enum; CREATE SCHEMA imported',
+    );
+    for (const sql of [
+      'SELECT relabel()',
+      `WITH w AS (${write} RETURNING 1) SELECT FROM w`,
+      `DELETE FROM labels WHERE enumlabel = 'z'`,
+      `SELECT pg_import_system_collations('imported')`,
+      `SELECT relabel(); COMMENT ON VIEW labels IS 'behind it'`,
+      `DO $$ BEGIN ALTER TYPE state ADD VALUE 'd'; PERFORM relabel(); CREATE TABLE behind (); END $$`,
+    ])
+      expect([sql, (await c.refusal(1, sql))?.message]).toEqual([sql, expect.stringMatching(/of system catalog/)]);
+    // COMMENT keeps its lock on a catalog too.
+    const comment = `COMMENT ON VIEW labels IS 'kept'`;
+    await c.run(comment, 'SAVEPOINT s', comment, 'ROLLBACK TO s');
+    await c.run(`UPDATE pg_class SET reltuples = 1000000 WHERE relname = 'labels'`);
+    await c.expectSame();
+  });
+
+  it(`are the same where a type change reads 'now' from a row`, async () => {
+    await c.each(
+      `CREATE DOMAIN instant AS timestamptz; CREATE TABLE worded AS SELECT 'now' AS a, 'now' AS b`,
+      'ALTER TABLE worded ALTER a TYPE timestamp with time zone USING a::timestamp with time zone',
+      'ALTER TABLE worded ALTER b TYPE float USING extract(epoch FROM b::instant)',
+    );
+    expect(await c.rows('TABLE worded')).toHaveLength(1);
+  });
+
   it.each(['', 'CONCURRENTLY'])('can be changed after DROP INDEX %s of their replica identity', async (how) => {
     await c.each(
       `DROP TABLE IF EXISTS found; CREATE TABLE found (a int NOT NULL); INSERT INTO found VALUES (1);

@@ -314,6 +314,7 @@ BEGIN
   -- The decoder of PostgreSQL 15 goes on calling tables by the old name of their schema (pgoutput does not look at pg_namespace before 16),
   -- until the publication changes: then it describes every table anew.
   IF tg_tag = 'ALTER SCHEMA' AND current_setting('server_version_num')::int < 160000 THEN
+    PERFORM multimaster.explain_locks('{pg_publication}');
     UPDATE pg_publication SET pubname = pubname WHERE pubname = 'pgmm';
   END IF;
   FOR touched IN
@@ -339,6 +340,7 @@ BEGIN
         END IF;
         PERFORM multimaster.fix_unreadable(touched.relation);
         PERFORM multimaster.fix_identity(touched.relation), multimaster.fix_deferrable(touched.relation);
+        PERFORM multimaster.fix_generated(touched.relation);
       END IF;
       PERFORM multimaster.fix_guard(touched.relation);
     END IF;

@@ -1,15 +1,16 @@
+import { GENERATED_TRIGGER } from './generated-columns.ts';
 import { TRIGGER_NAMES } from './triggers.ts';
 
 /**
- * What fires where another node's transaction is replayed (ENABLE ALWAYS and ENABLE REPLICA), and the statement that makes it fire on the origin
- * only. Its work is in the replayed transaction already. What must fire is left out: the checks of deferrable keys, and the event
- * triggers that keep identities and sequences in order.
+ * What fires where another node's transaction is replayed (ENABLE ALWAYS and ENABLE REPLICA), and the statement that
+ * makes it fire on the origin only. Its work is in the replayed transaction already. What must fire is left out: the
+ * checks of deferrable keys and generated columns, and the event triggers that keep identities and sequences in order.
  */
 export const FIRING_ON_REPLAY = `
 SELECT pg_catalog.format('trigger %I of table %s', t.tgname, c.oid::pg_catalog.regclass) AS what,
   pg_catalog.format('ALTER TABLE %s ENABLE TRIGGER %I', c.oid::pg_catalog.regclass, t.tgname) AS cure
 FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
-WHERE t.tgenabled IN ('A', 'R') AND c.relpersistence <> 't' AND NOT EXISTS (
+WHERE t.tgenabled IN ('A', 'R') AND t.tgname <> '${GENERATED_TRIGGER}' AND c.relpersistence <> 't' AND NOT EXISTS (
   SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x')
 )
 UNION ALL
@@ -34,7 +35,7 @@ DECLARE
 BEGIN
   FOR one IN
     SELECT 'TRIGGER' AS kind, t.tgname AS name, t.tgenabled AS mode FROM pg_trigger t
-    WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R') AND NOT EXISTS (
+    WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R') AND t.tgname <> '${GENERATED_TRIGGER}' AND NOT EXISTS (
       SELECT FROM pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = relation AND k.contype IN ('p', 'u', 'x'))
     UNION ALL
     SELECT 'RULE', r.rulename, r.ev_enabled FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R')

@@ -75,6 +75,7 @@ BEGIN
       'CREATE TRIGGER multimaster_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
       'WHEN (pg_catalog.current_setting(''multimaster.proxy'', true) IS DISTINCT FROM ''on'') '
       'EXECUTE FUNCTION multimaster.on_bypass()', relation));
+    PERFORM multimaster.explain_locks('{pg_trigger}');
     UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = 'multimaster_guard';
     RETURN true;
   EXCEPTION WHEN lock_not_available THEN

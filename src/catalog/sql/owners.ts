@@ -14,6 +14,14 @@ BEGIN
 END
 $function$;
 
+CREATE OR REPLACE FUNCTION multimaster.owners_changed() RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN pg_stat_get_xact_tuples_updated(1214) + pg_stat_get_xact_tuples_deleted(1214)
+    <> coalesce(nullif(current_setting('multimaster.owners', true), ''), '0')::bigint;
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION multimaster.tell_owners() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -22,8 +30,7 @@ DECLARE
   one record;
 BEGIN
   -- The counters may stem from an earlier transaction, or a savepoint that was taken back: without such locks there is nothing to look for.
-  IF own IS NULL OR pg_stat_get_xact_tuples_updated(1214) + pg_stat_get_xact_tuples_deleted(1214)
-      = coalesce(nullif(current_setting('multimaster.owners', true), ''), '0')::bigint
+  IF own IS NULL OR NOT multimaster.owners_changed()
     OR NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
       AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384))
     OR NOT multimaster.is_active()
@@ -50,5 +57,6 @@ $function$;
 `;
 
 /** Behind those of everything else. */
-export const OWNERS_PRIVILEGES_SQL =
-  'GRANT EXECUTE ON FUNCTION multimaster.note_owners(), multimaster.tell_owners() TO PUBLIC;';
+export const OWNERS_PRIVILEGES_SQL = `
+GRANT EXECUTE ON FUNCTION multimaster.note_owners(), multimaster.owners_changed(), multimaster.tell_owners() TO PUBLIC;
+`;

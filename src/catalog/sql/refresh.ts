@@ -42,6 +42,7 @@ BEGIN
   END IF;
   -- One at a time. Within this transaction it is a table, whose rows can be changed.
   definition := pg_get_viewdef(view);
+  PERFORM multimaster.explain_locks('{pg_class}');
   UPDATE pg_class SET relkind = 'r', relhasrules = false, relreplident = 'f' WHERE oid = view;
   PERFORM multimaster.execute_quietly(format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', view));
   -- PostgreSQL runs the query, as the owner and with what it forbids there.

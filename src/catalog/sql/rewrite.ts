@@ -66,6 +66,21 @@ EXCEPTION WHEN data_corrupted THEN
 END
 $function$;
 
+-- Whether a type change may read stored text as a date or a time: 'now' in a row is another moment on each node.
+CREATE OR REPLACE FUNCTION multimaster.may_read_moments(query text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT CASE WHEN query ~* '\\musing\\M'
+    OR EXISTS (SELECT FROM pg_cast c WHERE c.castmethod = 'i' AND c.oid >= 16384) THEN
+    multimaster.has_moment((
+      SELECT string_agg(':consttype ' || t.oid, ' ')
+      FROM regexp_matches(regexp_replace(query, '\\mtime\\s+zone\\M', '', 'gi'),
+        '([[:alpha:]_][[:alnum:]_$]*)|"((?:[^"]|"")+)"', 'g') m
+      -- Not the row type of the table that the statement names.
+      JOIN pg_type t ON t.typname = coalesce(lower(m[1]), replace(m[2], '""', '"'))::name
+        AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = t.typrelid AND c.relkind <> 'c')
+    )) ELSE false END
+$function$;
+
 -- The USING clause of a type change can't be seen here, so the text has to do: whatever is written like a function
 -- call must be predictable wherever a function of that name exists. In doubt it isn't.
 CREATE OR REPLACE FUNCTION multimaster.text_is_predictable(query text) RETURNS boolean
@@ -161,6 +176,7 @@ BEGIN
     -- Whatever the reason: values that were stored beside new columns go into the rows now.
     OR reason & 6 <> 0 AND EXISTS (SELECT FROM multimaster.unpredictable_columns(relation, reason & 2 = 0))
     OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable(${RUNNING_TEXT})
+    OR reason & 4 <> 0 AND multimaster.may_read_moments(${RUNNING_TEXT})
   THEN
     PERFORM set_config('multimaster.rewritten', ltrim(concat(current_setting('multimaster.rewritten', true), ' ', relation::oid)), true);
     -- For second-run.ts; of the first table where the statement rewrites several.

@@ -48,6 +48,7 @@ BEGIN
   PERFORM multimaster.execute_quietly(format('TRUNCATE %s', sent));
   PERFORM multimaster.execute_quietly(format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, columns, relation));
   PERFORM multimaster.execute_quietly(format('DROP TABLE %s', sent));
+  PERFORM multimaster.add_all_checksums(relation);
 END
 $function$;
 

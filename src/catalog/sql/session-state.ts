@@ -1,3 +1,5 @@
+import { callsUserFunction } from './generated-columns.ts';
+
 /** What an expression of the catalog calls by number: current_setting(text) and current_setting(text, boolean). */
 const CURRENT_SETTING = ':funcid (2077|3294) ';
 
@@ -32,12 +34,14 @@ const TEXT_DEPENDS = (tree: string): string => `EXISTS (
  * trees, which stand there byte by byte behind the four of their length, and from the text of functions.
  */
 export const SESSION_DEPENDENCE = `
-WITH expression (content) AS MATERIALIZED (
+WITH generated (content) AS MATERIALIZED (
+  SELECT d.adbin::pg_catalog.text FROM pg_catalog.pg_attrdef d
+    JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum WHERE a.attgenerated <> ''
+), expression (content) AS MATERIALIZED (
   SELECT k.conbin::pg_catalog.text FROM pg_catalog.pg_constraint k
     WHERE k.contype = 'c' AND k.oid >= ${FIRST_OF_USERS} AND k.connamespace <> ALL (SELECT n.oid FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster')
   UNION ALL
-  SELECT d.adbin::pg_catalog.text FROM pg_catalog.pg_attrdef d
-    JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum WHERE a.attgenerated <> ''
+  SELECT g.content FROM generated g
   UNION ALL
   SELECT pg_catalog.concat(i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text) FROM pg_catalog.pg_index i
     WHERE i.indexrelid >= ${FIRST_OF_USERS} AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)
@@ -50,6 +54,9 @@ WITH expression (content) AS MATERIALIZED (
     JOIN pg_catalog.pg_proc p ON p.oid = m[1]::pg_catalog.oid JOIN pg_catalog.pg_language l ON l.oid = p.prolang
     WHERE p.provolatile <> 'i' AND p.oid NOT IN (${TEXT_OF_ANY}, ${CLOCKS}) OR l.lanname NOT IN ('c', 'internal') AND p.oid >= ${FIRST_OF_USERS}
   )
+  UNION ALL
+  -- Their checksums are told with the session, whatever the function's language.
+  SELECT g.content FROM generated g WHERE ${callsUserFunction('g.content')}
 ), body (content, tree) AS MATERIALIZED (
   SELECT p.prosrc, p.prosqlbody::pg_catalog.text FROM pg_catalog.pg_proc p
     JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language l ON l.oid = p.prolang
@@ -85,6 +92,7 @@ export const SESSION_STATE_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.tell_session(names text[], of_user boolean, path name[]) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
+  IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
   IF names IS NULL THEN
     SELECT d.names, d.of_user INTO names, of_user FROM (${SESSION_DEPENDENCE}) d;
     IF names IS NULL THEN RETURN NULL; END IF;

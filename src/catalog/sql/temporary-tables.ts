@@ -30,6 +30,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   entered name;
 BEGIN
+  PERFORM multimaster.explain_locks('{pg_namespace}');
   UPDATE pg_namespace SET nspname = 'pgmm_' || nspname WHERE oid = pg_my_temp_schema() RETURNING nspname INTO entered;
   IF entered IS NULL THEN
     RAISE EXCEPTION 'temporary tables cannot be made in this transaction' USING ERRCODE = 'feature_not_supported',

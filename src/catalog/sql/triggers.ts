@@ -10,6 +10,8 @@ export interface EventTrigger {
 
 /** An underscore sorts before the letters that others' names begin with. */
 export const EVENT_TRIGGERS: readonly EventTrigger[] = [
+  { name: 'multimaster_04_catalogs', event: 'ddl_command_start', calls: 'on_catalog_locks', always: true },
+  { name: '_multimaster_00_catalogs', event: 'ddl_command_end', calls: 'on_catalog_locks', always: true },
   { name: 'multimaster_05_own', event: 'ddl_command_start', calls: 'on_own_start', always: false },
   { name: '_multimaster_01_caller', event: 'ddl_command_end', calls: 'on_ddl_caller', always: false },
   { name: '_multimaster_02_statement', event: 'ddl_command_end', calls: 'on_ddl_statement', always: false },
@@ -20,6 +22,7 @@ export const EVENT_TRIGGERS: readonly EventTrigger[] = [
   { name: 'multimaster_30_drop_check', event: 'sql_drop', calls: 'on_drop_check', always: false },
   { name: 'multimaster_40_drop', event: 'sql_drop', calls: 'on_drop', always: true },
   { name: 'multimaster_45_own', event: 'ddl_command_end', calls: 'on_own_check', always: false },
+  { name: 'multimaster_46_writing', event: 'ddl_command_end', calls: 'on_writing_function', always: false },
   { name: 'multimaster_47_rows', event: 'ddl_command_end', calls: 'on_rows', always: false },
   { name: 'multimaster_50_check', event: 'ddl_command_end', calls: 'on_ddl_check', always: false },
   { name: 'multimaster_60_end', event: 'ddl_command_end', calls: 'on_ddl_end', always: true },

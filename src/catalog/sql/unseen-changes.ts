@@ -50,7 +50,7 @@ export const UNSEEN_CHANGES_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.shared_rows() RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM multimaster.note_owners();
+  PERFORM multimaster.note_owners(), multimaster.note_catalog_locks();
   RETURN ${SHARED_ROWS};
 END
 $function$;
@@ -79,6 +79,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.unseen_change(announced bigint) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
+  PERFORM multimaster.refuse_catalog_writes();
   ${REFUSE_LONG_ROWS}
   ${REFUSE_LOCKED_TYPES}
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;

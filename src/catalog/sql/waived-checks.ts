@@ -44,4 +44,16 @@ BEGIN
   DELETE FROM pg_constraint k WHERE ${IS_STAND_IN};
 END
 $function$;
+
+-- PostgreSQL reads all CHECK constraints of a domain, so none can stand in: they are of another type meanwhile,
+-- and stay locked until the commit.
+CREATE OR REPLACE FUNCTION multimaster.waive_domain_checks() RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  UPDATE pg_constraint k SET contype = 't' WHERE k.contypid >= 16384 AND k.contype = 'c' AND ${MAY_NOT_HOLD}
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.restore_domain_checks() RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  UPDATE pg_constraint k SET contype = 'c' WHERE k.contypid >= 16384 AND k.contype = 't'
+$function$;
 `;

@@ -1,3 +1,4 @@
+import { REFUSE_CATALOG_WRITES } from './catalog-writes.ts';
 import { USES_POSTGRES_FDW } from './held.ts';
 import { REFUSE_LONG_ROWS } from './row-size.ts';
 import { UNSEEN_BLOCKS, UNSEEN_ROWS, UNTOLD_ROWS } from './unseen-changes.ts';
@@ -42,6 +43,7 @@ BEGIN
   THEN
     RETURN NULL;
   END IF;
+  ${REFUSE_CATALOG_WRITES}
   ${REFUSE_LONG_ROWS}
   -- Before the look at sequences, which locks them.
   IF ${from(`pg_catalog.current_setting('multimaster.has_temporary', true) = 'on'`)} OR ${USES_POSTGRES_FDW} THEN

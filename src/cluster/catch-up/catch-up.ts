@@ -1,6 +1,7 @@
 import type { DecidedCommit } from '../../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../../commit/core/types.ts';
 import type { RecordSource } from '../../replication/apply/apply-session.ts';
+import { CHECK_VIOLATION } from '../../replication/apply/waived-checks.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { HistoryPiece } from '../messages.ts';
@@ -55,6 +56,8 @@ interface Wanted {
   /** Of a group. */
   readonly members: readonly Gid[] | undefined;
   readonly database: string;
+  /** It has failed at a CHECK, which replay may leave out only for the next transaction to be committed. */
+  awaitsTurn?: true;
 }
 
 /** Where the reading of a database goes on. */
@@ -144,6 +147,9 @@ export class CatchUp {
       this.#wanted.delete(index);
       this.#release(index);
       this.#options.caughtUp(gid, index, wanted.database);
+    } else if (error.sqlstate === CHECK_VIOLATION && wanted.awaitsTurn === undefined) {
+      wanted.awaitsTurn = true;
+      this.#postpone();
     } else {
       // A deadlock, or a lock that somebody has to be talked out of; anything else will be told again and again.
       this.#options.log.warn({ gid, index, error }, 'a committed transaction could not be replayed yet');
@@ -163,7 +169,8 @@ export class CatchUp {
       );
       return;
     }
-    if (this.#options.inOrder(wanted.database) && this.#options.committed() < index - 1) return this.#postpone();
+    const isNext = this.#options.committed() >= index - 1;
+    if (!isNext && (wanted.awaitsTurn === true || this.#options.inOrder(wanted.database))) return this.#postpone();
     this.#applying.set(wanted.gid, index);
     const { spool } = this.#options;
     const { key, data } = available;
@@ -172,7 +179,7 @@ export class CatchUp {
       data === undefined
         ? { type: 'remote', members, read: (offset, limit) => spool.read(key, offset, limit) }
         : { type: 'inline', members, data };
-    this.#options.apply(wanted.gid, wanted.database, { ...source, isDecided: true });
+    this.#options.apply(wanted.gid, wanted.database, { ...source, isDecided: true, isNext });
   }
 
   /** Until what comes before is committed. */

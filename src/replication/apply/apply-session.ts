@@ -1,3 +1,4 @@
+import { GENERATED_DIFFERS } from '../../catalog/sql/generated-columns.ts';
 import { namesText } from '../../commit/gid.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
@@ -20,6 +21,8 @@ export type RecordSource = {
   readonly members?: readonly Gid[] | undefined;
   /** The log has committed it: there is no vote to give. */
   readonly isDecided?: boolean;
+  /** And all that comes before it there is committed here. */
+  readonly isNext?: boolean;
 } & (
   | { readonly type: 'inline'; readonly data: Uint8Array }
   | { readonly type: 'remote'; read(offset: number, limit: number): Promise<{ bytes: Uint8Array; last: boolean }> }
@@ -68,6 +71,7 @@ export const APPLY_SETTINGS = {
   default_transaction_deferrable: 'off',
   row_security: 'off',
   xmloption: 'content',
+  standard_conforming_strings: 'on',
   client_min_messages: 'error',
   check_function_bodies: 'off',
   jit: 'off',
@@ -152,7 +156,7 @@ export class ApplySession {
   /** Never rejects. */
   async apply(gid: Gid, source: RecordSource): Promise<ApplyResult> {
     this.#cancelled = undefined;
-    const waived = new WaivedChecks(this.#pipeline);
+    const waived = new WaivedChecks(this.#pipeline, source.isNext === true);
     for (let attempt = 1; ; attempt++) {
       if (this.#stale) this.#forget();
       const outcome = await this.#attempt(gid, source, attempt, waived);
@@ -222,6 +226,8 @@ export class ApplySession {
       return this.#undo('ROLLBACK', error);
     if (error !== undefined && client.mayFailForRole(error)) return this.#undo('ROLLBACK', error);
     if (error !== undefined && (await this.#mayFailForSession(source, error))) return this.#againWithSessions(error);
+    // The origin's UPDATE may have left the column alone, as a careful one does.
+    if (error?.sqlstate === GENERATED_DIFFERS && !careful) return this.#undo('ROLLBACK', error);
     if (error !== undefined && waived.waive(error)) return this.#sameAgain(error);
     if (error !== undefined) return this.#failed(gid, waived.original(error));
     return this.#undo('ROLLBACK', divergence(replay.doubt ?? 'nothing was prepared'));

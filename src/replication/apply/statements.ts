@@ -125,13 +125,32 @@ export class TableStatements {
     // A changed identity shows as a missing row; the caller then replaces rows instead.
     const unchanged = this.#hiddenIdentity.map((i) => `${this.#quoted(i)} = ${parameters.add(row[i])}`);
     const complete = written.length === this.writtenColumns.length;
-    return this.#statement(`u${complete ? '' : written.join(',')};${shape}`, parameters.values, () => {
+    const spares = careful && this.info.hasChecksums === true;
+    const kind = `${spares ? 'g' : 'u'}${complete ? '' : written.join(',')};${shape}`;
+    return this.#statement(kind, parameters.values, () => {
       const where = [condition(), ...unchanged].join(' AND ');
       const set = written.map((i, at) => `${this.#quoted(i)} = ${this.newValue(i, sent[at])}`);
       // Only an identity column is left: the row itself stays as it is, but it has to be there.
       if (set.length === 0) return `SELECT FROM ${this.only} WHERE ${where} FOR UPDATE`;
+      if (spares) return this.#sparingUpdate(written, sent, set, where);
       return `UPDATE ${this.only} SET ${set.join(', ')} WHERE ${where}`;
     });
+  }
+
+  /** PostgreSQL computes a generated column anew where one that it is made of is set: so not those that stay. */
+  #sparingUpdate(written: readonly number[], sent: readonly string[], set: readonly string[], where: string): string {
+    const sources = [...this.info.columns.values()].flatMap(({ computed }) => computed?.from ?? []);
+    const isSource = (at: number): boolean => sources.includes(this.relation.columns[written[at]].name);
+    const image = (values: readonly string[]): string =>
+      `ROW(${values.filter((_, at) => isSource(at)).join(', ')})::record`;
+    const [here, told] = [written.map((i) => this.#quoted(i)), written.map((i, at) => sent[at] + this.#cast(i))];
+    const stay = `${image(here)} OPERATOR(pg_catalog.*=) ${image(told)}`;
+    const all = `UPDATE ${this.only} SET ${set.join(', ')} WHERE ${where}`;
+    const others = set.filter((_, at) => !isSource(at));
+    if (others.length === 0) return all;
+    return `WITH changed AS (${all} AND NOT ${stay} RETURNING 1),
+      spared AS (UPDATE ${this.only} SET ${others.join(', ')} WHERE ${where} AND ${stay} RETURNING 1)
+      SELECT FROM changed UNION ALL SELECT FROM spared`;
   }
 
   /** Nobody checks again what stays as it was, which a constraint of its domain might not take now. */

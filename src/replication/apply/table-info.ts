@@ -1,6 +1,8 @@
+import { GENERATED_TRIGGER } from '../../catalog/sql/generated-columns.ts';
 import { MAY_NOT_HOLD } from '../../catalog/sql/waived-checks.ts';
+import { checksOf, computedWith, writerAmong } from '../../catalog/sql/writing-functions.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { literal } from '../../runtime/sql-text.ts';
+import { literal, quote } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../wire/connection.ts';
 
 /** A foreign key of the table, as the child. Names are unquoted; operators are ready to be written between two operands. */
@@ -60,6 +62,10 @@ export interface TableInfo {
   readonly isPartitioned?: boolean;
   /** Has triggers of the user that fire on replay, and may look at anything. */
   readonly hasTriggers: boolean;
+  /** Its generated columns are compared with the origin's; see catalog/sql/generated-columns.ts. */
+  readonly hasChecksums?: boolean;
+  /** Functions that write rows: one that a CHECK of the table calls, and one that anything else does. */
+  readonly writers?: { readonly ofCheck: string | null; readonly other: string | null } | undefined;
   /** All of the above as it was read, to be compared with a later reading. */
   readonly text: string;
 }
@@ -149,6 +155,21 @@ const DEFERRABLE = `
   FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_trigger t ON t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
   WHERE k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x') AND k.condeferrable`;
 
+/** Whether table `c` may call functions of users: most do not, and to look closer takes a millisecond. */
+const CALLS_FUNCTIONS = `c.relchecks > 0
+  OR EXISTS (SELECT FROM pg_catalog.pg_attribute a
+    WHERE a.attrelid = c.oid AND (a.attgenerated <> '' OR a.atttypid >= 16384))
+  OR EXISTS (SELECT FROM pg_catalog.pg_index i
+    WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))`;
+
+async function loadWriters(connection: ServerConnection, schema: string, name: string): Promise<TableInfo['writers']> {
+  const table = `${literal(`${quote(schema)}.${quote(name)}`)}::pg_catalog.regclass`;
+  const [[ofCheck, other]] = await connection.query(
+    `SELECT ${writerAmong(checksOf(table))}, ${writerAmong(computedWith(table))}`,
+  );
+  return { ofCheck, other };
+}
+
 function query(schema: string, name: string, serverVersion: number): string {
   return `
 SELECT pg_catalog.json_build_object(
@@ -160,7 +181,10 @@ SELECT pg_catalog.json_build_object(
   'isView', c.relkind = 'm',
   'isPartitioned', c.relkind = 'p',
   'hasTriggers', EXISTS (
-    SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R'))
+    SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R')),
+  'hasChecksums', EXISTS (
+    SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = '${GENERATED_TRIGGER}'),
+  'callsFunctions', ${CALLS_FUNCTIONS}
 )::pg_catalog.text
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE n.nspname = ${literal(schema)} AND c.relname = ${literal(name)}`;
@@ -179,6 +203,8 @@ export async function loadTableInfo(connection: ServerConnection, schema: string
     isView: boolean;
     isPartitioned: boolean;
     hasTriggers: boolean;
+    hasChecksums: boolean;
+    callsFunctions: boolean;
   };
   return {
     columns: new Map((found.columns ?? []).map((column) => [column.name, column])),
@@ -188,6 +214,8 @@ export async function loadTableInfo(connection: ServerConnection, schema: string
     isView: found.isView,
     isPartitioned: found.isPartitioned,
     hasTriggers: found.hasTriggers,
+    hasChecksums: found.hasChecksums,
+    writers: found.callsFunctions ? await loadWriters(connection, schema, name) : undefined,
     text,
   };
 }

@@ -1,5 +1,7 @@
 import { statedOrdinal } from '../../catalog/ddl-message.ts';
+import { GENERATED_PREFIX } from '../../catalog/sql/generated-columns.ts';
 import { NOTIFY_PREFIX } from '../../catalog/sql/notifications.ts';
+import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/writing-functions.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { ServerConnection } from '../../wire/connection.ts';
 import { Message, readLogicalMessage, readRelationId, readTruncate, type Relation } from '../pgoutput/messages.ts';
@@ -39,6 +41,7 @@ const NAMES_PREFIX = 'pgmm:names';
 export const UNCHECKED_PREFIX = 'pgmm:unchecked';
 const CHECKED_PREFIX = 'pgmm:checked';
 const CHECK_NAMES = `SELECT multimaster.check_names(pg_catalog.convert_from($1::pg_catalog.bytea, 'UTF8')::pg_catalog.jsonb)`;
+const COMPARE_CHECKSUMS = 'SELECT multimaster.compare_checksums($1)';
 
 const BEGIN: Statement = { key: 'begin', sql: 'BEGIN', parameters: [] };
 const EMIT = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.text)';
@@ -276,6 +279,7 @@ export class TransactionReplay {
     if (table === undefined) return this.#load(change.relation).then(() => this.#onRow(change));
     this.rows += 1;
     if (table.info.isView) this.#openView(table.name);
+    this.#context.waived.openDomains();
     const before = table.foreignKeys.length > 0 ? this.#checks.add(table, change, this.#checking) : [];
     this.#flushInserts();
     for (const { statement, check } of before) {
@@ -304,8 +308,11 @@ export class TransactionReplay {
     this.#views.open(name);
   }
 
-  #write({ name }: TableStatements, type: RowChange['type'], write: () => void): void {
-    this.#context.waived.open(name);
+  #write({ name, info }: TableStatements, type: RowChange['type'], write: () => void): void {
+    const { ofCheck = null, other = null } = info.writers ?? {};
+    if (other !== null && type !== 'delete') throw writesAgain(name, other);
+    this.#context.waived.openDomains();
+    this.#context.waived.open(name, ofCheck !== null);
     this.#context.client.write(name, type, write);
   }
 
@@ -393,6 +400,7 @@ export class TransactionReplay {
   async #lock({ tables, rows }: Locks): Promise<void> {
     const { pipeline, client } = this.#context;
     client.leave();
+    this.#context.waived.openDomains();
     for (const { schema, table, mode } of tables)
       pipeline.once(lockTable(tableName({ schema: this.#schemas.now(schema), name: table }), mode));
     for (const locked of rows) await lockRows(pipeline, await this.#lockedTable(locked), locked);
@@ -443,15 +451,14 @@ export class TransactionReplay {
     // Only a script has to be told where it ends, also to who reads it from this node's WAL.
     if (prefix === END_PREFIX && !this.#scripts.end()) return undefined;
     this.#repeat(prefix, content);
-    if (prefix === NAMES_PREFIX)
-      this.#context.pipeline.once(CHECK_NAMES, [Buffer.from(`\\x${content.toString('hex')}`)]);
+    if (prefix === NAMES_PREFIX) this.#context.pipeline.once(CHECK_NAMES, [asBytea(content)]);
+    if (prefix === GENERATED_PREFIX) this.#context.pipeline.once(COMPARE_CHECKSUMS, [asBytea(content)]);
     return undefined;
   }
 
   /** As bytes, which no encoding of a database changes: a schema statement is signed. */
   #repeat(prefix: string, content: Buffer): void {
-    const parameters = [Buffer.from(prefix), Buffer.from(`\\x${content.toString('hex')}`)];
-    this.#context.pipeline.once(EMIT_BYTES, parameters);
+    this.#context.pipeline.once(EMIT_BYTES, [Buffer.from(prefix), asBytea(content)]);
   }
 
   #runDdl(content: Buffer): Promise<void> {
@@ -497,7 +504,6 @@ export class TransactionReplay {
     this.#sent.finish();
     const { pipeline, client, waived } = this.#context;
     client.leave();
-    waived.close();
     if (this.#careful || this.#large) {
       await this.#settled();
       if (this.doubt !== undefined) return;
@@ -508,6 +514,7 @@ export class TransactionReplay {
       for (const { table, placed, values } of this.#checks)
         pipeline.prepared(table.parent(placed, values), this.#onParent);
     }
+    waived.close();
     pipeline.prepared({ key: 'emit', sql: EMIT, parameters: [Buffer.from(GID_PREFIX), Buffer.from(names)] });
   }
 
@@ -554,6 +561,13 @@ export class TransactionReplay {
     const error = await this.#context.pipeline.settle();
     if (error !== undefined) throw error;
   }
+}
+
+const asBytea = (content: Buffer): Buffer => Buffer.from(`\\x${content.toString('hex')}`);
+
+function writesAgain(table: string, writer: string): PgError {
+  const message = `a domain, index or generated column of table ${table} calls function ${writer}, which writes rows`;
+  return new PgError('0A000', message, { detail: WRITER_DETAIL, hint: WRITER_HINT });
 }
 
 /** This node's data is not what the origin's was: an operator has to know. */

@@ -2,7 +2,7 @@ import type { PgError } from '../../runtime/errors.ts';
 import type { StatementPipeline } from './pipeline.ts';
 import { tableName } from './statements.ts';
 
-const CHECK_VIOLATION = '23514';
+export const CHECK_VIOLATION = '23514';
 
 /** The tables whose CHECK constraints one transaction's replay has failed at; see catalog/sql/waived-checks.ts. */
 export class WaivedChecks {
@@ -10,13 +10,21 @@ export class WaivedChecks {
   /** By their names as SQL. */
   readonly #failures = new Map<string, PgError>();
   readonly #open = new Set<string>();
+  readonly #isNext: boolean;
+  #domains: 'checked' | 'waived' | 'open' = 'checked';
 
-  constructor(pipeline: StatementPipeline) {
+  /** `isNext`: all before the transaction in the log is committed, so nothing that it waits for can wait for it. */
+  constructor(pipeline: StatementPipeline, isNext: boolean) {
     this.#pipeline = pipeline;
+    this.#isNext = isNext;
   }
 
   /** Whether another attempt may get past this error. */
   waive(error: PgError): boolean {
+    if (this.#isNext && this.#domains === 'checked' && violatesDomain(error)) {
+      this.#domains = 'waived';
+      return true;
+    }
     const table = violatedTable(error);
     if (table === undefined || this.#failures.has(table)) return false;
     this.#failures.set(table, error);
@@ -31,11 +39,19 @@ export class WaivedChecks {
   /** Before each attempt. */
   begin(): void {
     this.#open.clear();
+    if (this.#domains === 'open') this.#domains = 'waived';
   }
 
-  /** Before a row of the table is written. */
-  open(table: string): void {
-    if (!this.#failures.has(table) || this.#open.has(table)) return;
+  /** Before a value is read as one of its column's type. */
+  openDomains(): void {
+    if (this.#domains !== 'waived') return;
+    this.#domains = 'open';
+    this.#pipeline.once('SELECT multimaster.waive_domain_checks()');
+  }
+
+  /** Before a row of the table is written. `always`: a CHECK of it writes rows, which the origin has sent. */
+  open(table: string, always: boolean): void {
+    if (!(always || this.#failures.has(table)) || this.#open.has(table)) return;
     this.#open.add(table);
     this.#pipeline.once('SELECT multimaster.waive_checks($1)', [Buffer.from(table)]);
   }
@@ -43,9 +59,12 @@ export class WaivedChecks {
   /** Before a schema statement, and before PREPARE. */
   close(): void {
     for (const table of this.#open) this.#pipeline.once('SELECT multimaster.restore_checks($1)', [Buffer.from(table)]);
-    this.#open.clear();
+    if (this.#domains === 'open') this.#pipeline.once('SELECT multimaster.restore_domain_checks()');
+    this.begin();
   }
 }
+
+const violatesDomain = ({ sqlstate, fields }: PgError): boolean => sqlstate === CHECK_VIOLATION && 'd' in fields;
 
 function violatedTable({ sqlstate, fields }: PgError): string | undefined {
   const { s: schema, t: name } = fields as Partial<Record<string, string>>;

@@ -108,7 +108,7 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   // What functions and DO blocks have changed before it unseen goes first: afterwards nobody could tell any more.
   const announced = context.inject(
     style,
-    `SELECT ${[WITH_TRIGGERS, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
+    `SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
   );
   yield* answered(announced);
   if (announced.failed !== undefined) return failureOf(context, announced.failed);

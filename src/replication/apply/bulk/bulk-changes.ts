@@ -11,6 +11,10 @@ const MAX_SIZE = 16 * 1024 * 1024;
 /** Of one query in PostgreSQL, less those that changes of a table without a key need beside each column's old and new values. */
 const MOST_COLUMNS = 1660;
 
+/** Changes without a key are merged, where they meet in one row. Checksums are of every row that the origin wrote. */
+const mayMerge = ({ info }: TableStatements, type: number): boolean =>
+  info.hasChecksums !== true || type === Message.delete;
+
 /** Which changes may be taken together; others are carried out one by one, in their order. */
 export type Together = 'all' | 'keyless' | 'none';
 
@@ -53,7 +57,7 @@ export class BulkChanges {
     const found = this.#gathered.get(table.name);
     const open = found?.table === table ? found : undefined;
     const isKeyless = table.relation.identity === 'f';
-    if (open instanceof KeylessChanges) return open;
+    if (open instanceof KeylessChanges && mayMerge(table, type)) return open;
     if (type === Message.insert && open instanceof Inserts) return open;
     if (open instanceof KeyedChanges && open.type === type) return open;
     this.#end(table);
@@ -70,7 +74,9 @@ export class BulkChanges {
     if (type === Message.insert) return table.writtenColumns.length > 0 ? new Inserts(table, this.#sink) : undefined;
     if (this.#together === 'none' || table.writtenColumns.length === 0) return undefined;
     if (isKeyless)
-      return 2 * table.writtenColumns.length < MOST_COLUMNS ? new KeylessChanges(table, this.#sink) : undefined;
+      return 2 * table.writtenColumns.length < MOST_COLUMNS && mayMerge(table, type)
+        ? new KeylessChanges(table, this.#sink)
+        : undefined;
     return this.#together === 'all' && KeyedChanges.suits(table)
       ? new KeyedChanges(table, type, this.#sink)
       : undefined;
