@@ -1,7 +1,11 @@
 /** The clients of a group are awaited for so many times as long as their group took, from its announcement to its commit. */
 const WAIT = 2;
 /** Groups that go without waiting after waits in vain, at the most. */
-const LONGEST_REST = 256;
+const LONGEST_REST = 128;
+/** Waits that pay in a row, after which those in vain are forgotten. Clients that come by chance bring about two or three. */
+const STREAK = 8;
+/** Of so many that are awaited, one need not come. */
+const STRAGGLER = 8;
 
 /**
  * Clients that write without a pause come back as soon as they are answered. If the next group went without them, they
@@ -9,7 +13,7 @@ const LONGEST_REST = 256;
  * many. So the next group waits for them.
  *
  * Nobody can know whether they come, or whether they then wait for a row of those that wait for them. So each wait in
- * vain doubles the number of groups that go without one, and each that pays takes one off.
+ * vain doubles the number of groups that go without one.
  */
 export class ReturningClients {
   /** Milliseconds. */
@@ -18,6 +22,7 @@ export class ReturningClients {
   #hasWaited = false;
   #rest = 0;
   #resting = 0;
+  #streak = 0;
 
   constructor(longest: number) {
     this.#longest = longest;
@@ -42,15 +47,16 @@ export class ReturningClients {
   waitUntil(ready: number, now: number): number | undefined {
     const awaited = this.#awaited;
     if (awaited === undefined) return undefined;
-    const haveCome = ready >= awaited.count;
+    const haveCome = ready >= awaited.count - Math.floor(awaited.count / STRAGGLER);
     if (!haveCome && now < awaited.until) {
       this.#hasWaited = true;
       return awaited.until;
     }
     this.#awaited = undefined;
     if (!this.#hasWaited) return undefined;
-    if (haveCome) this.#rest = Math.max(this.#rest - 1, 0);
-    else this.#resting = this.#rest = Math.min(2 * this.#rest + 1, LONGEST_REST);
+    this.#streak = haveCome ? this.#streak + 1 : 0;
+    if (this.#streak >= STREAK) this.#rest = 0;
+    else if (!haveCome) this.#resting = this.#rest = Math.min(2 * this.#rest + 1, LONGEST_REST);
     return undefined;
   }
 }

@@ -13,14 +13,30 @@ function round(clients: ReturningClients, comesBack: boolean): boolean {
 const rounds = (clients: ReturningClients, count: number, comesBack: boolean): number[] =>
   Array.from({ length: count }, (_, i) => i).filter(() => round(clients, comesBack));
 
-test('clients that never come back are awaited ever more seldom, down to one group in 257', () => {
-  expect(rounds(new ReturningClients(100), 1100, false)).toEqual([0, 2, 6, 14, 30, 62, 126, 254, 510, 767, 1024]);
+test('clients that never come back are awaited ever more seldom, down to one group in 129', () => {
+  expect(rounds(new ReturningClients(100), 600, false)).toEqual([0, 2, 6, 14, 30, 62, 126, 254, 383, 512]);
 });
 
 test('clients that come back are awaited by every group, from the end of a rest on', () => {
   const clients = new ReturningClients(100);
   rounds(clients, 3, false);
   expect(rounds(clients, 6, true)).toEqual([3, 4, 5]);
+});
+
+test('waits in vain are forgotten when many have paid, and not before', () => {
+  const after = (paid: number): number[] => {
+    const clients = new ReturningClients(100);
+    rounds(clients, 14, false);
+    rounds(clients, paid, true);
+    return rounds(clients, 17, false);
+  };
+  expect([after(7), after(8)]).toEqual([[0, 16], [0, 2, 6, 14]]);
+});
+
+test('a large group does not wait for its last few', () => {
+  const clients = new ReturningClients(100);
+  clients.decided(32, 0, 5);
+  expect([clients.waitUntil(27, 6), clients.waitUntil(28, 7)]).toEqual([105, undefined]);
 });
 
 test('nobody is awaited for longer than the limit, whether the commit is slow or does not come', () => {
