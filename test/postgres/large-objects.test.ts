@@ -52,6 +52,16 @@ describe('large objects', () => {
   const content = async (node: number, oid: number): Promise<string> =>
     (await nodes[node].query<{ bytes: Buffer }>(`SELECT lo_get(${oid}) AS bytes`)).rows[0].bytes.toString();
 
+  it('reach all nodes from the first one on, whose row is written without fetching a page', async () => {
+    await nodes[1].query('INSERT INTO files VALUES (0)');
+    await nodes[1].query('DELETE FROM files');
+    // What the session has read of the catalogs so far is not counted any more.
+    await nodes[1].query('SELECT pg_stat_force_next_flush()');
+    await nodes[1].query('SELECT lo_create(999)');
+    expect(await object(2, 999)).toMatchObject({ oid: 999 });
+    await nodes[2].query('SELECT lo_unlink(999)');
+  });
+
   it('have the same number and content on all nodes, whatever wrote them', async () => {
     const made = await nodes[0].query<{ oid: number }>(`SELECT lo_from_bytea(0, 'of a function') AS oid`);
     expect(await content(1, made.rows[0].oid)).toBe('of a function');

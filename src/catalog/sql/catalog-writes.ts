@@ -1,7 +1,12 @@
 import { CATALOGS } from '../../sql/catalog-writes.ts';
 
 /** For any search_path. */
-const ALL = `'{${CATALOGS.map((name) => `pg_catalog.${name}`).join(',')}}'::pg_catalog.regclass[]::pg_catalog.oid[]`;
+function listOf(others: readonly number[]): string {
+  const all = [...CATALOGS.map((name) => `pg_catalog.${name}`), ...others];
+  return `'{${all.join(',')}}'::pg_catalog.regclass[]::pg_catalog.oid[]`;
+}
+
+const ALL = listOf([]);
 
 /** Rows of a catalog that this backend has changed: in this transaction, or in one whose counts are not reported. */
 const changedRows = (catalog: string): string =>
@@ -19,12 +24,9 @@ const EXPLAINED = `coalesce(nullif(current_setting('multimaster.locked_catalogs'
 /** Changed rows of pg_class from which on a transaction has so many locks that reading them all takes too long. */
 const MANY_RELATIONS = 2000;
 
-/** For PL/pgSQL, with any search_path. A transaction that changes only tables of users reads counters, no more. */
-export const REFUSE_CATALOG_WRITES = `IF EXISTS (
-    SELECT FROM pg_catalog.unnest(${ALL}) c WHERE ${changedRows('c')} OPERATOR(pg_catalog.>) 0
-  ) THEN
-    PERFORM multimaster.refuse_catalog_writes();
-  END IF;`;
+/** Whether it has changed one of the catalogs that hold the schema, or of `others`: by counters, for any search_path. */
+export const changedCatalogs = (others: readonly number[]): string => `EXISTS (
+    SELECT FROM pg_catalog.unnest(${listOf(others)}) c WHERE ${changedRows('c')} OPERATOR(pg_catalog.>) 0)`;
 
 /**
  * Refuses writes to system catalogs that the other nodes are not told of: in a function, a WITH query or through a

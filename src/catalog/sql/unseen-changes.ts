@@ -20,10 +20,13 @@ const LARGE_OBJECT_ROWS = TOTAL(...LARGE_OBJECTS);
 const SHARED = [1260, 1261, 2964, 1262, 1213, 6243, 2396, 3592, 3466];
 const SHARED_ROWS = TOTAL(...SHARED);
 
-/** Above 0 where the functions below may find something; the first is 0 in most transactions, and asks less. */
-export const UNSEEN_BLOCKS = [...LARGE_OBJECTS, ...SHARED]
-  .map((oid) => `pg_catalog.pg_stat_get_xact_blocks_fetched(${oid})`)
-  .join(' + ');
+/** What the two counts below are made of, beside the catalogs of the schema. 1214 is pg_shdepend. */
+export const UNSEEN_CATALOGS = [...LARGE_OBJECTS, ...SHARED, 1214];
+
+/**
+ * Above 0 where the functions below may find something. A count of blocks would not do: from PostgreSQL 16 on the first
+ * row of a catalog fetches none.
+ */
 export const UNSEEN_ROWS = `${LARGE_OBJECT_ROWS} + ${SHARED_ROWS}`;
 
 /**

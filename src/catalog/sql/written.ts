@@ -1,7 +1,7 @@
-import { REFUSE_CATALOG_WRITES } from './catalog-writes.ts';
+import { changedCatalogs } from './catalog-writes.ts';
 import { USES_POSTGRES_FDW } from './held.ts';
 import { REFUSE_LONG_ROWS } from './row-size.ts';
-import { UNSEEN_BLOCKS, UNSEEN_ROWS, UNTOLD_ROWS } from './unseen-changes.ts';
+import { UNSEEN_CATALOGS, UNSEEN_ROWS, UNTOLD_ROWS } from './unseen-changes.ts';
 
 /** Written so, all operators bind alike, from left to right. */
 const from = (text: string): string => text.replaceAll(/ ([+=<>]+) /g, ' OPERATOR(pg_catalog.$1) ');
@@ -28,22 +28,28 @@ export const WRITTEN_SQL = `
 CREATE OR REPLACE FUNCTION multimaster.written(gid text, looks_after_sequences boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
+  has_changed_catalogs boolean;
   used pg_catalog.oid[];
   held pg_catalog.text;
+  written_at pg_catalog.pg_lsn;
 BEGIN
   IF pg_catalog.pg_current_xact_id_if_assigned() IS NULL THEN
     PERFORM pg_catalog.set_config('transaction_read_only', 'on', true);
     RETURN '';
   END IF;
-  IF ${from(`${UNSEEN_BLOCKS} > 0`)} THEN
-    IF ${from(`${UNSEEN_ROWS} > 0`)} THEN RETURN NULL; END IF;
-  END IF;
-  IF ${from(`${UNTOLD_ROWS} > 0 OR pg_catalog.current_setting('session_replication_role') = 'replica'`)}
+  IF ${from(`pg_catalog.current_setting('session_replication_role') = 'replica'`)}
     OR ${from(`pg_catalog.current_setting('track_counts') <> 'on' OR pg_catalog.current_setting('transaction_isolation') = 'serializable'`)}
   THEN
     RETURN NULL;
   END IF;
-  ${REFUSE_CATALOG_WRITES}
+  -- The only query of most calls: to start one costs more than what it asks.
+  SELECT ${changedCatalogs(UNSEEN_CATALOGS)},
+    CASE WHEN NOT (${MANY_SEQUENCES}) THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE ${MAY_BE_USED}) END
+  INTO has_changed_catalogs, used;
+  IF has_changed_catalogs THEN
+    IF ${from(`${UNSEEN_ROWS} + ${UNTOLD_ROWS} > 0`)} THEN RETURN NULL; END IF;
+    PERFORM multimaster.refuse_catalog_writes();
+  END IF;
   ${REFUSE_LONG_ROWS}
   -- Before the look at sequences, which locks them.
   IF ${from(`pg_catalog.current_setting('multimaster.has_temporary', true) = 'on'`)} OR ${USES_POSTGRES_FDW} THEN
@@ -53,15 +59,10 @@ BEGIN
     END IF;
     held := multimaster.held_mark(false);
   END IF;
-  -- Most transactions have used none, and setting up the second question costs more than asking the first.
-  IF looks_after_sequences THEN
-    IF ${MANY_SEQUENCES} THEN
+  IF looks_after_sequences AND ${from(`coalesce(pg_catalog.cardinality(used), 1) > 0`)} THEN
+    IF used IS NULL THEN
       used := ARRAY(SELECT l.relation FROM pg_catalog.pg_locks l WHERE ${LOCKED});
-    ELSIF EXISTS (SELECT FROM pg_catalog.pg_sequence s WHERE ${MAY_BE_USED}) THEN
-      used := ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE ${MAY_BE_USED});
     END IF;
-  END IF;
-  IF used IS NOT NULL THEN
     IF EXISTS (
       SELECT FROM pg_catalog.pg_sequence s
       -- CASE, as the planner asks the cheapest first otherwise: a look at a sequence's value counts as its use.
@@ -76,7 +77,8 @@ BEGIN
       RETURN NULL;
     END IF;
   END IF;
-  PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', gid);
+  -- PERFORM would start a query.
+  written_at := pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', gid);
   RETURN pg_catalog.concat(held, pg_catalog.current_setting('synchronous_commit'));
 END
 $function$;
