@@ -15,6 +15,7 @@ const ALONE = [
   'garbage',
   'read-levels',
   'replay-large',
+  'workers',
 ].map((name) => `test/postgres/${name}.test.ts`);
 
 /** Of test/faults: those that wait for data to be copied, however long it takes. */

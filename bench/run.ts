@@ -129,7 +129,7 @@ function poolerCommand(): Command {
     .option('--nodes <n>', 'size of the cluster', integer, 3)
     .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 15)
     .option('--idle-clients <n>', 'how many stay connected', integer, 5000)
-    .option('--workers <n>', "session.workers (default: the proxy's own choice)", Number)
+    .option('--workers <n>', 'session.workers (default: none)', Number)
     .option('--pgbouncer <program>', 'which pgbouncer', 'pgbouncer')
     .action(async (names: string[], flags: Omit<PoolerOptions, 'parts'> & CommonFlags) => {
       if (flags.build) build();

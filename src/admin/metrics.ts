@@ -73,6 +73,8 @@ export class Metrics {
   readonly replayRows: Counter;
   readonly groupSize: Histogram;
   readonly clients: Gauge;
+  readonly workers: Gauge;
+  readonly workersLost: Counter;
   readonly spoolMemory: Gauge;
   readonly spoolDisk: Gauge;
   readonly writable: Gauge;
@@ -145,6 +147,11 @@ export class Metrics {
     this.replayRows = counter('replay_rows_total', 'Row changes of other nodes applied here.');
     this.groupSize = histogram('group_transactions', 'Own transactions that one decision committed.', GROUP_SIZES);
     this.clients = gauge('client_connections', 'Open client connections.');
+    this.workers = gauge('workers', 'Worker processes that take clients.');
+    this.workersLost = counter(
+      'workers_lost_total',
+      'Worker processes that ended unasked, and their clients with them.',
+    );
     this.spoolMemory = gauge('spool_memory_bytes', 'Decoded transactions held in memory.');
     this.spoolDisk = gauge('spool_disk_bytes', 'Decoded transactions held in files.');
     this.writable = gauge('writable', '1 if this node accepts writes.');

@@ -1,11 +1,11 @@
 import { resolve } from 'node:path';
-import { setFlagsFromString } from 'node:v8';
 import { Command } from 'commander';
 import { Invitations } from '../admin/invitation.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { deadline } from '../runtime/deadline.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
+import { letHeapGrow } from '../runtime/heap-growth.ts';
 import { createLogger, type Logger } from '../runtime/log.ts';
 import { examineAccess } from '../proxy/doorkeeper.ts';
 import { installCopy } from '../proxy/install-copy.ts';
@@ -20,12 +20,6 @@ import { refuseUnfinishedRestore } from './restore/note.ts';
  * crash.
  */
 const STOP_LIMIT = 9000;
-
-/**
- * V8 leaves a process that has been idle a few megabytes before its next full collection, and counts buffers against
- * them. A large transaction is all buffers: a proxy would spend more than half of its time collecting.
- */
-const HEAP_GROWTH = '--heap-growing-percent=200';
 
 /** `pgmm run`: one proxy beside one PostgreSQL, or a witness, until SIGTERM or SIGINT; on SIGHUP it reads its configuration anew. */
 export function runCommand(): Command {
@@ -48,7 +42,7 @@ export function runCommand(): Command {
 
 /** A proxy runs until it is stopped, or until what it has on disk is to be looked at anew, such as when its data are replaced by a copy; then another one begins. */
 async function run(config: Config, file: string, log: Logger): Promise<void> {
-  setFlagsFromString(HEAP_GROWTH);
+  letHeapGrow();
   let proxy: Proxy | Witness | undefined;
   const life = { isOver: false };
   const failed = (error: Error): void => {

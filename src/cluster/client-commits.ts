@@ -1,13 +1,13 @@
 import { performance } from 'node:perf_hooks';
 import { HOME_MOVES } from '../commit/core/protocol-version.ts';
 import { formatGid, parseGid } from '../commit/gid.ts';
+import { seniority } from '../commit/seniority.ts';
 import { Turns, type Turn } from '../commit/turns.ts';
 import * as reports from '../commit/core/reports.ts';
 import type { ClientName } from '../commit/core/types.ts';
 import { PgError } from '../runtime/errors.ts';
-import { STEPS } from '../runtime/hybrid-clock.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
-import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
+import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type {
   CommitLevel,
@@ -96,15 +96,14 @@ export type ClientEffect = Extract<
   { type: 'answer' | 'finished' | 'confirm-held' | 'lock-answer' | 'locks-lost' | 'confirm-locks' }
 >;
 
-/** Steps of the clock for which a transaction that lost a conflict lends its priority to those that follow it. */
-const SENIORITY = 30_000 * STEPS;
-
 /** What the sessions of this node ask of the cluster, and what they are answered. */
 export class ClientCommits implements Commits {
   readonly turns: Turns;
   readonly reads: ReadBarrier;
   readonly twoPhase: ClientTwoPhase;
   readonly advisoryLocks: NodeLocks | undefined;
+  /** Called after each step of the core. */
+  onProgress: (() => void) | undefined;
   readonly #options: ClientCommitsOptions;
   readonly #own = new Map<Gid, OwnCommit>();
   readonly #serializable: SerializableHome;
@@ -198,19 +197,36 @@ export class ClientCommits implements Commits {
     const { clock, core } = this.#node;
     this.#sequence += 1;
     const now = clock.next();
-    const seniority = senior === undefined ? undefined : parseGid(senior)?.clock;
     return formatGid({
       cluster,
       node: self,
       epoch: core.epoch,
       sequence: this.#sequence,
-      clock: seniority !== undefined && now - seniority < SENIORITY ? seniority : now,
+      clock: seniority(senior, now) ?? now,
     });
   }
 
+  get isWritable(): boolean {
+    return this.#node.core.refusal === undefined;
+  }
+
+  get epoch(): Epoch {
+    return this.#node.core.epoch;
+  }
+
+  readClock(): number {
+    return this.#node.clock.next();
+  }
+
+  /** For a worker, which makes gids itself. Answers the first of so many sequence numbers that nobody else uses. */
+  reserveNames(count: number): number {
+    const first = this.#sequence + 1;
+    this.#sequence += count;
+    return first;
+  }
+
   turn(senior: Gid, wake: () => void): Turn | undefined {
-    const clock = parseGid(senior)?.clock ?? 0;
-    return this.#node.clock.last - clock < SENIORITY ? this.turns.enter(senior, wake) : undefined;
+    return seniority(senior, this.#node.clock.last) === undefined ? undefined : this.turns.enter(senior, wake);
   }
 
   reveal(gid: Gid): void {
@@ -314,6 +330,7 @@ export class ClientCommits implements Commits {
 
   /** The core has taken a step. */
   progressed(): void {
+    this.onProgress?.();
     this.#lookForHome(performance.now());
     this.reads.progressed();
     this.advisoryLocks?.progressed();

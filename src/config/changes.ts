@@ -74,6 +74,7 @@ export const DUE: Readonly<Record<string, Due>> = {
   'spool.memory': 'restart',
   'spool.inline': 'restart',
   'sequences.stride': 'restart',
+  'session.workers': 'restart',
   'session.max_connections': 'reload',
   'session.max_connections_per_user': 'reload',
   'session.max_input': 'reload',

@@ -51,6 +51,7 @@ export const DEFAULTS = {
    * Startup: PostgreSQL's own authentication_timeout.
    */
   session: {
+    workers: 'auto',
     ...{ max_connections: 80, retry_buffer: '64kB', statement_retries: 100 },
     ...{ statement_cache: 5000, startup_timeout: '60s' },
   },

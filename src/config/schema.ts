@@ -8,6 +8,7 @@ import {
   group,
   httpUrl,
   integer,
+  integerOrAuto,
   list,
   network,
   port,
@@ -90,6 +91,7 @@ const keepalive = group({
 });
 
 const session = group({
+  workers: integerOrAuto(0, 64).default(DEFAULTS.session.workers),
   max_connections: integer(1, 100_000).default(DEFAULTS.session.max_connections),
   max_connections_per_user: integer(1, 100_000).optional(),
   max_input: size('1MB', '1GB').optional(),

@@ -74,6 +74,12 @@ export function integer(min: number, max: number) {
 const withoutQuotes = (input: unknown): unknown =>
   typeof input === 'string' && /^\d+$/.test(input) ? Number(input) : input;
 
+export function integerOrAuto(min: number, max: number) {
+  const isValid = (input: unknown): boolean => input === 'auto' || integer(min, max).safeParse(input).success;
+  const error = expected(`auto, or a whole number from ${min} to ${max}`);
+  return z.preprocess(withoutQuotes, z.custom<number | 'auto'>(isValid, { error }));
+}
+
 export const port = () => integer(1, 65_535);
 
 export function text(what: string, pattern = /./s) {

@@ -3,8 +3,6 @@ import { ConflictLog } from '../admin/conflicts.ts';
 import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
 import { Metrics } from '../admin/metrics.ts';
-import { DdlMessages } from '../catalog/ddl-message.ts';
-import { encodeHeld } from '../catalog/held-message.ts';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
 import { BypassRecord } from '../cluster/bypass-record.ts';
 import { CatchUp } from '../cluster/catch-up/catch-up.ts';
@@ -33,19 +31,19 @@ import { LocalReplica } from '../replication/local-replica.ts';
 import { APPLICATION_NAME } from '../replication/origins.ts';
 import { TransactionSpool } from '../replication/spool.ts';
 import { armFaultPoints } from '../runtime/fault-points.ts';
-import { formatLsn, ZERO_LSN, type Gid, type LogIndex, type NodeId } from '../runtime/ids.ts';
+import { formatLsn, ZERO_LSN, type LogIndex, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { HbaDoorkeeper } from '../session/access/doorkeeper.ts';
 import type { ConflictVictim, VictimRegistry } from '../session/ports.ts';
 import type { JobCenter } from '../jobs/job-center.ts';
-import { createListener, type Listener } from '../session/listener.ts';
-import type { SafetyNames } from '../sql/names.ts';
+import type { Listener } from '../session/listener.ts';
 import { loadParser } from '../sql/parser.ts';
-import { withoutRows } from '../sql/without-rows.ts';
 import type { Subscriptions } from '../subscriptions/subscriptions.ts';
+import { WorkerPool } from '../workers/pool.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
+import { createClientListener } from './client-listener.ts';
 import { createDoorkeeper } from './doorkeeper.ts';
-import { readTls, sessionLimits, sessionServer } from './listener-settings.ts';
+import { readTls } from './listener-settings.ts';
 import {
   createDeparture,
   createLinks,
@@ -221,7 +219,9 @@ export class Proxy {
     this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
     this.#doorkeeper = createDoorkeeper(config, log);
     this.#maintenance = new Maintenance({ config, log, listener: () => this.#listener });
-    this.#listener = this.#createListener(log, registry);
+    this.#listener = this.#createListener(log, registry, failed);
+    const workers = this.#workers;
+    if (workers !== undefined) commits.onProgress = () => workers.progressed();
     this.#status = new NodeStatusSource({
       config,
       node: this.#node,
@@ -248,6 +248,10 @@ export class Proxy {
     });
     this.#departure = createDeparture(config, log, { node: this.#node, raft: this.#raft, links: this.#links });
     this.#declareServices();
+  }
+
+  get #workers(): WorkerPool | undefined {
+    return this.#listener instanceof WorkerPool ? this.#listener : undefined;
   }
 
   /** What runs, from what the others need to what needs them. */
@@ -311,6 +315,7 @@ export class Proxy {
         directory: this.#config.dataDir,
         handedOut: () => this.#node.core.handedOut,
         protocolVersion: () => this.#node.core.logState.version,
+        safetyChanged: () => this.#workers?.changed(),
         committers: commit.committers,
         retention: this.#config.retention,
         guard: this.#config.guard === 'on' ? ownClientAddress(this.#config) : undefined,
@@ -416,29 +421,19 @@ export class Proxy {
     return Math.min(...needed) as LogIndex;
   }
 
-  #createListener(log: Logger, registry: VictimRegistry): Listener {
-    const { listen, postgres, cluster, session, keepalive } = this.#config;
-    const messages = new DdlMessages(cluster.secret);
+  #createListener(log: Logger, registry: VictimRegistry, failed: Supervisor['failed']): Listener {
     const mailboxes = new Mailboxes((database) =>
       connect(this.#config, this.#databases.nameOf(database), `${APPLICATION_NAME} mailbox`),
     );
-    return createListener({
-      listen: { host: listen.host, port: listen.port },
-      server: sessionServer({ postgres }, log),
+    const observers = { log, failed, metrics: this.#metrics };
+    return createClientListener(this.#config, observers, {
       databases: this.#databases,
       doorkeeper: this.#doorkeeper,
       closed: () => this.#maintenance.refusal ?? this.#admission.refusal,
-      tls: readTls(this.#config),
       commits: this.#commits,
       ddl: {
         jobs: this.#subscriptions,
-        temporaryTables: true,
-        held: (xid, gid) => encodeHeld(cluster.secret, xid, gid),
         mailbox: (database) => mailboxes.open(database),
-        announce: (gid: Gid, ordinal, ddl) => ({
-          message: messages.encode(gid, ordinal, { ...ddl, statement: withoutRows(ddl.statement) }),
-          token: `${gid}/${ordinal}`,
-        }),
         sequences: this.#sequences,
         sharedObjects: (database) =>
           findSharedObjects(() => connect(this.#config, this.#databases.nameOf(database), `${APPLICATION_NAME} roles`)),
@@ -448,17 +443,7 @@ export class Proxy {
         carry: (gid, since) => this.#replica.carryLocks(gid, since),
       },
       registry,
-      safety: (database) => this.#replica.database(database)?.safety ?? NOTHING_KNOWN,
-      limits: sessionLimits(session),
-      keepalive,
-      log,
-      metrics: {
-        count: (event) => {
-          if (event === 'read_only') this.#metrics.transactions.read_only.inc();
-          else this.#metrics.countIntercepted(event);
-        },
-        sessions: (open) => this.#metrics.clients.set(open),
-      },
+      knownSafety: (database) => this.#replica.database(database)?.safety,
     });
   }
 
@@ -514,6 +499,3 @@ export class Proxy {
     return this.#services.stop();
   }
 }
-
-/** While PostgreSQL is not connected nothing can be written, so no read has to be told from a write. */
-const NOTHING_KNOWN: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false };

@@ -61,6 +61,8 @@ export interface DatabaseReplicaOptions {
   readonly protocolVersion: () => number;
   /** Everything up to here is committed. */
   readonly committed: () => LogIndex;
+  /** See KnownSchemaOptions. */
+  readonly safetyChanged?: (() => void) | undefined;
   readonly retention: Retention;
   /** Where clients are sent that write past the proxy; undefined: they may. */
   readonly guard: string | undefined;
@@ -138,6 +140,7 @@ export class DatabaseReplica {
       control: this.#control,
       received: () => this.received,
       changed: (isChanging) => this.#pool.schemaChanged(isChanging),
+      safetyChanged: options.safetyChanged,
       isClosed,
     });
     this.#locks = new LockCompletion({

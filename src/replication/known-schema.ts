@@ -10,6 +10,8 @@ export interface KnownSchemaOptions {
   readonly received: () => Lsn;
   /** A change is about to be committed, or was. `isChanging`: some are about to be. */
   readonly changed: (isChanging: boolean) => void;
+  /** `safety` is another object. Called before anything is sent to PostgreSQL that it has to allow for. */
+  readonly safetyChanged?: (() => void) | undefined;
   readonly isClosed: () => boolean;
 }
 
@@ -32,7 +34,7 @@ export class KnownSchema {
 
   /** To be called once, before anything is committed. */
   async read(): Promise<void> {
-    this.#safety = await loadSafety(this.#options.control, this.#answers);
+    this.#know(await loadSafety(this.#options.control, this.#answers));
   }
 
   get safety(): SafetyNames {
@@ -53,7 +55,7 @@ export class KnownSchema {
   committing(gid: Gid): void {
     if (!this.#ddl.has(gid)) return;
     this.#committingDdl.add(gid);
-    this.#safety = { changingSince: this.#options.received(), ...this.#safety };
+    this.#know({ changingSince: this.#options.received(), ...this.#safety });
     this.#options.changed(true);
   }
 
@@ -69,6 +71,11 @@ export class KnownSchema {
     await this.#looking;
   }
 
+  #know(safety: SafetyNames): void {
+    this.#safety = safety;
+    this.#options.safetyChanged?.();
+  }
+
   /** One look for all changes that came during the one before: a migration of hundreds of statements waits for none. */
   async #look(): Promise<void> {
     const { control, isClosed } = this.#options;
@@ -77,7 +84,7 @@ export class KnownSchema {
       seen = this.#changes;
       const found = await loadSafety(control, this.#answers);
       const isSettled = seen === this.#changes && this.#committingDdl.size === 0;
-      this.#safety = isSettled ? found : { ...found, changingSince: this.#safety.changingSince };
+      this.#know(isSettled ? found : { ...found, changingSince: this.#safety.changingSince });
     } while (seen !== this.#changes && !isClosed());
   }
 }

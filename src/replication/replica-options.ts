@@ -47,6 +47,7 @@ export interface LocalReplicaOptions {
     | 'secret'
     | 'stride'
     | 'apply'
+    | 'safetyChanged'
     | 'committers'
     | 'directory'
     | 'handedOut'

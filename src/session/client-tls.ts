@@ -38,6 +38,11 @@ export class ClientTls {
   }
 }
 
+/** Throws where the certificate or its key can't be used. Without either, no TLS is offered. */
+export function secureContext(tls: ListenerTls | undefined): ClientTls | undefined {
+  return tls === undefined ? undefined : new ClientTls(tls);
+}
+
 /** The common name in a client's certificate; undefined unless the certificate is valid and has exactly one. */
 export function certifiedName(socket: Socket): string | undefined {
   if (!(socket instanceof TLSSocket) || !socket.authorized) return undefined;

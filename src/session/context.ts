@@ -366,6 +366,17 @@ export function* answeredOrLost(context: Context, ...segments: readonly { readon
   while (segments.some((segment) => !segment.done) && !context.serverLost) yield;
 }
 
+/** For promises that never reject. */
+export function* awaited<T>(context: Context, promise: Promise<T>): Procedure<T> {
+  let result: { readonly value: T } | undefined;
+  void promise.then((value) => {
+    result = { value };
+    context.wake();
+  });
+  while (result === undefined) yield;
+  return result.value;
+}
+
 /** Until a cancel request of the session's own can't hit anything any more. */
 export function* uncancelled(context: Context): Procedure {
   while (context.cancel?.done === false) yield;

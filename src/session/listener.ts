@@ -1,78 +1,15 @@
-import { createServer } from 'node:net';
-import type { ListenOptions, Server, Socket } from 'node:net';
-import { TLSSocket } from 'node:tls';
-import { PgError } from '../runtime/errors.ts';
-import type { Logger } from '../runtime/log.ts';
-import { tuneSocket, waitForSlowReader } from '../runtime/sockets.ts';
-import type { KeepaliveSettings } from '../runtime/sockets.ts';
-import { Classifier } from '../sql/classifier.ts';
-import type { SafetyNames } from '../sql/names.ts';
+import type { ListenOptions } from 'node:net';
+import type { PgError } from '../runtime/errors.ts';
 import { loadParser } from '../sql/parser.ts';
-import { errorResponse } from '../wire/backend-messages.ts';
-import { startupMessage } from '../wire/startup-packet.ts';
-import { Authentication } from './access/authentication.ts';
-import { bindingPasses } from './access/channel-binding.ts';
-import type { Doorkeeper } from './access/doorkeeper.ts';
-import { INPUT_TOO_LARGE, TOO_MANY_CLIENTS, UserConnections } from './access/limits.ts';
-import { cancelOnServer } from './cancel.ts';
-import { certifiedName, ClientTls, type ListenerTls } from './client-tls.ts';
+import { CountedPlaces } from './access/limits.ts';
+import { ClientPort } from './client-port.ts';
+import type { ListenerTls } from './client-tls.ts';
 import type { SessionEvent, Traffic } from './context.ts';
-import { connectToServer } from './connect.ts';
-import type { ServerAddress } from './connect.ts';
-import type { EngineOptions } from './engine.ts';
-import { InputRounds } from './input-rounds.ts';
-import { receiveStartup } from './negotiation.ts';
-import type { Startup } from './negotiation.ts';
-import type { Commits, DdlAnnouncer, LockCarrier, VictimRegistry } from './ports.ts';
-import { Relay } from './relay.ts';
-import { Session } from './session.ts';
-import { databaseOf, fatal, planStartup } from './startup.ts';
-import type { StartupPlan, Who } from './startup.ts';
+import { Reception } from './reception.ts';
+import type { ReceptionOptions } from './reception.ts';
 
-interface ListenerLimits {
-  readonly maxConnections: number;
-  readonly maxConnectionsPerUser?: number | undefined;
-  /** Bytes of one client that may wait in the proxy. */
-  readonly maxInput?: number | undefined;
-  /** Milliseconds in which a client must have sent its StartupMessage. */
-  readonly startupTimeout: number;
-  /** Bytes of a passed read that are kept for a second try as a write. */
-  readonly retryBytes: number;
-  /** How often a statement that is the whole of an implicit transaction is run again after a conflict. */
-  readonly statementRetries: number;
-  /** Texts of each database of which the parser's judgement is kept. */
-  readonly statementCache?: number;
-}
-
-const DEFAULT_LIMITS: ListenerLimits = {
-  ...{ maxConnections: 1000, startupTimeout: 60_000 },
-  ...{ retryBytes: 64 * 1024, statementRetries: 0 },
-};
-
-/** Throws where the certificate or its key can't be used. Without either, no TLS is offered. */
-export function secureContext(tls: ListenerTls | undefined): ClientTls | undefined {
-  return tls === undefined ? undefined : new ClientTls(tls);
-}
-
-export interface ListenerOptions {
+export interface ListenerOptions extends Omit<ReceptionOptions, 'places' | 'count' | 'worker'> {
   readonly listen: ListenOptions;
-  readonly server: ServerAddress;
-  /** What the cluster calls a database of this name; undefined where it has none. Rejects with what the client is to be told. */
-  readonly databases: { find(name: string): Promise<string | undefined> };
-  readonly doorkeeper: Doorkeeper;
-  /** Why no client is taken now, whoever it is. */
-  readonly closed?: () => PgError | undefined;
-  readonly tls?: ListenerTls | undefined;
-  readonly commits: Commits;
-  readonly ddl: DdlAnnouncer;
-  readonly locks: LockCarrier;
-  readonly registry: VictimRegistry;
-  /** Of one database. May answer another object at any time; the same object means the same names. */
-  readonly safety: (database: string) => SafetyNames;
-  /** May answer with other values at any time: they hold for clients that come then. */
-  readonly limits?: Partial<ListenerLimits>;
-  readonly keepalive?: KeepaliveSettings;
-  readonly log: Logger;
   readonly metrics?: { readonly count: (event: SessionEvent) => void; readonly sessions: (open: number) => void };
 }
 
@@ -92,290 +29,25 @@ export interface Listener {
   readonly traffic: Readonly<Traffic>;
 }
 
+/** With the sessions in this process. */
 export function createListener(options: ListenerOptions): Listener {
-  return new ClientListener(options);
+  const places = new CountedPlaces(options.metrics?.sessions);
+  const reception = new Reception({ ...options, places, count: options.metrics?.count ?? ((): void => undefined) });
+  const port = new ClientPort((socket) => reception.accept(socket));
+  return {
+    start: async () => {
+      await loadParser();
+      return await port.open(options.listen);
+    },
+    stop: (drain) => {
+      port.close();
+      return reception.stop(drain);
+    },
+    drain: (error) => reception.drain(error),
+    renewTls: (tls) => reception.renewTls(tls),
+    get sessions() {
+      return places.sessions;
+    },
+    traffic: reception.traffic,
+  };
 }
-
-class ClientListener implements Listener {
-  readonly #options: ListenerOptions;
-  readonly #server: Server;
-  #secure: ClientTls | undefined;
-  readonly #classifiers = new Map<string, Classifier>();
-  readonly traffic: Traffic = { fromClients: 0, fromServer: 0 };
-  readonly #sessions = new Set<Session>();
-  readonly #users = new UserConnections();
-  readonly #rounds = new InputRounds();
-  /** By process id and cancel key of the server's backend. */
-  readonly #keys = new Map<string, Session>();
-  readonly #connecting = new Set<Socket>();
-
-  constructor(options: ListenerOptions) {
-    this.#options = options;
-    this.#secure = secureContext(options.tls);
-    this.#server = createServer({ noDelay: true, pauseOnConnect: true }, (socket) => this.#accept(socket));
-  }
-
-  get sessions(): number {
-    return this.#sessions.size;
-  }
-
-  /** Asked for each client, as they may change. */
-  get #limits(): ListenerLimits {
-    return { ...DEFAULT_LIMITS, ...this.#options.limits };
-  }
-
-  renewTls(tls: ListenerTls | undefined): void {
-    this.#secure = secureContext(tls);
-  }
-
-  async start(): Promise<number> {
-    await loadParser();
-    await new Promise<void>((resolve, reject) => {
-      this.#server.once('error', reject);
-      this.#server.listen(this.#options.listen, () => {
-        this.#server.off('error', reject);
-        resolve();
-      });
-    });
-    const address = this.#server.address();
-    return typeof address === 'object' && address !== null ? address.port : 0;
-  }
-
-  async stop(drain: number): Promise<void> {
-    const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
-    this.drain(fatal('57P01', 'terminating connection because the proxy is shutting down'));
-    const end = setTimeout(() => {
-      for (const session of [...this.#sessions]) session.destroy();
-      for (const socket of this.#connecting) socket.destroy();
-    }, drain);
-    await closed;
-    clearTimeout(end);
-  }
-
-  drain(error: PgError): void {
-    for (const session of [...this.#sessions]) session.drain(error);
-  }
-
-  /** Whether the client was told that none is taken now. */
-  #refuse(socket: Socket): boolean {
-    const isFull = this.#sessions.size >= this.#limits.maxConnections;
-    const error = this.#options.closed?.() ?? (isFull ? TOO_MANY_CLIENTS : undefined);
-    if (error !== undefined) socket.end(errorResponse(error));
-    return error !== undefined;
-  }
-
-  #accept(socket: Socket): void {
-    if (this.#options.keepalive !== undefined) tuneSocket(socket, this.#options.keepalive);
-    this.#connecting.add(socket);
-    const settle = (): boolean => this.#connecting.delete(socket);
-    socket.once('close', settle);
-    socket.on('error', () => undefined);
-    receiveStartup(socket, { secure: this.#secure, timeout: this.#limits.startupTimeout }, (startup) => {
-      this.#begin(startup, settle).catch((error: unknown) => {
-        this.#options.log.warn({ err: error }, 'a client could not be connected to the server');
-        startup.socket.destroy();
-      });
-    });
-  }
-
-  async #begin({ socket, packet, rest }: Startup, settle: () => void): Promise<void> {
-    socket.on('error', () => undefined);
-    if (packet.type === 'cancel') {
-      const session = this.#keys.get(keyOf(packet.pid, packet.key));
-      // Past PREPARE TRANSACTION only the coordinator decides; PostgreSQL, too, ignores a cancel that comes too late.
-      if (session?.engine.cancel() !== true) {
-        const arrived = session?.engine.cancelling();
-        await cancelOnServer(this.#options.server, packet.pid, packet.key);
-        arrived?.();
-      }
-      socket.destroy();
-      return;
-    }
-    if (this.#refuse(socket)) return;
-    const plan = await this.#plan(socket, packet.parameters);
-    if (plan === undefined) return;
-    const admitted = await this.#admit(socket, plan.who);
-    if (admitted === undefined) return;
-    const { authenticate, readOnly } = admitted;
-    const server = await this.#connect(socket);
-    if (server === undefined) return;
-    if (plan.type === 'relay') {
-      server.write(startupMessage(packet.version, packet.parameters));
-      new Relay({ client: socket, server, authentication: authenticate(server), instead: plan.instead }).start(rest);
-      return;
-    }
-    // Maintenance may have begun meanwhile, or other clients may have taken the last places.
-    if (this.#refuse(socket)) {
-      server.destroy();
-      return;
-    }
-    settle();
-    const session = this.#createSession(socket, server, {
-      ...{ authentication: authenticate(server), database: plan.database },
-      readOnly: plan.readOnly ?? readOnly,
-    });
-    session.start(startupMessage(packet.version, plan.parameters), rest);
-  }
-
-  /** Undefined when it is refused, which the client is told. */
-  async #plan(
-    socket: Socket,
-    parameters: ReadonlyMap<string, string>,
-  ): Promise<Exclude<StartupPlan, { type: 'refused' }> | undefined> {
-    try {
-      const database = await this.#options.databases.find(databaseOf(parameters));
-      const plan = planStartup(parameters, database, this.#options.ddl.sequences?.inBlocks());
-      if (plan.type !== 'refused') return plan;
-      socket.end(errorResponse(plan.error));
-    } catch (error) {
-      this.#unreachable(socket, error);
-    }
-    return undefined;
-  }
-
-  /** Undefined when `access` or pg_hba.conf does not let the client in, which it is told. */
-  async #admit(
-    socket: Socket,
-    who: Who,
-  ): Promise<{ readonly authenticate: (server: Socket) => Authentication; readonly readOnly: boolean } | undefined> {
-    try {
-      const caller = {
-        ...who,
-        address: socket.remoteAddress,
-        encrypted: socket instanceof TLSSocket,
-        certifiedName: certifiedName(socket),
-      };
-      const { verdict, readOnly, maxConnections } = await this.#options.doorkeeper.judge(caller);
-      if (verdict.type === 'admitted') {
-        const enter = (): PgError | undefined =>
-          this.#users.enter(who.user, socket, maxConnections ?? this.#limits.maxConnectionsPerUser);
-        const authenticate = (server: Socket): Authentication =>
-          new Authentication(verdict.proof, { bindingPasses: bindingPasses(socket, server), enter });
-        return { authenticate, readOnly };
-      }
-      const { message, detail } = verdict.error;
-      this.#options.log.info({ address: caller.address, detail }, `a client was not let in: ${message}`);
-      socket.end(errorResponse(verdict.error));
-    } catch (error) {
-      this.#unreachable(socket, error);
-    }
-    return undefined;
-  }
-
-  /** The client is given the reason where PostgreSQL itself has one. */
-  #unreachable(socket: Socket, error: unknown): void {
-    this.#options.log.warn({ err: error }, 'the local PostgreSQL server cannot be reached');
-    const isFatal = error instanceof PgError && error.severity === 'FATAL';
-    socket.end(errorResponse(isFatal ? error : fatal('57P03', 'the local PostgreSQL server cannot be reached')));
-  }
-
-  /** Undefined when the server can't be reached, which the client is told, or the client has gone away meanwhile. */
-  async #connect(socket: Socket): Promise<Socket | undefined> {
-    try {
-      const connection = await connectToServer(this.#options.server);
-      const { keepalive } = this.#options;
-      if (keepalive !== undefined) {
-        tuneSocket(connection, keepalive);
-        // Each may keep the other waiting.
-        for (const one of [socket, connection]) waitForSlowReader(one, keepalive);
-      }
-      if (!socket.destroyed) return connection;
-      connection.destroy();
-    } catch (error) {
-      this.#unreachable(socket, error);
-    }
-    return undefined;
-  }
-
-  #createSession(
-    socket: Socket,
-    server: Socket,
-    { database, readOnly, authentication }: Pick<EngineOptions, 'database' | 'readOnly' | 'authentication'>,
-  ): Session {
-    const { commits, ddl, locks, registry, log, metrics } = this.#options;
-    let backend: { pid: number; key: Buffer } | undefined;
-    const session: Session = new Session(socket, server, {
-      ...{ database, readOnly, authentication },
-      commits,
-      ddl,
-      locks,
-      classifier: this.#classifier(database),
-      hooks: { log, count: metrics?.count ?? ((): void => undefined), traffic: this.traffic },
-      retryBytes: this.#limits.retryBytes,
-      maxInput: this.#limits.maxInput,
-      statementRetries: this.#limits.statementRetries,
-      cancel: (needed) => this.#cancelRepeatedly(session, backend, needed),
-      onKey: (pid, key) => {
-        // The key may come in one read with the message at which the client was refused.
-        if (!this.#sessions.has(session)) return;
-        backend = { pid, key };
-        this.#keys.set(keyOf(pid, key), session);
-        registry.add(pid, session.engine);
-      },
-      onLost: (error) => {
-        // A client that is still sending may see only a reset connection.
-        if (error === INPUT_TOO_LARGE)
-          log.warn({ address: socket.remoteAddress, database }, 'a session was ended: it exceeded session.max_input');
-        session.lose(error);
-      },
-      onWorked: () => this.#rounds.worked(),
-      onClose: () => {
-        session.engine.closed();
-        this.#sessions.delete(session);
-        this.#rounds.delete(session);
-        metrics?.sessions(this.#sessions.size);
-        if (backend === undefined) return;
-        this.#keys.delete(keyOf(backend.pid, backend.key));
-        registry.remove(backend.pid);
-      },
-    });
-    this.#sessions.add(session);
-    this.#rounds.add(session);
-    metrics?.sessions(this.#sessions.size);
-    return session;
-  }
-
-  /**
-   * A request that comes before its statement is ignored by the server: so again, until the statement has ended. One that finds the server
-   * waiting for the client to read is ignored as well: PostgreSQL lets only the end of the connection interrupt that.
-   */
-  #cancelRepeatedly(
-    session: Session,
-    backend: { pid: number; key: Buffer } | undefined,
-    needed: () => boolean,
-  ): { readonly done: boolean } {
-    const state = { done: backend === undefined };
-    const began = performance.now();
-    const attempt = async (): Promise<void> => {
-      while (backend !== undefined && needed()) {
-        if (performance.now() - began > STALLED) session.loseIfStalled();
-        await cancelOnServer(this.#options.server, backend.pid, backend.key);
-        if (needed()) await new Promise((resolve) => setTimeout(resolve, CANCEL_INTERVAL));
-      }
-    };
-    void attempt().finally(() => {
-      state.done = true;
-      session.engine.resume();
-    });
-    return state;
-  }
-
-  #classifier(database: string): Classifier {
-    const known = this.#classifiers.get(database);
-    if (known !== undefined) return known;
-    const classifier = new Classifier(
-      () => this.#options.safety(database),
-      this.#options.commits.advisoryLocks !== undefined,
-      this.#limits.statementCache,
-    );
-    this.#classifiers.set(database, classifier);
-    return classifier;
-  }
-}
-
-/** Milliseconds between cancel requests for one statement. */
-const CANCEL_INTERVAL = 20;
-/** Milliseconds of them in vain after which a session ends whose client does not take what it is sent. */
-const STALLED = 1000;
-
-const keyOf = (pid: number, key: Buffer): string => `${pid} ${key.toString('latin1')}`;

@@ -81,7 +81,7 @@ export interface HeldLock {
 export interface LockWait {
   /** Undefined until it is over; the error is ready to be sent. `doubtful`: granted, see UnforeseenLocks. */
   readonly result: 'granted' | 'doubtful' | 'denied' | 'released' | PgError | undefined;
-  /** Ends the wait with this error; what was asked for is taken back. */
+  /** Ends the wait with this error; what was asked for is taken back. In a worker it may have been granted by then. */
   cancel(error: PgError): void;
 }
 
@@ -182,7 +182,7 @@ export interface Commits {
   /** Nodes, conflicts and events, as plain data (catalog/sql/cluster-views.ts). */
   overview(): object;
   /**
-   * To be called when PREPARE TRANSACTION is sent. From then on only the coordinator decides.
+   * To be called just before PREPARE TRANSACTION is sent; see `PendingCommit.known`. From then on only the coordinator decides.
    * `prepared` must be called with the server's answer: undefined on success. The promise never rejects.
    * An error of class 08 means that the connection broke before the answer: the transaction may or may not be prepared.
    * `held`: it is not prepared, but held by its session. `parkAs`: its client has prepared it, and `committed` says
@@ -294,6 +294,11 @@ export interface HeldTransaction {
 
 /** A transaction that is being committed. */
 export interface PendingCommit {
+  /**
+   * Where the coordinator is in another process, PREPARE TRANSACTION must wait for this: what comes out of the WAL under a
+   * name that the coordinator does not know is taken for a leftover. Never rejects.
+   */
+  readonly known?: Promise<void>;
   prepared(error: PgError | undefined): void;
   /** The session that held it is gone. */
   lost(error: PgError): void;

@@ -8,6 +8,8 @@ import type { Reader } from './input-rounds.ts';
 
 export interface SessionOptions extends Omit<EngineOptions, 'run' | 'dropServer'> {
   readonly onClose: () => void;
+  /** Some input is about to be dealt with. */
+  readonly onWork?: (() => void) | undefined;
   /** Some input was dealt with. */
   readonly onWorked: () => void;
 }
@@ -129,6 +131,7 @@ export class Session implements Reader {
 
   #guard(handle: () => void): void {
     if (this.#closed) return;
+    this.#options.onWork?.();
     try {
       handle();
     } catch (error) {

@@ -26,6 +26,9 @@ export interface SafetyNames {
   readonly changingSince?: Lsn;
 }
 
+/** While PostgreSQL is not connected nothing can be written, so no read has to be told from a write. */
+export const NOTHING_KNOWN: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false };
+
 /** They change large objects. PostgreSQL 15 lets them do so in read-only mode. */
 export const LARGE_OBJECT_FUNCTIONS: readonly string[] = [
   ...['lo_create', 'lo_creat', 'lo_unlink', 'lo_put', 'lo_from_bytea', 'lo_import', 'lowrite', 'lo_truncate'],

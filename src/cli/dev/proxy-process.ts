@@ -27,7 +27,9 @@ export class ProxyProcess extends Service {
   protected async launch(): Promise<Child> {
     const { command, configFile, logFile } = this.#options;
     const [program, ...args] = [...command, '--config', configFile];
-    return await Child.spawn({ command: program, args, env: process.env, logFile, cwd: process.cwd() });
+    // The machine's cores are not one node's own.
+    const env = { PGMM_AUTO_WORKERS: '0', ...process.env };
+    return await Child.spawn({ command: program, args, env, logFile, cwd: process.cwd() });
   }
 
   protected async ready(): Promise<boolean> {

@@ -9,25 +9,61 @@ export const INPUT_TOO_LARGE: PgError = fatal('54000', 'terminating connection b
   hint: 'Send smaller statements or parameters, or use COPY.',
 });
 
-/** The connections of each role. Only those that have logged in count, or anybody could use up a role's share. */
-export class UserConnections {
+/** Counts connections, of the whole proxy: by their role, and under the name SESSIONS all that have a session. */
+export interface Places {
+  isFull(name: string, limit: number): boolean;
+  /** False where it is full. */
+  take(name: string, limit: number): boolean;
+  leave(name: string): void;
+}
+
+/** No role has this name. */
+export const SESSIONS = '';
+
+export class CountedPlaces implements Places {
   readonly #open = new Map<string, number>();
+  readonly #onSessions: ((open: number) => void) | undefined;
 
-  /** Counts the socket until it closes, or answers why the role may not have it. */
-  enter(user: string, socket: Socket, limit = Infinity): PgError | undefined {
-    if ((this.#open.get(user) ?? 0) >= limit)
-      return fatal('53300', `too many connections for role "${user}"`, {
-        detail: `The proxy's max_connections_per_user is ${limit}.`,
-      });
-    if (socket.destroyed) return undefined;
-    this.#add(user, 1);
-    socket.once('close', () => this.#add(user, -1));
-    return undefined;
+  constructor(onSessions?: (open: number) => void) {
+    this.#onSessions = onSessions;
   }
 
-  #add(user: string, change: number): void {
-    const open = (this.#open.get(user) ?? 0) + change;
-    if (open === 0) this.#open.delete(user);
-    else this.#open.set(user, open);
+  get sessions(): number {
+    return this.#open.get(SESSIONS) ?? 0;
   }
+
+  isFull(name: string, limit: number): boolean {
+    return (this.#open.get(name) ?? 0) >= limit;
+  }
+
+  take(name: string, limit: number): boolean {
+    if (this.isFull(name, limit)) return false;
+    this.#add(name, 1);
+    return true;
+  }
+
+  leave(name: string): void {
+    this.#add(name, -1);
+  }
+
+  #add(name: string, change: number): void {
+    const open = (this.#open.get(name) ?? 0) + change;
+    if (open === 0) this.#open.delete(name);
+    else this.#open.set(name, open);
+    if (name === SESSIONS) this.#onSessions?.(open);
+  }
+}
+
+/**
+ * Counts the socket for its role until it closes, or answers why the role may not have it. Only clients that have logged
+ * in count, or anybody could use up a role's share.
+ */
+export function enterAs(places: Places, user: string, socket: Socket, limit = Infinity): PgError | undefined {
+  if (!places.take(user, limit))
+    return fatal('53300', `too many connections for role "${user}"`, {
+      detail: `The proxy's max_connections_per_user is ${limit}.`,
+    });
+  if (socket.destroyed) places.leave(user);
+  else socket.once('close', () => places.leave(user));
+  return undefined;
 }

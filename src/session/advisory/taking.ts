@@ -89,8 +89,8 @@ function* take(
   const { aborted } = context;
   if (aborted !== undefined) {
     aborted.told = true;
+    wait.cancel(aborted.error);
     if (wait.result === 'granted') advisory.granted(lock);
-    else wait.cancel(aborted.error);
     advisory.dirty = true;
     return aborted.error;
   }

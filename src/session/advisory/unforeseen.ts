@@ -84,12 +84,12 @@ function* claim(context: Context, lock: HeldLock): Procedure<PgError | undefined
   const wait = advisory.claim(lock, context.wake);
   if (wait === undefined) return context.classifier.changingSince === undefined ? UNSEEN : conflict(lock);
   while (wait.result === undefined && context.aborted === undefined) yield;
+  if (wait.result === undefined) wait.cancel(conflict(lock));
   const { result } = wait;
   if (result === 'granted' || result === 'doubtful') advisory.granted(lock);
   if (result === 'granted') return undefined;
   // A session of this node has it by the log, and waits for this one in PostgreSQL.
   if (result instanceof PgError && result.sqlstate !== '40P01') return result;
-  if (result === undefined) wait.cancel(conflict(lock));
   return conflict(lock);
 }
 

@@ -1,7 +1,7 @@
 import { PgError } from '../../runtime/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { editError, errorResponse, readSqlState } from '../../wire/backend-messages.ts';
-import { answered, answeredOrLost, refused, settled, uncancelled } from '../context.ts';
+import { answered, answeredOrLost, awaited, refused, settled, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { HOLDABLE_CURSOR, probeSql, SHARED_OBJECTS, TEMPORARY_TABLES, writtenSql } from '../injected.ts';
 import type { Style } from '../injected.ts';
@@ -182,7 +182,6 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
     held === undefined
       ? `PREPARE TRANSACTION ${literal(gid)}`
       : `SELECT multimaster.hold(${literal(context.ddl.held?.(held.xid, gid) ?? '')})`;
-  const prepare = context.inject(style, end);
   const level = written?.endsWith('remote_apply') === true ? 'remote_apply' : 'on';
   const pending = context.commits.begin(gid, context.database, level, homeTerm, held, parkAs);
   let outcome: CommitOutcome | undefined;
@@ -190,6 +189,8 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
     outcome = value;
     context.wake();
   });
+  if (pending.known !== undefined) yield* awaited(context, pending.known);
+  const prepare = context.inject(style, end);
   yield* answeredOrLost(context, prepare);
   const error = prepareError(context, prepare);
   pending.prepared(error);

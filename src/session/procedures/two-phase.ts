@@ -3,7 +3,7 @@ import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, textOf } from '../../runtime/sql-text.ts';
 import type { FinishPrepared } from '../../sql/kinds.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
-import { answered, refused, settled } from '../context.ts';
+import { answered, awaited, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../injected.ts';
 import { askWhetherWritten, commitTransaction, failureOf, giveUp } from './commit.ts';
@@ -16,17 +16,6 @@ const NO_CLUSTER = refused('two-phase commit is not supported here', 'Run it in 
 /** The first two columns of a question: only the server knows all encodings. */
 const nameAndRole = (name: string): string =>
   `${inUtf8(plainLiteral(name))}, ${inUtf8('current_user::pg_catalog.text')}`;
-
-/** For promises that never reject. */
-function* awaited<T>(context: Context, promise: Promise<T>): Procedure<T> {
-  let result: { readonly value: T } | undefined;
-  void promise.then((value) => {
-    result = { value };
-    context.wake();
-  });
-  while (result === undefined) yield;
-  return result.value;
-}
 
 /** A client's PREPARE TRANSACTION: the way of a COMMIT, up to a log entry that parks the transaction. */
 export function* prepareTransaction(context: Context, style: Style, name: string): Procedure<CommitError> {

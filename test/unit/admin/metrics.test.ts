@@ -48,6 +48,8 @@ describe('metrics', () => {
         'pgmm_transactions_total',
         'pgmm_waiting_for_turn',
       ],
+      'pgmm_workers',
+      'pgmm_workers_lost_total',
       'pgmm_writable',
     ]);
   });

@@ -1,0 +1,58 @@
+import { extname } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import type { Metrics } from '../admin/metrics.ts';
+import type { Config } from '../config/schema.ts';
+import type { Logger } from '../runtime/log.ts';
+import type { SessionEvent } from '../session/context.ts';
+import { createListener } from '../session/listener.ts';
+import type { Listener } from '../session/listener.ts';
+import { NOTHING_KNOWN } from '../sql/names.ts';
+import { workerCount } from '../workers/count.ts';
+import { WorkerPool } from '../workers/pool.ts';
+import { WorkerProgram } from '../workers/program.ts';
+import type { CorePorts } from '../workers/served/ports.ts';
+import { readTls, sessionLimits, sessionServer } from './listener-settings.ts';
+import { dataNodes } from './parts.ts';
+import { signedMessages } from './signed-messages.ts';
+import type { Supervisor } from './supervisor.ts';
+
+/** Of the build, or of the sources where those run. */
+const WORKER = new WorkerProgram(fileURLToPath(new URL(`./worker${extname(import.meta.url)}`, import.meta.url)));
+
+interface Observers extends Pick<Supervisor, 'failed'> {
+  readonly log: Logger;
+  readonly metrics: Metrics;
+}
+
+/** What takes this node's clients: with their sessions in workers, or in this process. */
+export function createClientListener(config: Config, { log, metrics, failed }: Observers, ports: CorePorts): Listener {
+  const listen = { host: config.listen.host, port: config.listen.port };
+  const tls = readTls(config);
+  const counted = {
+    count: (event: SessionEvent, times = 1): void => {
+      if (event === 'read_only') metrics.transactions.read_only.inc(times);
+      else metrics.countIntercepted(event, times);
+    },
+    sessions: (open: number): void => metrics.clients.set(open),
+  };
+  const count = workerCount(config.session.workers);
+  if (count > 0)
+    return new WorkerPool({
+      ...{ count, program: WORKER, listen, tls, ports, log, failed },
+      settings: () => ({ config, nodes: dataNodes(config).map(({ id }) => id) }),
+      metrics: {
+        ...counted,
+        workers: (ready) => metrics.workers.set(ready),
+        workerLost: () => metrics.workersLost.inc(),
+      },
+    });
+  return createListener({
+    ...{ ...ports, listen, tls, log },
+    server: sessionServer(config, log),
+    ddl: { ...ports.ddl, ...signedMessages(config.cluster.secret) },
+    safety: (database) => ports.knownSafety(database) ?? NOTHING_KNOWN,
+    limits: sessionLimits(config.session),
+    keepalive: config.keepalive,
+    metrics: counted,
+  });
+}

@@ -1,0 +1,139 @@
+/** The program of a worker (docs/workers.md): sessions, joined to the ports of the core that has started it. */
+import type { Socket } from 'node:net';
+import { SequenceMessages } from '../catalog/sequence-message.ts';
+import { letHeapGrow } from '../runtime/heap-growth.ts';
+import { createLogger } from '../runtime/log.ts';
+import type { Logger } from '../runtime/log.ts';
+import type { SessionEvent } from '../session/context.ts';
+import { Reception } from '../session/reception.ts';
+import { NOTHING_KNOWN } from '../sql/names.ts';
+import { loadParser } from '../sql/parser.ts';
+import { DESCRIPTORS } from '../workers/calls.ts';
+import type { Settings, ToCore } from '../workers/calls.ts';
+import { RemoteCommits } from '../workers/remote/commits.ts';
+import { connectToCore } from '../workers/remote/core.ts';
+import { Mirror } from '../workers/remote/mirror.ts';
+import { remoteSchema } from '../workers/remote/schema.ts';
+import { RemoteVictims } from '../workers/remote/victims.ts';
+import { Stamp } from '../workers/stamp.ts';
+import { sessionLimits, sessionServer } from './listener-settings.ts';
+import { signedMessages } from './signed-messages.ts';
+
+/** Milliseconds between two reports, by which the core also knows that the worker lives. */
+const REPORT_INTERVAL = 500;
+
+class Worker {
+  readonly #core: ToCore;
+  readonly #mirror: Mirror;
+  /** Until the settings are known, that says nothing but why the worker ends. */
+  readonly #log: Logger = createLogger('fatal');
+  readonly #victims: RemoteVictims;
+  readonly #reception: Reception;
+  #settings: Settings;
+  /** Since the last report. */
+  #events = new Map<SessionEvent, number>();
+
+  constructor() {
+    this.#core = connectToCore({ heard: () => this.#mirror.doubt(), lost: (error) => this.#end(error) });
+    this.#mirror = new Mirror(this.#core, new Stamp(DESCRIPTORS.stamp));
+    this.#settings = this.#mirror.settings;
+    const { log, node } = this.#settings.config;
+    this.#log = createLogger(log.level, node, log.format).child({ worker: process.pid });
+    this.#victims = new RemoteVictims(this.#core);
+    this.#reception = this.#createReception();
+  }
+
+  start(): void {
+    const [core, reception] = [this.#core, this.#reception];
+    core.serve({
+      cancel: (pid, key) => reception.cancel(pid, key),
+      drain: (error) => reception.drain(error),
+      stop: (drain) => reception.stop(drain),
+    });
+    process.on('message', (number: number, socket: Socket | undefined) => this.#accept(number, socket));
+    setInterval(() => this.#report(), REPORT_INTERVAL);
+    core.tell('ready');
+  }
+
+  #createReception(): Reception {
+    const [core, mirror, victims] = [this.#core, this.#mirror, this.#victims];
+    const { config, tls } = this.#settings;
+    const sequences = new SequenceMessages(config.cluster.secret);
+    return new Reception({
+      tls,
+      log: this.#log,
+      server: sessionServer(config, this.#log),
+      databases: { find: (name) => core.request('findDatabase', name) },
+      doorkeeper: { judge: (caller) => core.request('judge', caller) },
+      closed: () => core.ask('closed'),
+      places: {
+        isFull: (name, limit) => core.ask('isFull', name, limit),
+        take: (name, limit) => core.ask('takePlace', name, limit),
+        leave: (name) => core.tell('leavePlace', name),
+      },
+      commits: new RemoteCommits(core, mirror),
+      ddl: {
+        ...signedMessages(config.cluster.secret),
+        ...remoteSchema(core, mirror, (gid, claims) => sequences.encode(gid, claims)),
+      },
+      locks: {
+        position: (database) => mirror.position(database),
+        carry: (gid, since) => core.tell('carry', gid, since),
+      },
+      registry: victims,
+      safety: (database) => mirror.safety(database) ?? NOTHING_KNOWN,
+      get limits() {
+        return sessionLimits(mirror.settings.config.session);
+      },
+      get keepalive() {
+        return mirror.settings.config.keepalive;
+      },
+      count: (event) => this.#events.set(event, (this.#events.get(event) ?? 0) + 1),
+      worker: {
+        beforeStep: () => mirror.doubt(),
+        afterStep: (pid) => victims.lookAt(pid),
+        routeCancel: (pid, key) => core.request('routeCancel', pid, key),
+      },
+    });
+  }
+
+  /** There is no socket where this process may open no more files. */
+  #accept(number: number, socket: Socket | undefined): void {
+    this.#core.tell('accepted', number);
+    if (socket === undefined) return this.#core.tell('left');
+    this.#followSettings();
+    socket.once('close', () => this.#core.tell('left'));
+    this.#reception.accept(socket);
+  }
+
+  /** Of a reload, what nobody asks the mirror for each time. */
+  #followSettings(): void {
+    this.#mirror.doubt();
+    const { settings } = this.#mirror;
+    if (settings === this.#settings) return;
+    this.#settings = settings;
+    this.#log.level = settings.config.log.level;
+    this.#reception.renewTls(settings.tls);
+  }
+
+  #report(): void {
+    this.#followSettings();
+    this.#victims.look();
+    const { traffic } = this.#reception;
+    void this.#mirror.report({ events: this.#events, traffic: { ...traffic } });
+    this.#events = new Map();
+    Object.assign(traffic, { fromClients: 0, fromServer: 0 });
+  }
+
+  #end(error: unknown): never {
+    if (error === undefined) process.exit(0);
+    this.#log.fatal({ err: error }, 'a worker cannot go on');
+    process.exit(1);
+  }
+}
+
+// A terminal and a service manager signal the whole group: the core decides when sessions end.
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => undefined);
+letHeapGrow();
+await loadParser();
+new Worker().start();

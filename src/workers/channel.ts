@@ -1,0 +1,148 @@
+import { encodeFrame, FrameReader } from './frames.ts';
+
+type Call = (...args: never[]) => unknown;
+type Calls<Side> = Record<keyof Side, Call>;
+
+type Result = readonly [isDone: true, value: unknown] | readonly [isDone: false, error: Error];
+
+type Message =
+  | readonly [type: 'tell' | 'ask', name: string, args: unknown[]]
+  | readonly [type: 'request', name: string, args: unknown[], number: number]
+  | readonly [type: 'reply', number: number, result: Result];
+
+export interface ChannelEnds {
+  /** Frames must arrive in order. */
+  readonly send: (frame: Buffer) => void;
+  /** Of the side that is asked: sends an answer past all other frames. */
+  readonly answer?: (frame: Buffer) => void;
+  /** Of the side that asks: blocks until the answer is there. */
+  readonly awaitAnswer?: () => unknown;
+  /** What was told has thrown: the two sides don't agree any more. */
+  readonly failed: (error: unknown) => void;
+}
+
+/**
+ * Calls between the core and one worker. They are carried out in the order in which they were made, and those of one
+ * turn of the event loop travel in one frame, so that the other side has all of them or none. Only `ask` sends what is
+ * there before the turn is over.
+ */
+export class Channel<Own extends Calls<Own>, Other extends Calls<Other>> {
+  readonly #ends: ChannelEnds;
+  readonly #reader = new FrameReader();
+  readonly #calls = new Map<string, Call>();
+  readonly #requests = new Map<number, (result: Result) => void>();
+  #queue: Message[] = [];
+  #number = 0;
+  #closed: Error | undefined;
+
+  constructor(ends: ChannelEnds) {
+    this.#ends = ends;
+  }
+
+  /** What the other side may call. */
+  serve(calls: Partial<Own>): void {
+    for (const [name, call] of Object.entries(calls)) this.#calls.set(name, call as Call);
+  }
+
+  /** Nothing comes back. */
+  tell<Name extends keyof Other & string>(name: Name, ...args: Parameters<Other[Name]>): void {
+    this.#enqueue(['tell', name, args]);
+  }
+
+  /** Rejects with what the other side has thrown, or when it is gone. */
+  request<Name extends keyof Other & string>(
+    name: Name,
+    ...args: Parameters<Other[Name]>
+  ): Promise<Awaited<ReturnType<Other[Name]>>> {
+    return new Promise((resolve, reject) => {
+      if (this.#closed !== undefined) return reject(this.#closed);
+      this.#requests.set(++this.#number, (result) =>
+        result[0] ? resolve(result[1] as Awaited<ReturnType<Other[Name]>>) : reject(result[1]),
+      );
+      this.#enqueue(['request', name, args, this.#number]);
+    });
+  }
+
+  /** The whole process waits for the answer, which may overtake what the other side has told before. */
+  ask<Name extends keyof Other & string>(name: Name, ...args: Parameters<Other[Name]>): ReturnType<Other[Name]> {
+    const { awaitAnswer } = this.#ends;
+    if (awaitAnswer === undefined) throw new Error(`this side must not wait for ${name}`);
+    this.#queue.push(['ask', name, args]);
+    this.#flush();
+    const result = awaitAnswer() as Result;
+    if (!result[0]) throw result[1];
+    return result[1] as ReturnType<Other[Name]>;
+  }
+
+  /** Takes bytes of the other side's frames. */
+  receive(chunk: Buffer): void {
+    try {
+      for (const frame of this.#reader.push(chunk) as Message[][]) for (const message of frame) this.#take(message);
+    } catch (error) {
+      this.#ends.failed(error);
+    }
+  }
+
+  /** Nothing more is sent or carried out, and requests are rejected with this. */
+  close(reason: Error): void {
+    this.#closed ??= reason;
+    this.#queue = [];
+    for (const settle of this.#requests.values()) settle([false, reason]);
+    this.#requests.clear();
+  }
+
+  #take(message: Message): void {
+    if (this.#closed !== undefined) return;
+    switch (message[0]) {
+      case 'tell':
+        this.#call(message[1], message[2]);
+        return;
+      case 'ask':
+        return this.#ends.answer?.(encodeFrame(this.#attempt(message[1], message[2])));
+      case 'request':
+        return this.#reply(message[3], this.#attempt(message[1], message[2]));
+      case 'reply':
+        this.#requests.get(message[1])?.(message[2]);
+        this.#requests.delete(message[1]);
+    }
+  }
+
+  #reply(number: number, result: Result): void {
+    if (!(result[1] instanceof Promise)) return this.#enqueue(['reply', number, result]);
+    result[1].then(
+      (value) => this.#enqueue(['reply', number, [true, value]]),
+      (error: unknown) => this.#enqueue(['reply', number, failure(error)]),
+    );
+  }
+
+  #attempt(name: string, args: unknown[]): Result {
+    try {
+      return [true, this.#call(name, args)];
+    } catch (error) {
+      return failure(error);
+    }
+  }
+
+  #call(name: string, args: unknown[]): unknown {
+    const call = this.#calls.get(name);
+    if (call === undefined) throw new Error(`nothing serves ${name}`);
+    return call(...(args as never[]));
+  }
+
+  #enqueue(message: Message): void {
+    if (this.#closed === undefined && this.#queue.push(message) === 1) setImmediate(() => this.#flush());
+  }
+
+  #flush(): void {
+    const frame = this.#queue;
+    if (frame.length === 0) return;
+    this.#queue = [];
+    try {
+      this.#ends.send(encodeFrame(frame));
+    } catch (error) {
+      this.#ends.failed(error);
+    }
+  }
+}
+
+const failure = (error: unknown): Result => [false, error instanceof Error ? error : new Error(String(error))];

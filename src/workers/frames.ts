@@ -1,0 +1,65 @@
+import { deserialize, serialize } from 'node:v8';
+import { PgError } from '../runtime/errors.ts';
+
+/** Bytes that hold the length of what follows. */
+export const HEADER = 4;
+
+/** V8 would keep nothing of a PgError but its message. */
+interface CarriedError {
+  readonly carriedError: ConstructorParameters<typeof PgError>;
+}
+
+/** For the other process of one and the same program: no format that anybody keeps. */
+export function encodeFrame(value: unknown): Buffer {
+  const body = serialize(mapDeep(value, carry));
+  const frame = Buffer.allocUnsafe(HEADER + body.length);
+  frame.writeUInt32BE(body.length);
+  frame.set(body, HEADER);
+  return frame;
+}
+
+/** Of a frame without its header. */
+export const decodeBody = (body: Buffer): unknown => mapDeep(deserialize(body), restore);
+
+/** Cuts a stream into frames. */
+export class FrameReader {
+  #chunks: Buffer[] = [];
+  #length = 0;
+  #needed = HEADER;
+
+  /** Answers the values that are whole with this chunk. */
+  push(chunk: Buffer): unknown[] {
+    this.#chunks.push(chunk);
+    this.#length += chunk.length;
+    if (this.#length < this.#needed) return [];
+    let bytes = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks);
+    const values: unknown[] = [];
+    for (;;) {
+      this.#needed = bytes.length < HEADER ? HEADER : HEADER + bytes.readUInt32BE();
+      if (bytes.length < this.#needed) break;
+      values.push(decodeBody(bytes.subarray(HEADER, this.#needed)));
+      bytes = bytes.subarray(this.#needed);
+    }
+    this.#chunks = bytes.length === 0 ? [] : [bytes];
+    this.#length = bytes.length;
+    return values;
+  }
+}
+
+function carry(value: object): CarriedError | undefined {
+  if (!(value instanceof PgError)) return undefined;
+  const { sqlstate, message, severity, detail, hint, position, fields } = value;
+  return { carriedError: [sqlstate, message, { severity, detail, hint, position, fields }] };
+}
+
+const restore = (value: object): PgError | undefined =>
+  'carriedError' in value ? new PgError(...(value as CarriedError).carriedError) : undefined;
+
+/** A copy of arrays and plain objects, in which `replace` has replaced what it has an answer for. */
+function mapDeep(value: unknown, replace: (value: object) => object | undefined): unknown {
+  if (typeof value !== 'object' || value === null) return value;
+  if (Array.isArray(value)) return value.map((element) => mapDeep(element, replace));
+  const replaced = replace(value);
+  if (replaced !== undefined || Object.getPrototypeOf(value) !== Object.prototype) return replaced ?? value;
+  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, mapDeep(field, replace)]));
+}

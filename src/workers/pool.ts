@@ -1,0 +1,212 @@
+import type { ListenOptions, Socket } from 'node:net';
+import { deadline } from '../runtime/deadline.ts';
+import type { PgError } from '../runtime/errors.ts';
+import type { Logger } from '../runtime/log.ts';
+import { CountedPlaces } from '../session/access/limits.ts';
+import { ClientPort } from '../session/client-port.ts';
+import { secureContext } from '../session/client-tls.ts';
+import type { ListenerTls } from '../session/client-tls.ts';
+import type { SessionEvent, Traffic } from '../session/context.ts';
+import type { Listener } from '../session/listener.ts';
+import type { Report, Settings } from './calls.ts';
+import type { WorkerProgram } from './program.ts';
+import type { CorePorts } from './served/ports.ts';
+import { ServedState } from './served/state.ts';
+import { Stamp } from './stamp.ts';
+import { WorkerProcess } from './worker-process.ts';
+
+export interface WorkerPoolOptions {
+  readonly count: number;
+  readonly program: WorkerProgram;
+  readonly listen: ListenOptions;
+  readonly tls: ListenerTls | undefined;
+  /** As they are now. */
+  readonly settings: () => Omit<Settings, 'tls'>;
+  readonly ports: CorePorts;
+  readonly log: Logger;
+  /** There is no worker, and none can be started by this run of the proxy. */
+  readonly failed: (error: Error) => void;
+  readonly metrics: {
+    readonly count: (event: SessionEvent, times: number) => void;
+    readonly sessions: (open: number) => void;
+    /** So many take clients. */
+    readonly workers: (ready: number) => void;
+    readonly workerLost: () => void;
+  };
+}
+
+/** Milliseconds between two looks at the workers, each of which starts those that are missing. */
+const LOOK_INTERVAL = 1000;
+/** Looks after which a worker that has not reported is ended: its sessions may hold what the whole cluster waits for. */
+const SILENT_LOOKS = 20;
+/** Milliseconds that a worker gets to say that it has stopped. */
+const STOP_MARGIN = 1000;
+
+/** Takes clients at the port, and hands each to one of the processes in which sessions run (docs/workers.md). */
+export class WorkerPool implements Listener {
+  readonly traffic: Traffic = { fromClients: 0, fromServer: 0 };
+  readonly #options: WorkerPoolOptions;
+  readonly #port = new ClientPort((socket) => this.#accept(socket));
+  readonly #places: CountedPlaces;
+  readonly #state: ServedState;
+  readonly #stamp: Stamp;
+  /** The one that was handed a client last stands last. */
+  readonly #workers = new Set<WorkerProcess>();
+  /** Clients that have come while no worker was ready. */
+  readonly #waiting: Socket[] = [];
+  #looking: NodeJS.Timeout | undefined;
+  /** The last look could not start all that are missing, and has said so. */
+  #lacks = false;
+  #isStopped = false;
+
+  constructor(options: WorkerPoolOptions) {
+    this.#options = options;
+    this.#places = new CountedPlaces(options.metrics.sessions);
+    const settings = this.#settings(options.tls);
+    this.#stamp = Stamp.create(settings.config.dataDir);
+    this.#state = new ServedState(options.ports, settings, () => this.changed());
+  }
+
+  get sessions(): number {
+    return this.#places.sessions;
+  }
+
+  async start(): Promise<number> {
+    // First, as the node may be seen to be ready at any moment: clients wait until a worker is.
+    const port = await this.#port.open(this.#options.listen);
+    if (this.#isStopped) return port;
+    const workers = Array.from({ length: this.#options.count }, () => this.#spawn());
+    const failures = await Promise.all(workers.map(({ ready, ended }) => Promise.race([ready, ended])));
+    this.#watch(failures.find((how) => typeof how === 'string'));
+    return port;
+  }
+
+  /** `failure`: how one of the first workers has ended before it was ready. */
+  #watch(failure: string | undefined): void {
+    if (this.#isStopped) return;
+    if (failure !== undefined) throw new Error(`a worker has ended before it took clients: ${failure}`);
+    this.#looking = setInterval(() => this.#look(), LOOK_INTERVAL);
+  }
+
+  async stop(drain: number): Promise<void> {
+    if (this.#isStopped) return;
+    this.#isStopped = true;
+    clearInterval(this.#looking);
+    this.#port.close();
+    for (const socket of this.#waiting.splice(0)) socket.destroy();
+    await Promise.all([...this.#workers].map((worker) => this.#stopWorker(worker, drain)));
+    this.#stamp.close();
+  }
+
+  drain(error: PgError): void {
+    for (const { channel, isReady } of this.#workers) if (isReady) channel.tell('drain', error);
+  }
+
+  /** With it the workers get the whole configuration as it is now. */
+  renewTls(tls: ListenerTls | undefined): void {
+    this.#state.renew(this.#settings(tls));
+  }
+
+  /** To be called when the node has taken a step. */
+  progressed(): void {
+    this.#state.look();
+  }
+
+  /** What workers keep a copy of has changed: none goes by its copy once this has returned. */
+  changed(): void {
+    if (this.#workers.size === 0) return;
+    try {
+      this.#stamp.advance();
+    } catch (error) {
+      this.#options.log.error({ err: error }, 'the workers could not be told of a change, and are replaced');
+      for (const worker of this.#workers) worker.kill();
+    }
+  }
+
+  /** Throws where the certificate can't be used. */
+  #settings(tls: ListenerTls | undefined): Settings {
+    secureContext(tls);
+    return { ...this.#options.settings(), tls };
+  }
+
+  #spawn(): WorkerProcess {
+    const { program, ports, log, metrics } = this.#options;
+    if (program.isReplaced) throw new Error('pgmm has been installed anew since it was started: restart it');
+    const worker = new WorkerProcess({
+      ...{ program: program.path, ports, log, state: this.#state.calls, stamp: this.#stamp, places: this.#places },
+      report: (report) => this.#count(report),
+      routeCancel: (pid, key) => this.#routeCancel(pid, key),
+    });
+    this.#workers.add(worker);
+    void worker.ready.then(() => {
+      log.info({ pid: worker.pid }, 'a worker takes clients');
+      metrics.workers(this.#ready.length);
+      for (const socket of this.#waiting.splice(0)) this.#accept(socket);
+    });
+    void worker.ended.then((how) => {
+      this.#workers.delete(worker);
+      metrics.workers(this.#ready.length);
+      if (this.#isStopped) return;
+      metrics.workerLost();
+      log.error({ pid: worker.pid, clients: worker.sockets }, `a worker has ended (${how}), and is replaced`);
+    });
+    return worker;
+  }
+
+  get #ready(): WorkerProcess[] {
+    return [...this.#workers].filter(({ isReady }) => isReady);
+  }
+
+  #look(): void {
+    const { count, log, program, failed } = this.#options;
+    for (const worker of this.#workers) {
+      if (worker.countSilence() < SILENT_LOOKS) continue;
+      log.error({ pid: worker.pid }, 'a worker does not answer, and is ended');
+      worker.kill();
+    }
+    try {
+      while (this.#workers.size < count) this.#spawn();
+    } catch (error) {
+      if (this.#workers.size === 0 && program.isReplaced) failed(error as Error);
+      else if (!this.#lacks) log.error({ err: error }, 'a worker could not be started');
+    }
+    this.#lacks = this.#workers.size < count;
+  }
+
+  #accept(socket: Socket): void {
+    const ready = this.#ready;
+    if (ready.length === 0) {
+      this.#waiting.push(socket);
+      return;
+    }
+    const chosen = ready.reduce((best, worker) => (worker.sockets < best.sockets ? worker : best));
+    this.#workers.delete(chosen);
+    this.#workers.add(chosen);
+    chosen.hand(socket);
+  }
+
+  /** Rejects where the worker of that backend ends meanwhile. */
+  async #routeCancel(pid: number, key: Buffer): Promise<boolean> {
+    const owner = [...this.#workers].find(({ clients }) => clients.hasBackend(pid));
+    await owner?.channel.request('cancel', pid, key);
+    return owner !== undefined;
+  }
+
+  #count({ events, traffic }: Report): void {
+    for (const [event, times] of events) this.#options.metrics.count(event, times);
+    this.traffic.fromClients += traffic.fromClients;
+    this.traffic.fromServer += traffic.fromServer;
+  }
+
+  async #stopWorker(worker: WorkerProcess, drain: number): Promise<void> {
+    const limit = deadline(drain + STOP_MARGIN, 'it does not answer');
+    try {
+      await Promise.race([worker.isReady && worker.channel.request('stop', drain), limit.passed]);
+    } catch (error) {
+      this.#options.log.warn({ err: error, pid: worker.pid }, 'a worker did not end its sessions');
+    }
+    limit.clear();
+    worker.kill();
+    await worker.ended;
+  }
+}

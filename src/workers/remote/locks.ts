@@ -1,0 +1,128 @@
+import type { PgError } from '../../runtime/errors.ts';
+import type {
+  AcquireOptions,
+  ClusterLocks,
+  HeldLock,
+  LockSession,
+  LockWait,
+  UnforeseenLocks,
+  UnforeseenOptions,
+} from '../../session/ports.ts';
+import type { LockAsker, LockResult, ToCore } from '../calls.ts';
+
+/** `ClusterLocks` in a worker. */
+export class RemoteLocks implements ClusterLocks {
+  readonly #core: ToCore;
+  readonly #sessions = new Map<number, RemoteSession>();
+  #number = 0;
+
+  constructor(core: ToCore) {
+    this.#core = core;
+    core.serve({
+      lockAnswer: (session, wait, result) => this.#sessions.get(session)?.answer(wait, result),
+      tookLock: (session, lock) => this.#sessions.get(session)?.took(lock),
+      lockFailed: (session, error) => this.#sessions.get(session)?.failed(error),
+      locksLost: (session, error) => this.#sessions.get(session)?.lost(error),
+    });
+  }
+
+  open(database: string, lost: (error: PgError) => void): LockSession {
+    const number = ++this.#number;
+    const session = new RemoteSession(this.#core, number, lost, () => this.#sessions.delete(number));
+    this.#sessions.set(number, session);
+    this.#core.tell('openLocks', number, database);
+    return session;
+  }
+}
+
+class RemoteSession implements LockSession {
+  readonly lost: (error: PgError) => void;
+  readonly #core: ToCore;
+  readonly #number: number;
+  readonly #closed: () => void;
+  /** Counts the waits: the answer to an earlier one may still come. */
+  #waits = 0;
+  #endWait: ((result: LockResult) => void) | undefined;
+  #heard = 0;
+  /** Of the last statement that was followed. */
+  #unforeseen: UnforeseenOptions | undefined;
+  #isFollowed = false;
+  #isClosed = false;
+
+  constructor(core: ToCore, number: number, lost: (error: PgError) => void, closed: () => void) {
+    this.#core = core;
+    this.#number = number;
+    this.lost = lost;
+    this.#closed = closed;
+  }
+
+  get isSure(): boolean {
+    return !this.#isClosed && this.#core.ask('isSure', this.#number);
+  }
+
+  acquire(key: string, shared: boolean, options: AcquireOptions, wake: () => void): LockWait {
+    return this.#wait(wake, (asker) => this.#core.tell('acquire', asker, { key, shared }, options));
+  }
+
+  release(locks: readonly (readonly [key: string, shared: boolean])[], wake: () => void): LockWait {
+    return this.#wait(wake, (asker) => this.#core.tell('release', asker, locks));
+  }
+
+  unforeseen(options: UnforeseenOptions): UnforeseenLocks {
+    const [core, number] = [this.#core, this.#number];
+    this.#unforeseen = options;
+    this.#isFollowed = true;
+    const followed = {
+      ready: false,
+      claim: (lock: HeldLock, wake: () => void) => this.#wait(wake, (asker) => core.tell('claim', asker, lock)),
+      isContested: () => core.ask('isContested', number),
+      end: () => {
+        this.#isFollowed = false;
+        core.tell('unfollow', number);
+      },
+    };
+    void core.request('follow', number, options.backend).then(() => {
+      followed.ready = true;
+      options.wake();
+    });
+    return followed;
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#closed();
+    this.#core.tell('closeLocks', this.#number);
+  }
+
+  answer(wait: number, result: LockResult): void {
+    if (wait === this.#waits) this.#endWait?.(result);
+  }
+
+  /** The statement may be over by now: the session has the lock all the same, until it gives it back. */
+  took(lock: HeldLock): void {
+    this.#heard++;
+    this.#unforeseen?.took(lock);
+    this.#unforeseen?.wake();
+  }
+
+  failed(error: PgError): void {
+    if (this.#isFollowed) this.#unforeseen?.failed(error);
+  }
+
+  #wait(wake: () => void, begin: (asker: LockAsker) => void): LockWait {
+    const wait = {
+      result: undefined as LockWait['result'],
+      cancel: (error: PgError): void => {
+        if (wait.result === undefined && !this.#isClosed) end(this.#core.ask('cancelLock', this.#number, error));
+      },
+    };
+    const end = (result: LockResult): void => {
+      if (wait.result !== undefined) return;
+      wait.result = result;
+      wake();
+    };
+    this.#endWait = end;
+    begin({ session: this.#number, wait: ++this.#waits, heard: this.#heard });
+    return wait;
+  }
+}

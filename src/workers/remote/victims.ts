@@ -1,0 +1,50 @@
+import type { Gid } from '../../runtime/ids.ts';
+import type { ConflictVictim, VictimRegistry } from '../../session/ports.ts';
+import type { ToCore } from '../calls.ts';
+
+interface Told {
+  readonly victim: ConflictVictim;
+  precedence: Gid | undefined;
+  held: Gid | undefined;
+}
+
+/** `VictimRegistry` in a worker: the core has a copy of what it asks a victim. */
+export class RemoteVictims implements VictimRegistry {
+  readonly #core: ToCore;
+  readonly #victims = new Map<number, Told>();
+  /** Those with precedence, which runs out with time alone. */
+  readonly #standing = new Set<number>();
+
+  constructor(core: ToCore) {
+    this.#core = core;
+    core.serve({ abort: (pid, error) => this.#victims.get(pid)?.victim.abort(error) });
+  }
+
+  add(pid: number, victim: ConflictVictim): void {
+    this.#victims.set(pid, { victim, precedence: undefined, held: undefined });
+    this.#core.tell('victim', pid, undefined, undefined);
+  }
+
+  remove(pid: number): void {
+    this.#victims.delete(pid);
+    this.#standing.delete(pid);
+    this.#core.tell('victimGone', pid);
+  }
+
+  /** To be called after each step of that backend's session. */
+  lookAt(pid: number): void {
+    const told = this.#victims.get(pid);
+    if (told === undefined) return;
+    const { precedence, held } = told.victim;
+    if (precedence === told.precedence && held === told.held) return;
+    Object.assign(told, { precedence, held });
+    if (precedence === undefined) this.#standing.delete(pid);
+    else this.#standing.add(pid);
+    this.#core.tell('victim', pid, precedence, held);
+  }
+
+  /** To be called at intervals. */
+  look(): void {
+    for (const pid of this.#standing) this.lookAt(pid);
+  }
+}

@@ -1,0 +1,65 @@
+import type { Places } from '../../session/access/limits.ts';
+import type { ClientCalls, ToWorker } from '../calls.ts';
+import type { CorePorts } from './ports.ts';
+
+export interface ServedClientsOptions {
+  /** Of all workers. */
+  readonly places: Places;
+  readonly routeCancel: ClientCalls['routeCancel'];
+}
+
+/** The clients of one worker, as the core knows them: their places, and their backends. */
+export class ServedClients {
+  readonly calls: ClientCalls;
+  readonly #ports: CorePorts;
+  readonly #places: Places;
+  /** How many places it has, by their name. */
+  readonly #taken = new Map<string, number>();
+  readonly #backends = new Set<number>();
+
+  constructor(worker: ToWorker, ports: CorePorts, { places, routeCancel }: ServedClientsOptions) {
+    this.#ports = ports;
+    this.#places = places;
+    this.calls = {
+      findDatabase: (name) => ports.databases.find(name),
+      judge: (caller) => ports.doorkeeper.judge(caller),
+      closed: () => ports.closed?.(),
+      isFull: (name, limit) => places.isFull(name, limit),
+      takePlace: (name, limit) => {
+        const isTaken = places.take(name, limit);
+        if (isTaken) this.#count(name, 1);
+        return isTaken;
+      },
+      leavePlace: (name) => {
+        this.#count(name, -1);
+        places.leave(name);
+      },
+      victim: (pid, precedence, held) => {
+        this.#backends.add(pid);
+        ports.registry.add(pid, { precedence, held, abort: (error) => worker.tell('abort', pid, error) });
+      },
+      victimGone: (pid) => {
+        if (this.#backends.delete(pid)) ports.registry.remove(pid);
+      },
+      routeCancel,
+    };
+  }
+
+  hasBackend(pid: number): boolean {
+    return this.#backends.has(pid);
+  }
+
+  /** The worker is gone. A backend that still runs a statement is ended like any stranger's, if it is in the way. */
+  settle(): void {
+    for (const pid of this.#backends) this.#ports.registry.remove(pid);
+    this.#backends.clear();
+    for (const [name, count] of this.#taken) for (let left = count; left > 0; left--) this.#places.leave(name);
+    this.#taken.clear();
+  }
+
+  #count(name: string, change: number): void {
+    const count = (this.#taken.get(name) ?? 0) + change;
+    if (count === 0) this.#taken.delete(name);
+    else this.#taken.set(name, count);
+  }
+}

@@ -1,0 +1,107 @@
+import type { TurnEnd } from '../../commit/turns.ts';
+import type { PgError } from '../../runtime/errors.ts';
+import type { Gid } from '../../runtime/ids.ts';
+import type { ReadNeeds, ReadWait } from '../../session/ports.ts';
+import type { Begin, CommitCalls, StateCalls, ToWorker } from '../calls.ts';
+import { toOwnTime } from '../machine-clock.ts';
+import type { CorePorts } from './ports.ts';
+import { ServedTransaction } from './transaction.ts';
+
+/** What one worker's sessions have under way with `Commits`. */
+export class ServedCommits {
+  readonly calls: CommitCalls;
+  readonly #worker: ToWorker;
+  readonly #commits: CorePorts['commits'];
+  readonly #transactions = new Map<Gid, ServedTransaction>();
+  readonly #revealed = new Set<Gid>();
+  readonly #turns = new Map<number, (how: TurnEnd) => void>();
+  readonly #reads = new Map<number, ReadWait>();
+  /** COMMIT PREPARED and ROLLBACK PREPARED of clients. */
+  readonly #finishing = new Set<Promise<unknown>>();
+
+  constructor(worker: ToWorker, { commits, locks }: CorePorts, state: StateCalls) {
+    this.#worker = worker;
+    this.#commits = commits;
+    const { reads, twoPhase } = commits;
+    this.calls = {
+      refusal: () => commits.refusal(),
+      readRefusal: () => commits.readRefusal(),
+      reserveNames: (count) => commits.reserveNames(count),
+      outcome: (name) => commits.outcome(name),
+      inDoubt: () => commits.inDoubt(),
+      overview: () => commits.overview(),
+      token: (index) => reads.token(index),
+      parseToken: (text) => reads.parseToken(text),
+      carry: (gid, since) => locks.carry(gid, since),
+      admitSerializable: (after) => commits.admitSerializable(toOwnTime(after)),
+      awaitHome: () =>
+        new Promise((granted) => {
+          if (commits.serializableHome(granted)?.granted !== false) granted();
+        }),
+      awaitTurn: (turn, senior) => this.#awaitTurn(turn, senior),
+      endTurn: (turn, how) => this.#turns.get(turn)?.(how),
+      awaitRead: (read, needs) => this.#awaitRead(read, needs),
+      cancelRead: (read) => this.#reads.get(read)?.cancel(),
+      reveal: (gid) => {
+        this.#revealed.add(gid);
+        commits.reveal(gid);
+      },
+      withdraw: (gid) => {
+        this.#revealed.delete(gid);
+        commits.withdraw(gid);
+      },
+      begin: (begin) => {
+        this.#revealed.delete(begin.gid);
+        this.#begin(begin);
+        return state.news([begin.database]);
+      },
+      prepared: (gid, error) => this.#transactions.get(gid)?.prepared(error),
+      lost: (gid, error) => this.#transactions.get(gid)?.lost(error),
+      stillHeld: (gid, question) => this.#transactions.get(gid)?.stillHeld(question),
+      parkingRefusal: () => twoPhase.refusal(),
+      parked: () => twoPhase.known(),
+      refreshParked: () => twoPhase.refresh(),
+      finishParked: (request) => {
+        const finished = twoPhase.finish(request).finally(() => this.#finishing.delete(finished));
+        this.#finishing.add(finished);
+        return finished;
+      },
+    };
+  }
+
+  /** The worker is gone. Resolves when all that its sessions were committing has an outcome. */
+  async settle(): Promise<void> {
+    for (const gid of this.#revealed) this.#commits.withdraw(gid);
+    for (const end of this.#turns.values()) end('other');
+    for (const read of this.#reads.values()) read.cancel();
+    const transactions = [...this.#transactions.values()];
+    for (const transaction of transactions) transaction.settle();
+    await Promise.all([...transactions.map(({ outcome }) => outcome), ...this.#finishing]);
+  }
+
+  #begin(begin: Begin): void {
+    const over = (): void => void this.#transactions.delete(begin.gid);
+    this.#transactions.set(begin.gid, new ServedTransaction(this.#worker, this.#commits, begin, over));
+  }
+
+  #awaitTurn(number: number, senior: Gid): Promise<void> {
+    return new Promise((granted) => {
+      const turn = this.#commits.turn(senior, granted);
+      if (turn === undefined) return granted();
+      this.#turns.set(number, (how) => {
+        this.#turns.delete(number);
+        turn.end(how);
+        granted();
+      });
+    });
+  }
+
+  async #awaitRead(number: number, needs: ReadNeeds): Promise<'ready' | PgError> {
+    let wake = (): void => undefined;
+    const wait = this.#commits.reads.wait(needs, () => wake());
+    this.#reads.set(number, wait);
+    while (wait.result === undefined) await new Promise<void>((woken) => (wake = woken));
+    this.#reads.delete(number);
+    return wait.result;
+  }
+}

@@ -1,0 +1,114 @@
+import type { PgError } from '../../runtime/errors.ts';
+import type { ClusterLocks, HeldLock, LockSession, LockWait, UnforeseenLocks } from '../../session/ports.ts';
+import type { LockAsker, LockCalls, LockResult, ToWorker } from '../calls.ts';
+
+/** The advisory locks of one worker's sessions. */
+export class ServedLocks {
+  readonly calls: LockCalls;
+  readonly #sessions = new Map<number, ServedSession>();
+
+  constructor(worker: ToWorker, locks: ClusterLocks | undefined) {
+    const of = (number: number): ServedSession => {
+      const session = this.#sessions.get(number);
+      if (session === undefined) throw new Error(`session ${number} has no advisory locks`);
+      return session;
+    };
+    this.calls = {
+      openLocks: (number, database) => {
+        if (locks === undefined) throw new Error('advisory locks are not those of the cluster');
+        this.#sessions.set(number, new ServedSession(worker, number, (lost) => locks.open(database, lost)));
+      },
+      acquire: (asker, lock, options) => {
+        const session = of(asker.session);
+        session.wait(asker, lock, (wake) => session.locks.acquire(lock.key, lock.shared, options, wake));
+      },
+      claim: (asker, lock) => {
+        const session = of(asker.session);
+        session.wait(asker, lock, (wake) => session.unforeseen.claim(lock, wake));
+      },
+      release: (asker, held) => {
+        const session = of(asker.session);
+        session.wait(asker, undefined, (wake) => session.locks.release(held, wake));
+      },
+      cancelLock: (number, error) => of(number).cancel(error),
+      follow: (number, backend) => of(number).follow(backend),
+      unfollow: (number) => of(number).unforeseen.end(),
+      isContested: (number) => of(number).unforeseen.isContested(),
+      isSure: (number) => of(number).isSure,
+      closeLocks: (number) => {
+        of(number).locks.close();
+        this.#sessions.delete(number);
+      },
+    };
+  }
+
+  /** The worker is gone, and nothing is undecided that was done under its locks. */
+  settle(): void {
+    for (const { locks } of this.#sessions.values()) locks.close();
+    this.#sessions.clear();
+  }
+}
+
+class ServedSession {
+  readonly locks: LockSession;
+  readonly #worker: ToWorker;
+  readonly #number: number;
+  #wait: LockWait | undefined;
+  #unforeseen: UnforeseenLocks | undefined;
+  /** What the cluster has given to a statement unasked, from the `#heard`-th on: the worker may not know yet. */
+  readonly #took: HeldLock[] = [];
+  #heard = 0;
+  #isLost = false;
+
+  constructor(worker: ToWorker, number: number, open: (lost: (error: PgError) => void) => LockSession) {
+    this.#worker = worker;
+    this.#number = number;
+    this.locks = open((error) => {
+      this.#isLost = true;
+      worker.tell('locksLost', number, error);
+    });
+  }
+
+  /** The answer may overtake `locksLost`. */
+  get isSure(): boolean {
+    return !this.#isLost && this.locks.isSure;
+  }
+
+  get unforeseen(): UnforeseenLocks {
+    if (this.#unforeseen === undefined) throw new Error(`no statement of session ${this.#number} is followed`);
+    return this.#unforeseen;
+  }
+
+  wait({ wait: number, heard }: LockAsker, wanted: HeldLock | undefined, begin: (wake: () => void) => LockWait): void {
+    this.#took.splice(0, heard - this.#heard);
+    this.#heard = heard;
+    const has = this.#took.some(({ key, shared }) => key === wanted?.key && shared === wanted.shared);
+    let wait: LockWait | undefined = undefined;
+    const answer = (): void => {
+      if (wait?.result !== undefined) this.#worker.tell('lockAnswer', this.#number, number, wait.result);
+    };
+    wait = has ? { result: 'granted', cancel: () => undefined } : begin(answer);
+    this.#wait = wait;
+    answer();
+  }
+
+  cancel(error: PgError): LockResult {
+    this.#wait?.cancel(error);
+    return this.#wait?.result ?? error;
+  }
+
+  follow(backend: number): Promise<void> {
+    return new Promise((wake) => {
+      this.#unforeseen = this.locks.unforeseen({
+        backend,
+        wake,
+        took: (lock) => {
+          this.#took.push(lock);
+          this.#worker.tell('tookLock', this.#number, lock);
+        },
+        failed: (error) => this.#worker.tell('lockFailed', this.#number, error),
+      });
+      if (this.#unforeseen.ready) wake();
+    });
+  }
+}

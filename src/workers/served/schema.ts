@@ -1,0 +1,51 @@
+import type { JobWait, Mailbox } from '../../session/ports.ts';
+import type { SchemaCalls, ToWorker } from '../calls.ts';
+import type { CorePorts } from './ports.ts';
+
+/** What one worker's sessions have of `DdlAnnouncer`: sequences, mailboxes and jobs. */
+export class ServedSchema {
+  readonly calls: SchemaCalls;
+  readonly #mailboxes = new Map<number, Mailbox>();
+  readonly #jobs = new Map<number, JobWait>();
+
+  constructor(worker: ToWorker, { jobs, mailbox, sequences, sharedObjects }: CorePorts['ddl']) {
+    const tellNews = (number: number): void => {
+      const job = this.#jobs.get(number);
+      if (job === undefined) return;
+      worker.tell('jobNews', number, job.takeNotices(), job.result);
+      if (job.result !== undefined) this.#jobs.delete(number);
+    };
+    this.calls = {
+      claimSequence: (database, relation) => sequences.claim(database, relation),
+      extendSequence: (database, relation) => sequences.extend(database, relation),
+      suspectSequences: (database, schema, table) => sequences.suspect(database, schema, table),
+      sharedObjects,
+      openMailbox: (database) => {
+        const opened = mailbox(database);
+        this.#mailboxes.set(opened.number, opened);
+        return opened.number;
+      },
+      post: (number, token, statement) =>
+        this.#mailboxes.get(number)?.post(token, statement) ?? Promise.reject(new Error(`mailbox ${number} is closed`)),
+      closeMailbox: (number) => {
+        this.#mailboxes.get(number)?.close();
+        this.#mailboxes.delete(number);
+      },
+      orderJob: (number, database, statement, as) => {
+        this.#jobs.set(
+          number,
+          jobs.order(database, statement, as, () => tellNews(number)),
+        );
+        tellNews(number);
+      },
+      cancelJob: (number) => this.#jobs.get(number)?.cancel(),
+    };
+  }
+
+  /** The worker is gone. Its jobs go on, as when their client leaves. */
+  settle(): void {
+    for (const mailbox of this.#mailboxes.values()) mailbox.close();
+    this.#mailboxes.clear();
+    this.#jobs.clear();
+  }
+}

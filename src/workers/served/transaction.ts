@@ -1,0 +1,98 @@
+import { PgError } from '../../runtime/errors.ts';
+import type { Gid } from '../../runtime/ids.ts';
+import type { CommitOutcome, Commits, HeldTransaction, PendingCommit } from '../../session/ports.ts';
+import type { Begin, ToWorker } from '../calls.ts';
+
+/** Class 08: the transaction may or may not be prepared. */
+const UNANSWERED = new PgError('08006', 'the worker of a session ended during PREPARE TRANSACTION');
+const HOLDER_GONE = new PgError('57P01', 'the worker of the session that held a transaction is gone');
+
+/** One transaction that a worker's session commits. */
+export class ServedTransaction {
+  readonly #worker: ToWorker;
+  readonly #gid: Gid;
+  readonly #pending: PendingCommit;
+  /** What the core waits to hear of one that is held, by the number of the question. */
+  readonly #questions: (() => void)[] = [];
+  readonly #over: () => void;
+  /** Its session has said how PREPARE TRANSACTION went. */
+  #isAnswered = false;
+  #isDecided = false;
+  /** Its session holds it open, as far as is known. */
+  #isHeld: boolean;
+  #isOrphan = false;
+
+  /** `over` is called when neither side has anything more to say of it. */
+  constructor(worker: ToWorker, commits: Commits, begin: Begin, over: () => void) {
+    const { gid, database, level, serializable, xid, parkAs } = begin;
+    this.#over = () => {
+      if (xid !== undefined) worker.tell('forgetHeld', gid);
+      over();
+    };
+    this.#worker = worker;
+    this.#gid = gid;
+    this.#isHeld = xid !== undefined;
+    const held = xid === undefined ? undefined : this.#held(xid);
+    this.#pending = commits.begin(gid, database, level, serializable, held, parkAs);
+    void this.#pending.outcome.then((outcome) => {
+      worker.tell('decided', gid, outcome);
+      this.#isDecided = true;
+      this.#endIfOver();
+    });
+  }
+
+  get outcome(): Promise<CommitOutcome> {
+    return this.#pending.outcome;
+  }
+
+  prepared(error: PgError | undefined): void {
+    this.#isAnswered = true;
+    if (error !== undefined) this.#isHeld = false;
+    this.#pending.prepared(error);
+    this.#endIfOver();
+  }
+
+  lost(error: PgError): void {
+    this.#pending.lost(error);
+    this.#letGo();
+  }
+
+  stillHeld(question: number): void {
+    this.#questions[question]();
+  }
+
+  /** The worker is gone, and its connections with it: the coordinator hears what a session says that has lost its own. */
+  settle(): void {
+    this.#isOrphan = true;
+    if (!this.#isAnswered) this.prepared(UNANSWERED);
+    else if (this.#isHeld) this.lost(HOLDER_GONE);
+  }
+
+  #letGo(): void {
+    this.#isHeld = false;
+    this.#endIfOver();
+  }
+
+  #endIfOver(): void {
+    if (this.#isDecided && this.#isAnswered && !this.#isHeld) this.#over();
+  }
+
+  #held(xid: bigint): HeldTransaction {
+    const [worker, gid] = [this.#worker, this.#gid];
+    return {
+      xid,
+      confirm: (isOpen) => worker.tell('confirmHeld', gid, this.#questions.push(isOpen) - 1),
+      commit: async (origin) => {
+        await worker.request('commitHeld', gid, origin);
+        this.#letGo();
+      },
+      rollBack: async () => {
+        // PostgreSQL rolls back what a connection leaves that has ended.
+        await worker.request('rollBackHeld', gid).catch((error: unknown) => {
+          if (!this.#isOrphan) throw error;
+        });
+        this.#letGo();
+      },
+    };
+  }
+}

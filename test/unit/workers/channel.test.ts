@@ -1,0 +1,62 @@
+import { expect, test, vi } from 'vitest';
+import { PgError } from '../../../src/runtime/errors.ts';
+import { Channel } from '../../../src/workers/channel.ts';
+import { decodeBody, HEADER } from '../../../src/workers/frames.ts';
+
+interface Served {
+  note(value: unknown): void;
+  echo(value: unknown): unknown;
+  fail(error: Error): Promise<void>;
+}
+
+/** Two ends, between which frames travel byte by byte. */
+function pair(): { near: Channel<object, Served>; notes: unknown[]; frames: Buffer[] } {
+  const [notes, frames, answers] = [[] as unknown[], [] as Buffer[], [] as Buffer[]];
+  const failed = (error: unknown): never => expect.fail(String(error));
+  const far: Channel<Served, object> = new Channel({
+    send: (frame) => near.receive(frame),
+    answer: (frame) => answers.push(frame),
+    failed,
+  });
+  const near: Channel<object, Served> = new Channel({
+    send: (frame) => {
+      frames.push(frame);
+      for (const byte of frame) far.receive(Buffer.of(byte));
+    },
+    awaitAnswer: () => decodeBody(answers.shift()!.subarray(HEADER)),
+    failed,
+  });
+  far.serve({
+    note: (value) => void notes.push(value),
+    echo: (value) => value,
+    fail: (error) => Promise.reject(error),
+  });
+  return { near, notes, frames };
+}
+
+test('what is told in one turn travels in one frame, and before what is asked', async () => {
+  const { near, notes, frames } = pair();
+  near.tell('note', 1);
+  near.tell('note', 2);
+  await vi.waitFor(() => expect(notes).toEqual([1, 2]));
+  expect(frames).toHaveLength(1);
+  near.tell('note', 3);
+  expect(near.ask('echo', 'x')).toBe('x');
+  expect(notes).toEqual([1, 2, 3]);
+});
+
+test("PostgreSQL's errors, sets and large numbers arrive as what they are", async () => {
+  const { near } = pair();
+  const error = new PgError('40001', 'lost', { severity: 'FATAL', detail: 'd', position: 3, fields: { t: 'table' } });
+  const value = { outcome: [{ error }], names: new Set(['a']), position: 2n ** 60n, limit: Infinity };
+  expect(await near.request('echo', value)).toStrictEqual(value);
+  await expect(near.request('fail', error)).rejects.toStrictEqual(error);
+});
+
+test('requests are rejected when the other side is gone', async () => {
+  const { near } = pair();
+  const before = near.request('echo', 1);
+  near.close(new Error('gone'));
+  await expect(before).rejects.toThrow('gone');
+  await expect(near.request('echo', 2)).rejects.toThrow('gone');
+});
