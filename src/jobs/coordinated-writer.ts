@@ -6,6 +6,7 @@ import { literal } from '../runtime/sql-text.ts';
 import type { Commits } from '../session/ports.ts';
 import { ServerConnection, type ConnectionOptions } from '../wire/connection.ts';
 import { NO_TIMEOUTS } from '../wire/own-session.ts';
+import type { ServerObjects } from './server-objects.ts';
 
 export interface CoordinatedWriterOptions {
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
@@ -13,6 +14,7 @@ export interface CoordinatedWriterOptions {
   readonly nameOf: (database: string) => string;
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
   readonly messages: DdlMessages;
+  readonly objects: Pick<ServerObjects, 'ownWrite'>;
 }
 
 /** Attempts of a transaction that loses conflicts; each keeps the priority of the first. */
@@ -38,7 +40,7 @@ export class CoordinatedWriter {
 
   /** One after the other. Resolves when it is committed here; 08007 where that is not known. */
   write(sql: string): Promise<void> {
-    const written = this.#last.then(() => this.#write(sql));
+    const written = this.#last.then(() => this.#options.objects.ownWrite(this.#database, () => this.#write(sql)));
     this.#last = written.catch(() => undefined);
     return written;
   }

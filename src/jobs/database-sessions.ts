@@ -52,9 +52,11 @@ export async function whenUnused(
   const began = performance.now();
   for (;;) {
     if (force) await endSessions(session, database);
+    // Counted first: one that ends with an unknown outcome is among the undecided from then on.
+    const ownWrites = session.server.ownWritesIn(database);
     const [found] = await session.run<Users>(USERS, [database, String(node)]);
     const users = { ...found, prepared: found.prepared + session.server.parkedIn(database) };
-    if (users.sessions + users.prepared + users.undecided === 0) return;
+    if (users.sessions + users.prepared + users.undecided + ownWrites === 0) return;
     if (users.sessions + users.prepared > 0 && performance.now() - began > PATIENCE) throw inUse(message, users);
     await pause(session);
   }

@@ -32,4 +32,11 @@ export interface ServerObjects {
   locationOf(tablespace: string): string | undefined;
   /** Clients that ask for these wait, until this is called without them. */
   hold(names: readonly string[]): void;
+  /**
+   * Runs a transaction of the proxy's own in the database that the log calls `key`. Like a client it waits while the
+   * database is held, and it rejects where that is gone or left then: a node that has stepped aside could not end it.
+   */
+  ownWrite<T>(key: string, write: () => Promise<T>): Promise<T>;
+  /** How many of those are under way in a database. */
+  ownWritesIn(name: string): number;
 }

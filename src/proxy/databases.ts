@@ -61,6 +61,8 @@ export class Databases implements ServerObjects {
   readonly #aside = new Set<string>();
   #held = new Set<string>();
   #waiting: (() => void)[] = [];
+  /** The key of its database for each transaction of the proxy's own that is under way. */
+  readonly #ownWrites: string[] = [];
   #isLooking = false;
   #client: Promise<ControlClient> | undefined;
 
@@ -109,10 +111,17 @@ export class Databases implements ServerObjects {
 
   /** What the log calls a database that a client asks for; undefined where it is none of the cluster's. Waits while a job is at it. */
   async find(name: string): Promise<string | undefined> {
+    if (!(await this.#waitWhile(() => this.#held.has(name))))
+      throw new PgError('55006', `database "${name}" is being created, copied or dropped`, { severity: 'FATAL' });
+    if (this.#known === undefined) await this.read();
+    return this.keyOf(name);
+  }
+
+  /** False where the condition has outlasted HOLD_LIMIT. */
+  async #waitWhile(isHeld: () => boolean): Promise<boolean> {
     const deadline = performance.now() + HOLD_LIMIT;
-    while (this.#held.has(name)) {
-      if (performance.now() > deadline)
-        throw new PgError('55006', `database "${name}" is being created, copied or dropped`, { severity: 'FATAL' });
+    while (isHeld()) {
+      if (performance.now() > deadline) return false;
       await new Promise<void>((resolve) => {
         const timer = setTimeout(resolve, 1000);
         this.#waiting.push(() => {
@@ -121,8 +130,7 @@ export class Databases implements ServerObjects {
         });
       });
     }
-    if (this.#known === undefined) await this.read();
-    return this.keyOf(name);
+    return true;
   }
 
   keyOf(name: string): string | undefined {
@@ -178,7 +186,30 @@ export class Databases implements ServerObjects {
 
   hold(names: readonly string[]): void {
     this.#held = new Set(names);
+    this.#wake();
+  }
+
+  #wake(): void {
     for (const wake of this.#waiting.splice(0)) wake();
+  }
+
+  async ownWrite<T>(key: string, write: () => Promise<T>): Promise<T> {
+    // The jobs that hold databases are written down in the first one, whatever they name.
+    const isHeld = (): boolean => key !== homeDatabase(this.#options.config) && this.#held.has(this.nameOf(key));
+    await this.#waitWhile(() => isHeld() && !this.#aside.has(key));
+    if (isHeld() || this.#aside.has(key) || this.isDropped(key))
+      throw new PgError('57P03', `database "${this.nameOf(key)}" is being copied, changed or dropped`);
+    this.#ownWrites.push(key);
+    try {
+      return await write();
+    } finally {
+      this.#ownWrites.splice(this.#ownWrites.indexOf(key), 1);
+    }
+  }
+
+  ownWritesIn(name: string): number {
+    const key = this.keyOf(name);
+    return this.#ownWrites.filter((one) => one === key).length;
   }
 
   async take(name: string, key: string, isUnwanted: () => boolean): Promise<void> {
@@ -200,6 +231,8 @@ export class Databases implements ServerObjects {
     const key = this.keyOf(name);
     if (key === undefined) return;
     this.#aside.add(key);
+    // A tenant waits for its writes, which may be waiting for the database.
+    this.#wake();
     for (const tenant of this.#options.tenants()) await tenant.leave(key);
     await this.#options.replica().leave(key);
   }

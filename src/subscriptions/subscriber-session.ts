@@ -1,4 +1,5 @@
 import { prepareAndCommit } from '../jobs/coordinated-writer.ts';
+import type { ServerObjects } from '../jobs/server-objects.ts';
 import { APPLY_SETTINGS } from '../replication/apply/apply-session.ts';
 import { GID_PREFIX, SEQUENCES_PREFIX, UNCHECKED_PREFIX } from '../replication/apply/transaction-replay.ts';
 import { APPLICATION_NAME } from '../replication/origins.ts';
@@ -18,6 +19,7 @@ export interface SubscriberNode {
   readonly nameOf: (database: string) => string;
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
   readonly sequences: Pick<Sequences, 'nodes' | 'carry' | 'extend'>;
+  readonly objects: Pick<ServerObjects, 'ownWrite'>;
   readonly registry: VictimRegistry;
   readonly log: Logger;
 }
@@ -91,7 +93,11 @@ export class SubscriberSession implements ConflictVictim {
   }
 
   /** Commits what was written, with `statement` at its end, which every node runs for itself. */
-  async commit(statement: string): Promise<void> {
+  commit(statement: string): Promise<void> {
+    return this.#node.objects.ownWrite(this.#database, () => this.#commit(statement));
+  }
+
+  async #commit(statement: string): Promise<void> {
     const { commits, sequences } = this.#node;
     const refusal = commits.refusal();
     if (refusal !== undefined) throw refusal;

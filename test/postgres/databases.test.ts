@@ -36,6 +36,13 @@ describe('databases', () => {
     }
   }
 
+  function cancel(client: pg.Client): Promise<void> {
+    const { processID, secretKey } = client as unknown as { processID: number; secretKey: number };
+    const key = Buffer.alloc(4);
+    key.writeInt32BE(secretKey);
+    return cancelOnServer({ host: client.host, port: client.port }, processID, key);
+  }
+
   it('are created on one node and written on every one, at once', async () => {
     await cluster.on(1, 'CREATE DATABASE "größe"');
     await within(2, 'größe', 'CREATE TABLE t (id int PRIMARY KEY)', 'INSERT INTO t VALUES (2)');
@@ -140,6 +147,26 @@ describe('databases', () => {
     await cluster.on(1, 'DROP DATABASE IF EXISTS "größe"');
   });
 
+  it('are dropped while a proxy writes about a job in them', async () => {
+    await cluster.on(1, 'CREATE DATABASE busy');
+    await within(1, 'busy', 'CREATE TABLE t (id int)');
+    const url = new URL(cluster.cluster.node(1).uri);
+    url.pathname = '/busy';
+    // The end of its session comes as an error of its query too.
+    const [writer, builder] = [1, 1].map(() => new pg.Client(url.href).on('error', () => undefined));
+    await Promise.all([writer.connect(), builder.connect()]);
+    await writer.query('BEGIN; INSERT INTO t VALUES (1)');
+    const built = expect(builder.query('CREATE INDEX CONCURRENTLY ON t (id)')).rejects.toThrow();
+    const waiting = `SELECT FROM pg_stat_activity WHERE datname = 'busy' AND wait_event_type = 'Lock'`;
+    await waitFor('the index waits for the writer', async () => (await cluster.on(1, waiting)).rowCount);
+    // The proxy writes each of these down in the database, one after the other.
+    for (let round = 0; round < 20; round++) await Promise.all(Array.from({ length: 20 }, () => cancel(builder)));
+    await cluster.on(2, 'DROP DATABASE busy WITH (FORCE)');
+    await built;
+    await cluster.each('SELECT txid_current()');
+    expect(await cluster.rows(`SELECT count(*) FROM pg_database WHERE datname = 'busy'`)).toEqual([['0']]);
+  });
+
   it('of one name are created by one of two nodes that try at once', async () => {
     const results = await Promise.all([1, 2].map((node) => cluster.refusal(node, 'CREATE DATABASE race')));
     expect(results.map((refusal) => refusal?.code).sort()).toEqual(['42P04', undefined]);
@@ -160,11 +187,7 @@ describe('databases', () => {
       await writer.query('BEGIN; INSERT INTO written VALUES (1)');
       const cancelled = creator.query('CREATE DATABASE patient').catch((error: unknown) => error);
       await waitFor('the slots to be waited for', isWaiting(1), PATIENCE);
-      const { processID, secretKey } = creator as unknown as { processID: number; secretKey: number };
-      const key = Buffer.alloc(4);
-      key.writeInt32BE(secretKey);
-      const { hostname, port } = new URL(cluster.cluster.node(1).uri);
-      await cancelOnServer({ host: hostname, port: Number(port) }, processID, key);
+      await cancel(creator);
       expect(await cancelled).toMatchObject({ code: '57014' });
       expect(await cluster.rows(origins)).toEqual([['0']]);
 
