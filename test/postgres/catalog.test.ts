@@ -69,6 +69,19 @@ describe.each(servers)('the catalog on $name', ({ bin }) => {
     (await column<string>(`SELECT nextval('${sequence}') FROM generate_series(1, ${n})`)).map(Number);
 
   describe('replica identity', () => {
+    it('is noted without a conflict between SERIALIZABLE transactions that make unrelated tables', async () => {
+      // From here on so small a table is read whole.
+      await announced('CREATE TABLE first (x int)');
+      await client.query('ANALYZE multimaster.identity');
+      const sessions = [client, await server.connect({ database: `d${count}` })];
+      for (const [i, session] of sessions.entries())
+        await session.query(`BEGIN ISOLATION LEVEL SERIALIZABLE;
+          SELECT set_config('multimaster.ddl', 'x', true); CREATE TABLE t${i} (x int)`);
+      for (const session of sessions) await session.query('COMMIT');
+      await sessions[1].end();
+      expect([await identity('t0'), await identity('t1')]).toEqual(['f', 'f']);
+    });
+
     it('is FULL where there is no primary key, in every way a table can come about', async () => {
       await announced('CREATE TABLE a (x int)');
       await announced('CREATE TABLE b (x int PRIMARY KEY)');

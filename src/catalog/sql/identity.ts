@@ -54,7 +54,11 @@ BEGIN
   SELECT EXISTS (
     SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisprimary AND multimaster.is_identity(i.indexrelid)
   ) INTO has_key;
-  SELECT EXISTS (SELECT FROM multimaster.identity k WHERE k.relation = fix_identity.relation) INTO ours;
+  -- Read only where it matters: SERIALIZABLE transactions that make unrelated tables would conflict over these rows.
+  ours := false;
+  IF has_key AND current IN ('f', 'i') THEN
+    SELECT EXISTS (SELECT FROM multimaster.identity k WHERE k.relation = fix_identity.relation) INTO ours;
+  END IF;
   -- A table whose NOTHING became DEFAULT has got its present identity from the user.
   IF has_key AND current IN ('f', 'i') AND ours THEN
     DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'n';
