@@ -1,3 +1,4 @@
+import { TAG_NOTICE } from '../sql/kinds.ts';
 import type { Forgets, Instead } from '../sql/kinds.ts';
 import { commandComplete, readDataRow, readError, readSqlState } from '../wire/backend-messages.ts';
 import { Backend } from '../wire/codes.ts';
@@ -181,7 +182,7 @@ export class ClientSegment extends Segment {
       case Backend.functionCallResponse:
         return true;
       case Backend.notice:
-        return this.held.length > 0 || this.suppressed !== undefined;
+        return this.held.length > 0 || this.suppressed !== undefined || this.instead !== undefined;
       case Backend.notification:
       case Backend.closeComplete:
         return this.held.length > 0;
@@ -202,6 +203,10 @@ export class ClientSegment extends Segment {
 
   whole(type: number, message: Buffer): boolean {
     if (this.after?.failed !== undefined) return false;
+    if (type === Backend.notice && this.instead !== undefined && readSqlState(message) === TAG_NOTICE) {
+      this.instead = { ...this.instead, tag: readError(message).message };
+      return false;
+    }
     if (type === Backend.notice && (this.suppressed === readSqlState(message) || this.#noticed())) return false;
     if (!isAsynchronous(type) && this.#skipped()) return false;
     if (type === Backend.commandComplete || type === Backend.emptyQuery || type === Backend.portalSuspended) {

@@ -16,10 +16,10 @@ import { child, descendants, firstEntry, flag, list, text } from './parser.ts';
 import type { Node } from './parser.ts';
 import { alterSubscription, createSubscription, dropSubscription } from './subscriptions.ts';
 
-/** But a statement of its own makes them in another way: temporary-tables.ts. */
+/** Marks what temporary-tables.ts makes. As a refusal it is left under EXPLAIN, of which no event trigger hears. */
 export const TEMPORARY = unsupported(
-  'temporary objects are not supported in a coordinated database',
-  'A transaction that touches a temporary object cannot be prepared. Use a permanent table, or a WITH query.',
+  'EXPLAIN ANALYZE cannot create a temporary table in a coordinated database',
+  'Explain its query, and create the table by a statement of its own.',
 );
 const LOGIN_TRIGGER = unsupported(
   'event triggers on login are not supported',

@@ -23,6 +23,9 @@ export interface LockStatement {
   readonly onlyTakes: boolean;
 }
 
+/** SQLSTATE of a notice by which what runs in the place of a statement says another tag. The client does not get it. */
+export const TAG_NOTICE = '00M01';
+
 /** What the server is given in the place of a statement, and the tag that the client expects. */
 export interface Instead {
   readonly sql: string;

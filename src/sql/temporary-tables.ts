@@ -1,18 +1,24 @@
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
-import { OF_SESSION, WRITE } from './kinds.ts';
+import { OF_SESSION, TAG_NOTICE, WRITE } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
-import { child, firstEntry, flag, list, parse, text, tokens } from './parser.ts';
+import { child, descendants, firstEntry, flag, list, parse, text, tokens } from './parser.ts';
 import type { Node } from './parser.ts';
 import { charactersOf, nameEnd, Source } from './source.ts';
 import { intoClause } from './without-rows.ts';
 
 const AT_COMMIT: Readonly<Partial<Record<string, string>>> = { ONCOMMIT_DROP: 'drop', ONCOMMIT_DELETE_ROWS: 'empty' };
 
+/** The tag of a table that is filled by a query. The number of rows follows it, which only the server knows. */
+const COUNTED = 'SELECT';
+const TELL_COUNT = `RAISE INFO USING ERRCODE = '${TAG_NOTICE}',
+  MESSAGE = pg_catalog.current_setting('multimaster.tag_of_filled'); `;
+
 /** A statement that makes a temporary table, view or sequence, as catalog/sql/temporary-tables.ts makes it. Undefined for any other. */
 export function temporaryRelation(statement: string): StatementKind | undefined {
   const only = parse(statement)?.at(0);
   if (only === undefined) return undefined;
   const { name, node } = only;
+  if (needsOwnKind(node)) return OF_SESSION;
   const source = new Source(statement, tokens(statement));
   switch (name) {
     case 'CreateStmt': {
@@ -36,7 +42,8 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
       const clause = text(into, 'onCommit');
       // The clause stands before the query.
       const at = rest.tokens.findIndex((_, i) => rest.is(i, 'on') && rest.is(i + 1, 'commit'));
-      return table(relation, flag(node, 'if_not_exists'), withoutClause(rest, clause, at), clause, 'CREATE TABLE AS');
+      const tag = flag(into, 'skipData') ? 'CREATE TABLE AS' : COUNTED;
+      return table(relation, flag(node, 'if_not_exists'), withoutClause(rest, clause, at), clause, tag);
     }
     case 'SelectStmt': {
       const into = intoClause(node);
@@ -46,7 +53,7 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
       let keyword = start - 1;
       while (!source.is(keyword, 'into')) keyword--;
       const own = { words: source.without(keyword, nameEnd(source, start)), before: source.before(0) };
-      return table(relation, false, own, '', 'CREATE TABLE AS', 'AS ');
+      return table(relation, false, own, '', COUNTED, 'AS ');
     }
     case 'ViewStmt': {
       const view = source.tokens.findIndex((_, i) => source.is(i, 'view'));
@@ -62,6 +69,13 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
     default:
       return undefined;
   }
+}
+
+/** A DO block takes no parameters. UNLOGGED in pg_temp is an error, which is left to PostgreSQL. */
+function needsOwnKind(node: Node): boolean {
+  const into = 'into' in node ? child(node, 'into') : intoClause(node);
+  const made = into === undefined ? child(node, 'sequence' in node ? 'sequence' : 'relation') : child(into, 'rel');
+  return text(made, 'relpersistence') === 'u' || descendants(node, 'ParamRef').next().done !== true;
 }
 
 /** Only PostgreSQL's own kind of temporary table keeps its rows from other sessions that read a permanent parent. */
@@ -114,10 +128,11 @@ function make(
   // PostgreSQL's own error is the answer.
   if (!['', 'pg_temp'].includes(text(relation, 'schemaname'))) return WRITE;
   const values = [text(relation, 'relname'), ...how, words].map(plainLiteral).join(', ');
-  const sql = `DO ${plainLiteral(`BEGIN PERFORM multimaster.create_temporary_${kind}(${values}); END`)}`;
+  const counts = tag === COUNTED;
+  const body = `BEGIN PERFORM multimaster.create_temporary_${kind}(${values}); ${counts ? TELL_COUNT : ''}END`;
   return {
     ...{ type: 'write', certain: true, copyIn: false },
-    instead: { sql, tag, own: { before, length: charactersOf(words) } },
+    instead: { sql: `DO ${plainLiteral(body)}`, tag, own: { before, length: charactersOf(words) } },
     temporary: { actsAtCommit },
   };
 }

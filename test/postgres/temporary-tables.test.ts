@@ -161,6 +161,54 @@ describe('temporary tables', () => {
     await cluster.expectSame();
   });
 
+  it('are made from queries with parameters, beside writes to permanent tables', async () => {
+    const { run, client } = await session();
+    await client.query('SELECT $1::int AS id INTO TEMP alone', [70]);
+    await run('BEGIN');
+    await client.query('CREATE TEMP TABLE passing ON COMMIT DROP AS SELECT id + $1 AS id FROM alone', [1]);
+    await run(`INSERT INTO kept SELECT id, 'by parameter' FROM passing`);
+    await run('COMMIT');
+    await expect(run('TABLE passing')).rejects.toMatchObject(MISSING);
+    expect(await run(`DELETE FROM kept WHERE v = 'by parameter' RETURNING id`)).toEqual([71]);
+    await client.end();
+    await cluster.expectSame();
+  });
+
+  it.each([
+    ['CREATE TEMP TABLE counted AS VALUES (1), (2)', 'SELECT 2'],
+    ['SELECT 1 INTO TEMP counted WHERE false', 'SELECT 0'],
+    ['CREATE TEMP TABLE counted AS SELECT 1 WITH NO DATA', 'CREATE null'],
+    ['CREATE TEMP TABLE IF NOT EXISTS there AS SELECT 1', 'CREATE null'],
+  ])('answer %s with the tag of one server', async (sql, tag) => {
+    const { run, client } = await session();
+    await client.query('SET client_min_messages = error; CREATE TEMP TABLE there ()');
+    const notices: unknown[] = [];
+    client.on('notice', (notice) => notices.push(notice));
+    for (const query of [{ text: sql }, extended(sql)]) {
+      const { command, rowCount } = await client.query(query);
+      expect(`${command} ${rowCount}`).toBe(tag);
+      await run('DROP TABLE IF EXISTS counted');
+    }
+    expect(notices).toEqual([]);
+    await client.end();
+  });
+
+  it('of functions are filled from permanent ones by a SERIALIZABLE transaction', async () => {
+    const { run, client } = await session();
+    await run('BEGIN ISOLATION LEVEL SERIALIZABLE');
+    await run('DO $$ BEGIN CREATE TEMP TABLE report AS SELECT count(*) >= 0 AS done FROM kept; END $$');
+    await run('COMMIT');
+    expect(await run('TABLE report')).toEqual([true]);
+    await client.end();
+  });
+
+  it('are not UNLOGGED', async () => {
+    const { run, client } = await session();
+    for (const made of ['TABLE pg_temp.u ()', 'TABLE pg_temp.u AS SELECT 1', 'SEQUENCE pg_temp.u'])
+      await expect(run(`CREATE UNLOGGED ${made}`)).rejects.toMatchObject({ code: '42P16' });
+    await client.end();
+  });
+
   it('concern nobody else where a transaction changes nothing but them, also those that functions make', async () => {
     await cluster.run(
       `CREATE FUNCTION report() RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN

@@ -121,23 +121,33 @@ BEGIN
 END
 $function$;
 
+-- The tag with which PostgreSQL answers CREATE TABLE AS, for sql/temporary-tables.ts.
+CREATE OR REPLACE FUNCTION multimaster.note_filled(is_new boolean, filled bigint) RETURNS text
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT set_config('multimaster.tag_of_filled', CASE WHEN is_new THEN 'SELECT ' || filled ELSE 'CREATE TABLE AS' END, true)
+$function$;
+
 -- As the client, whose names and rights the text is read with.
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_table(name text, if_not_exists text, at_commit text, before text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
   own text;
-  is_new boolean;
+  is_new boolean := pg_catalog.to_regclass(pg_catalog.concat('pg_temp.', pg_catalog.quote_ident(name))) IS NULL;
+  filled bigint;
 BEGIN
   -- It may be meant as a partition, which has to be of its parent's kind.
   IF at_commit OPERATOR(pg_catalog.=) '' AND pg_catalog.current_setting('multimaster.own_temporary', true) OPERATOR(pg_catalog.=) 'on' THEN
     IF multimaster.has_temporary_parent() THEN
       EXECUTE pg_catalog.concat('CREATE TEMPORARY TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ', before, definition);
+      GET DIAGNOSTICS filled = ROW_COUNT;
+      PERFORM multimaster.note_filled(is_new, filled);
       RETURN;
     END IF;
   END IF;
   own := pg_catalog.concat(multimaster.enter_temporary_schema(), '.', pg_catalog.quote_ident(name));
-  is_new := pg_catalog.to_regclass(own) IS NULL;
   EXECUTE pg_catalog.concat('CREATE UNLOGGED TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, own, ' ', before, definition);
+  GET DIAGNOSTICS filled = ROW_COUNT;
+  PERFORM multimaster.note_filled(is_new, filled);
   PERFORM multimaster.refuse_mixed(own::pg_catalog.regclass);
   IF is_new AND at_commit OPERATOR(pg_catalog.<>) '' THEN
     PERFORM pg_catalog.set_config('multimaster.' || at_commit || '_at_commit',
@@ -228,7 +238,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT current_setting('multimaster.has_temporary', true) IS NOT DISTINCT FROM 'on'
     AND coalesce(current_setting('multimaster.notifies', true), '') = '' AND NOT EXISTS (
       SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
-      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode <> 'AccessShareLock' AND l.relation >= 16384
+      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
         AND pg_table_is_visible(l.relation) IS NOT NULL
         AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\\_toast\\_temp\\_%')
     )
@@ -273,7 +283,7 @@ $function$;
 /** Behind those of everything else. */
 export const TEMPORARY_TABLES_PRIVILEGES_SQL = `
 GRANT EXECUTE ON FUNCTION multimaster.open_temporary_schema(), multimaster.enter_temporary_schema(), multimaster.leave_temporary_schema(),
-  multimaster.has_other_kind(regclass[]),
+  multimaster.has_other_kind(regclass[]), multimaster.note_filled(boolean, bigint),
   multimaster.create_temporary_table(text, text, text, text, text), multimaster.create_temporary_sequence(text, text, text),
   multimaster.create_temporary_view(text, text, text, text), multimaster.has_own_temporary(), multimaster.has_temporary_parent(), multimaster.open_view_workshop(text, boolean),
   multimaster.close_view_workshop(text), multimaster.refuse_mixed(oid), multimaster.end_temporary_tables(), multimaster.changes_only_temporary() TO PUBLIC;
