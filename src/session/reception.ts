@@ -162,7 +162,8 @@ export class Reception {
       const { pid, key } = packet;
       const isRouted = !this.#keys.has(keyOf(pid, key)) && (await this.#options.worker?.routeCancel(pid, key));
       if (isRouted !== true) await this.cancel(pid, key);
-      socket.destroy();
+      // Without the closing alert of TLS, libpq reports that the request has failed.
+      socket.destroySoon();
       return;
     }
     const { places } = this.#options;

@@ -1,12 +1,15 @@
 import { createHash } from 'node:crypto';
 import { execFile } from 'node:child_process';
+import { once } from 'node:events';
 import { connect as tcpConnect, createServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
+import { Duplex } from 'node:stream';
 import { connect as tlsConnect } from 'node:tls';
 import { promisify } from 'node:util';
 import { generate } from 'selfsigned';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type pg from 'pg';
+import { cancelRequest } from '../../src/wire/startup-packet.ts';
 import { installedBin } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { FakeServer } from '../unit/session/fake-server.ts';
@@ -16,6 +19,7 @@ import { RawClient, describe as lines, send } from './session-raw.ts';
 
 const run = promisify(execFile);
 const MEGABYTE = 1 << 20;
+const TLS_ALERT = 21;
 
 describe('bytes of a session', () => {
   let proxy: SessionProxy;
@@ -236,6 +240,28 @@ describe('authentication and encryption', () => {
       expect((await client.query('SELECT current_user AS u')).rows).toEqual([{ u: user }]);
       await expect(proxy.connect({ user, password: 'wrong', ssl })).rejects.toMatchObject({ code: '28P01' });
     }
+  });
+
+  it('ends TLS in good order after a cancel request, as libpq demands', async () => {
+    const plain = tcpConnect(proxy.port, '127.0.0.1');
+    const tap = new Duplex({ read: () => undefined, write: (chunk: Buffer, _, done) => void plain.write(chunk, done) });
+    let received = Buffer.alloc(0);
+    plain.on('data', (chunk: Buffer) => {
+      received = Buffer.concat([received, chunk]);
+      tap.push(chunk);
+    });
+    // Later versions hide the types of their records.
+    const socket = tlsConnect({
+      ...{ socket: tap, ALPNProtocols: ['postgresql'] },
+      ...{ maxVersion: 'TLSv1.2', rejectUnauthorized: false },
+    });
+    await once(socket, 'secureConnect');
+    socket.write(cancelRequest(1, Buffer.alloc(4)));
+    await once(plain, 'end');
+    socket.destroy();
+    const types: number[] = [];
+    for (let at = 0; at < received.length; at += 5 + received.readUInt16BE(at + 3)) types.push(received[at]);
+    expect(types.at(-1)).toBe(TLS_ALERT);
   });
 
   it('takes TLS from the first byte on', async () => {
