@@ -210,7 +210,7 @@ export class Proxy {
     this.#jobs = createJobs(config, jobParts);
     this.#sequences = new SequenceKeeper({
       nodes: () => dataNodes(config).map(({ id }) => id),
-      ...{ commits: this.#commits, log },
+      ...{ commits: this.#commits, objects: this.#databases, log },
       databases: () => this.#replica.databases,
       isDue: () => this.#node.core.logState.version >= SEQUENCE_BLOCKS_VERSION,
       carry: (gid, claims) => new SequenceMessages(config.cluster.secret).encode(gid, claims),

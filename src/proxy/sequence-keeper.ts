@@ -1,4 +1,5 @@
 import pg from 'pg';
+import type { ServerObjects } from '../jobs/server-objects.ts';
 import { GID_PREFIX, SEQUENCES_PREFIX } from '../replication/apply/transaction-replay.ts';
 import type { ControlClient } from '../replication/control-client.ts';
 import { isCreated } from '../replication/known-databases.ts';
@@ -20,6 +21,7 @@ export interface SequenceKeeperOptions {
   /** All that hold data. */
   readonly nodes: () => readonly NodeId[];
   readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
+  readonly objects: Pick<ServerObjects, 'ownWrite'>;
   /** Every node can read of blocks. */
   readonly isDue: () => boolean;
   readonly carry: (gid: Gid, claims: string) => string;
@@ -143,21 +145,25 @@ export class SequenceKeeper implements Sequences {
   }
 
   async #attempt(database: string, call: string): Promise<boolean | 'again'> {
-    const { commits, nodes, log } = this.#options;
+    const { commits, objects, log } = this.#options;
     if (commits.refusal() !== undefined) return 'again';
     try {
-      const client = await this.#client(database);
-      try {
-        await client.ask('BEGIN');
-        const { rows } = await client.ask<{ told: string | null }>(`SELECT ${call} AS told`, [nodes()]);
-        if (rows[0].told === null) return false;
-        return await this.#commit(client, database, rows[0].told);
-      } finally {
-        await client.ask('ROLLBACK');
-      }
+      return await objects.ownWrite(database, () => this.#write(database, call));
     } catch (error) {
       log.debug({ err: error, database }, 'values of a sequence could not be shared out; trying again');
       return 'again';
+    }
+  }
+
+  async #write(database: string, call: string): Promise<boolean | 'again'> {
+    const client = await this.#client(database);
+    try {
+      await client.ask('BEGIN');
+      const { rows } = await client.ask<{ told: string | null }>(`SELECT ${call} AS told`, [this.nodes]);
+      if (rows[0].told === null) return false;
+      return await this.#commit(client, database, rows[0].told);
+    } finally {
+      await client.ask('ROLLBACK');
     }
   }
 
