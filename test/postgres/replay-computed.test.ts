@@ -8,6 +8,7 @@ const FUNCTIONS = [
   `CREATE FUNCTION as_text(timestamptz) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT $1::text'`,
   `CREATE FUNCTION inner_one(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1; END'`,
   `CREATE FUNCTION outer_one(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN inner_one($1); END'`,
+  `CREATE FUNCTION chance(int) RETURNS float IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1 * random(); END'`,
   `CREATE FUNCTION tenant() RETURNS int STABLE LANGUAGE sql AS $$ SELECT current_setting('app.of_function')::int $$`,
 ];
 
@@ -19,6 +20,12 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     await c.each(...FUNCTIONS);
   });
   afterAll(() => c.stop());
+
+  it('is compared in the transaction that makes the first such table', async () => {
+    const table = 'CREATE TABLE first (n int, g float GENERATED ALWAYS AS (chance(n)) STORED)';
+    // Just behind a schema statement every session is told, whatever the tables are like.
+    for (let i = 0; i < 3; i++) expect((await c.refusal(1, table, 'INSERT INTO first VALUES (1)'))?.code).toBe('42P17');
+  });
 
   it('is computed with the settings of the client', async () => {
     await c.run(`CREATE TABLE stamped (id int PRIMARY KEY, at timestamptz, day date, span interval, bytes bytea, price money,
@@ -207,7 +214,6 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
 
   it('is the same on all nodes, or is refused, where a function only claims to be IMMUTABLE', async () => {
     await c.each(
-      `CREATE FUNCTION chance(int) RETURNS float IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1 * random(); END'`,
       `CREATE TABLE drawn (n int, zero float GENERATED ALWAYS AS (chance(n)) STORED, v int);
         INSERT INTO drawn SELECT 0 FROM generate_series(1, 300); UPDATE drawn SET v = 1; UPDATE drawn SET v = 2`,
       'ALTER TABLE drawn DISABLE TRIGGER ALL',

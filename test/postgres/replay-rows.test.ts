@@ -420,6 +420,16 @@ describe('replay of rows', () => {
     await c.expectSame();
   });
 
+  it('takes rows without a parent where a DO block has switched the checks off and on', async () => {
+    const block = `DO $$ BEGIN SET LOCAL session_replication_role = replica; INSERT INTO keeps VALUES (10);
+      SET LOCAL session_replication_role = origin; END $$`;
+    await c.on(1, block);
+    await c.on(2, block, 'INSERT INTO keeps VALUES (1)');
+    await c.on(3, `BEGIN; ${block}; COMMIT`);
+    await c.client(1).query({ text: block, name: 'by the extended protocol' });
+    expect(await rows('SELECT count(*) FROM keeps WHERE id = 10')).toEqual(['4']);
+  });
+
   it('takes names as they are', async () => {
     const table = `"S ""x"""."tä ble, "";--"`;
     await c.each(

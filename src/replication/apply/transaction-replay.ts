@@ -40,6 +40,8 @@ const NAMES_PREFIX = 'pgmm:names';
 /** The client's session fired no triggers for the rows since the last message of either kind, so nobody has checked their foreign keys either. */
 export const UNCHECKED_PREFIX = 'pgmm:unchecked';
 const CHECKED_PREFIX = 'pgmm:checked';
+/** It may have done so for any of its rows. */
+const MAY_SKIP_PREFIX = 'pgmm:may-skip';
 const CHECK_NAMES = `SELECT multimaster.check_names(pg_catalog.convert_from($1::pg_catalog.bytea, 'UTF8')::pg_catalog.jsonb)`;
 const COMPARE_CHECKSUMS = 'SELECT multimaster.compare_checksums($1)';
 
@@ -116,7 +118,8 @@ export class TransactionReplay {
   readonly #context: ReplayContext;
   readonly #careful: boolean;
   readonly #large: boolean;
-  readonly #isDecided: boolean;
+  /** A row without its parent does not count against the transaction. */
+  #takesOrphans: boolean;
   readonly #checking: Checking;
   readonly #tables = new Map<number, TableStatements>();
   readonly #relations = new Map<number, { readonly relation: Relation; readonly key: string }>();
@@ -142,7 +145,7 @@ export class TransactionReplay {
     this.#views = new FilledViews(context.pipeline);
     this.#careful = careful;
     this.#large = large;
-    this.#isDecided = isDecided;
+    this.#takesOrphans = isDecided;
     // The few updates of a small transaction are looked at one by one; of a large one the distinct keys are fewer.
     this.#checking = large ? 'late' : careful ? 'both' : 'probe';
     if (together !== undefined) {
@@ -447,6 +450,7 @@ export class TransactionReplay {
     if (prefix === SESSION_PREFIX) this.#context.client.passed();
     if (prefix === NOTIFY_PREFIX) this.#context.notifies(content);
     if (prefix === UNCHECKED_PREFIX) this.#checks.drop();
+    if (prefix === MAY_SKIP_PREFIX) this.#takesOrphans = true;
     if (prefix === CHECKED_PREFIX) this.#checks.confirm();
     // Only a script has to be told where it ends, also to who reads it from this node's WAL.
     if (prefix === END_PREFIX && !this.#scripts.end()) return undefined;
@@ -507,7 +511,7 @@ export class TransactionReplay {
     if (this.#careful || this.#large) {
       await this.#settled();
       if (this.doubt !== undefined) return;
-      const missing = (await this.#missingParents()).filter(({ isNew }) => isNew && !this.#isDecided);
+      const missing = (await this.#missingParents()).filter(({ isNew }) => isNew && !this.#takesOrphans);
       if (missing.length > 0 && !(await functionsMaySkipChecks(this.#context.connection)))
         for (const check of missing) await this.#refuseIfChildIsLeft(check);
     } else {

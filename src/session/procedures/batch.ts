@@ -21,6 +21,7 @@ import { examineCall, runCall } from './call.ts';
 import { askWhetherWritten, commitTransaction, failureOf, rollBack } from './commit.ts';
 import { poison } from './fail.ts';
 import { attendReads } from './reads.ts';
+import { maySkipChecks, tellSkippedChecks } from './session-state.ts';
 import { KeptBatch } from './kept-batch.ts';
 import { repeated } from './repeated.ts';
 import { isTemporary, noteOfSession, openTemporarySchema } from './temporary.ts';
@@ -159,6 +160,10 @@ export class Batch {
     }
     const { prepared, replacement } = yield* announceLater(this.#context, bytes, start, end);
     yield* this.#ensureBlock(prepared.kind);
+    if (prepared.kind.type === 'write' && !prepared.kind.certain && maySkipChecks(bytes.subarray(start + 5, end))) {
+      yield* this.#sender.cut();
+      if (!this.#hasFailed) tellSkippedChecks(this.#context, 'extended');
+    }
     if (this.#sender.failed) {
       this.#context.statements.withdraw(prepared);
       return;

@@ -28,7 +28,7 @@ import { exclusive } from './exclusive.ts';
 import { failTransaction } from './fail.ts';
 import { attendReads } from './reads.ts';
 import { withCopyData } from './wrapped.ts';
-import { tellBeforeChange } from './session-state.ts';
+import { maySkipChecks, tellBeforeChange, tellSkippedChecks } from './session-state.ts';
 import { isTemporary, noteOfSession, openTemporarySchema } from './temporary.ts';
 
 const IN_FAILED_TRANSACTION = new PgError(
@@ -232,6 +232,7 @@ export class Script {
   *#plain(part: Part): Procedure {
     this.#ensureBlock();
     if (switchesChecks(part.kind)) tellBeforeChange(this.#context, 'simple', this.#sql(part));
+    else if (maySkipChecks(this.#sql(part))) tellSkippedChecks(this.#context, 'simple');
     this.#context.mayLock(part.locks, part.onlySets);
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
     const segment = this.#segment(part);

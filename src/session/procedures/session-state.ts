@@ -2,16 +2,27 @@ import { literal } from '../../runtime/sql-text.ts';
 import type { Context } from '../context.ts';
 import type { Style } from '../injected.ts';
 
+const tellSession = (names = 'NULL', ofUser = 'NULL'): string =>
+  `multimaster.tell_session(${names}, ${ofUser}, pg_catalog.current_schemas(false))`;
+
+/** The transaction itself may have made the first table that has checksums (catalog/sql/generated-columns.ts). */
+const TELL_FOR_CHECKSUMS = `CASE WHEN pg_catalog.current_setting('multimaster.checksums', true)
+  OPERATOR(pg_catalog.<>) '' THEN ${tellSession()} END`;
+
+/** For the close look at COMMIT. Its value is null. */
+export function sessionExpression(context: Context): string {
+  return settingsExpression(context) ?? TELL_FOR_CHECKSUMS;
+}
+
 /**
  * Tells the other nodes by which settings, and as whom, the rows were written that the transaction has written so far. Undefined where nothing that is
  * computed with a row depends on it: an ordinary write asks for nothing.
  */
-export function sessionExpression({ classifier }: Context): string | undefined {
+function settingsExpression({ classifier }: Context): string | undefined {
   const depends = classifier.dependsOnSession;
   if (depends === undefined) return undefined;
-  const [names, ofUser] =
-    depends === 'unknown' ? ['NULL', 'NULL'] : [literal(`{${depends.names.join(',')}}`), String(depends.ofUser)];
-  return `multimaster.tell_session(${names}, ${ofUser}, pg_catalog.current_schemas(false))`;
+  if (depends === 'unknown') return tellSession();
+  return tellSession(literal(`{${depends.names.join(',')}}`), String(depends.ofUser));
 }
 
 /** What may change settings or the role. SET at the beginning of a line can belong to an UPDATE, which costs a question. */
@@ -23,6 +34,23 @@ const FIRING = ['session_replication_role', 'SESSION_REPLICATION_ROLE'].map((nam
 const TELL_CHECKS = `pg_catalog.pg_logical_emit_message(true, CASE WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
   THEN 'pgmm:unchecked' ELSE 'pgmm:checked' END, '')::pg_catalog.text`;
 
+/** Where a statement begins; a Parse has its name and a zero byte before that. */
+const DO_BLOCK = /(?:^|[;\n\0]|\*\/)\s*do\b/i;
+/** PostgreSQL refuses it behind a question. */
+const SET_TRANSACTION = /\bset\s+(?:local\s+)?transaction/i;
+
+/** Whether a text has a DO block that may switch off the checks of foreign keys, and on again before anybody asks. */
+export function maySkipChecks(message: Buffer): boolean {
+  if (!FIRING.some((name) => message.includes(name))) return false;
+  const text = message.toString('latin1');
+  return DO_BLOCK.test(text) && !SET_TRANSACTION.test(text);
+}
+
+/** Before such a text, within its transaction: the other nodes let rows without a parent pass. */
+export function tellSkippedChecks(context: Context, style: Style): void {
+  context.injectFixed(style, `SELECT pg_catalog.pg_logical_emit_message(true, 'pgmm:may-skip', '')`);
+}
+
 /**
  * Before a message of the client's in a transaction block, which begins a query or a batch: where its text may change settings, the rows so far were written by the
  * ones before. What a function of the client's changes inside is not seen. Not before anything has run: the question takes a snapshot, behind which PostgreSQL
@@ -30,9 +58,11 @@ const TELL_CHECKS = `pg_catalog.pg_logical_emit_message(true, CASE WHEN pg_catal
  */
 export function tellBeforeChange(context: Context, style: Style, message: Buffer): void {
   const { link } = context;
-  if (link.status !== 'T' || link.open !== undefined || !context.transaction.hasRun) return;
+  if (link.status !== 'T' || link.open !== undefined) return;
+  if (maySkipChecks(message)) tellSkippedChecks(context, style);
+  if (!context.transaction.hasRun) return;
   const told = FIRING.some((name) => message.includes(name)) ? [TELL_CHECKS] : [];
-  const session = sessionExpression(context);
+  const session = settingsExpression(context);
   if (session !== undefined && CHANGES_SETTINGS.test(message.toString('latin1'))) told.push(session);
   if (told.length === 0) return;
   const all = `pg_catalog.concat(${told.join(', ')})`;
