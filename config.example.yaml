@@ -223,8 +223,8 @@ sequences:
   stride: 16
 
 session:
-  # Processes that serve clients beside the one that commits (docs/workers.md): auto, or 0 to 64. With 0 one process does
-  # both. auto is 0 on up to three cores, else one for every three cores, and 8 at the most.
+  # Processes that serve clients beside the one that commits (docs/workers.md): auto, or 0 to 64. With 0 one process
+  # does both. auto is 0 on up to three cores, else one for every three cores, and 8 at the most.
   workers: auto
   # Client connections, each of which holds one connection to PostgreSQL: 1 to 100000. PostgreSQL's max_connections must be
   # higher by `apply.sessions` per database and about ten, and by six for each database that clients create.

@@ -182,7 +182,8 @@ export interface Commits {
   /** Nodes, conflicts and events, as plain data (catalog/sql/cluster-views.ts). */
   overview(): object;
   /**
-   * To be called just before PREPARE TRANSACTION is sent; see `PendingCommit.known`. From then on only the coordinator decides.
+   * To be called just before PREPARE TRANSACTION is sent; see `PendingCommit.known`.
+   * From then on only the coordinator decides.
    * `prepared` must be called with the server's answer: undefined on success. The promise never rejects.
    * An error of class 08 means that the connection broke before the answer: the transaction may or may not be prepared.
    * `held`: it is not prepared, but held by its session. `parkAs`: its client has prepared it, and `committed` says
@@ -295,8 +296,8 @@ export interface HeldTransaction {
 /** A transaction that is being committed. */
 export interface PendingCommit {
   /**
-   * Where the coordinator is in another process, PREPARE TRANSACTION must wait for this: what comes out of the WAL under a
-   * name that the coordinator does not know is taken for a leftover. Never rejects.
+   * Where the coordinator is in another process, PREPARE TRANSACTION must wait for this: what comes out of the WAL
+   * under a name that the coordinator does not know is taken for a leftover. Never rejects.
    */
   readonly known?: Promise<void>;
   prepared(error: PgError | undefined): void;

@@ -37,7 +37,7 @@ export interface WorkerPoolOptions {
 
 /** Milliseconds between two looks at the workers, each of which starts those that are missing. */
 const LOOK_INTERVAL = 1000;
-/** Looks after which a worker that has not reported is ended: its sessions may hold what the whole cluster waits for. */
+/** Looks after which a worker that has not reported is ended: its sessions may hold what the cluster waits for. */
 const SILENT_LOOKS = 20;
 /** Milliseconds that a worker gets to say that it has stopped. */
 const STOP_MARGIN = 1000;

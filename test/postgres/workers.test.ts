@@ -138,7 +138,8 @@ test('a cancel request finds its session from the other worker', async () => {
   key.writeInt32BE(client.secretKey);
   let failure: unknown;
   client.query('SELECT pg_advisory_lock(1)').catch((error: unknown) => (failure = error));
-  const asked = `SELECT 1 FROM pg_stat_activity WHERE pid = ${client.processID} AND state <> 'active' AND query LIKE '%deadlock_timeout%'`;
+  const asked = `SELECT 1 FROM pg_stat_activity WHERE pid = ${client.processID}
+    AND state <> 'active' AND query LIKE '%deadlock_timeout%'`;
   await waitFor('it waits in the proxy', async () => (await column(cluster.node(1).postgresUri, asked)).length > 0);
   await waitFor('it is cancelled', async () => {
     await cancelOnServer({ host: '127.0.0.1', port: client.port }, client.processID, key);
@@ -197,7 +198,8 @@ test('what PostgreSQL prepares after its worker was killed is rolled back', asyn
       END LOOP;
       RETURN NULL;
     END $$;
-    CREATE CONSTRAINT TRIGGER waits AFTER INSERT ON t INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.n = -1) EXECUTE FUNCTION waits()`);
+    CREATE CONSTRAINT TRIGGER waits AFTER INSERT ON t INITIALLY DEFERRED
+      FOR EACH ROW WHEN (NEW.n = -1) EXECUTE FUNCTION waits()`);
   const [{ pid }] = (await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows;
   const written = expect(client.query(`INSERT INTO t VALUES (${id}, -1)`)).rejects.toThrow();
   await runs('PREPARE TRANSACTION');

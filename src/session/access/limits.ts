@@ -55,8 +55,8 @@ export class CountedPlaces implements Places {
 }
 
 /**
- * Counts the socket for its role until it closes, or answers why the role may not have it. Only clients that have logged
- * in count, or anybody could use up a role's share.
+ * Counts the socket for its role until it closes, or answers why the role may not have it. Only clients that have
+ * logged in count, or anybody could use up a role's share.
  */
 export function enterAs(places: Places, user: string, socket: Socket, limit = Infinity): PgError | undefined {
   if (!places.take(user, limit))

@@ -14,8 +14,8 @@ interface Copy {
 }
 
 /**
- * A worker's copy of what sessions ask about before every statement. It is as new as the input that a session is dealing
- * with: the stamp is read after that has arrived, and the core is asked only where the stamp has moved.
+ * A worker's copy of what sessions ask about before every statement. It is as new as the input that a session is
+ * dealing with: the stamp is read after that has arrived, and the core is asked only where the stamp has moved.
  */
 export class Mirror {
   readonly clock = new HybridClock(

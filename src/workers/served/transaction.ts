@@ -61,7 +61,7 @@ export class ServedTransaction {
     this.#questions[question]();
   }
 
-  /** The worker is gone, and its connections with it: the coordinator hears what a session says that has lost its own. */
+  /** The worker is gone: the coordinator hears what a session says that has lost its connection to the server. */
   settle(): void {
     this.#isOrphan = true;
     if (!this.#isAnswered) this.prepared(UNANSWERED);
