@@ -17,6 +17,7 @@ import type { Skip } from './segments.ts';
 import type { ServerLink } from './server-link.ts';
 import type { Statements } from './statements.ts';
 import { Transaction } from './transaction.ts';
+import { WrittenCall } from './written-call.ts';
 
 /** What happens in sessions, for metrics. */
 export type SessionEvent =
@@ -160,6 +161,7 @@ export class Context implements ContextParts {
   serverLost = false;
   transaction = new Transaction();
   readonly temporary = new TemporaryState();
+  readonly written = new WrittenCall();
   /** The last schema statement was EXPLAIN ANALYZE. */
   explainsDdl = false;
   /** The first transaction of this client that lost a conflict since its last commit. */

@@ -129,10 +129,6 @@ const HOLDS_CURSOR = `EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdabl
 /** Behind the question for the mode that the transaction has had so far. */
 const FROM_NOW_ON_READ_ONLY = `CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NULL THEN pg_catalog.set_config('transaction_read_only', 'on', true) END`;
 
-/** The same as `probeSql`, where there is nothing out of the ordinary: its answer has one column; see catalog/sql/written.ts. */
-export const writtenSql = (gid: string, looksAfterSequences: boolean): string =>
-  `SELECT multimaster.written(${literal(gid)}, ${looksAfterSequences})`;
-
 /**
  * Asks whether the transaction wrote (facts: no transaction id means no), and if so leaves the gid in its WAL, since a prepared
  * transaction may otherwise decode to nothing. Then the commit level, behind what catalog/sql/held.ts says of it, and the

@@ -8,6 +8,8 @@ import type { TestCluster } from '../support/cluster.ts';
 const NODES = [1, 2, 3];
 const TRANSACTIONS = 20;
 const CLIENTS = 16;
+/** A statement's first words, or the function of a FunctionCall. */
+const LOGGED = /^\[(.*?)\] LOG: {2}(?:statement|execute [^:]*|fastpath function call): "?(\w+(?: [\w.]*)?)/;
 
 /** What no busy machine changes: how often the parts of a cluster speak and write for one transaction. */
 describe('what a write costs', () => {
@@ -46,16 +48,13 @@ describe('what a write costs', () => {
   const ran = (node: number): string[] =>
     readFileSync(new PlaygroundDirectory(cluster.dir).node(node).postgresLog, 'utf8')
       .split('\n')
-      .flatMap(
-        (line) =>
-          /^\[(.*?)\] LOG: {2}(?:statement|execute [^:]*): (\w+ ?[\w.]*)/.exec(line)?.slice(1, 3).join(' ') ?? [],
-      );
+      .flatMap((line) => LOGGED.exec(line)?.slice(1, 3).join(' ') ?? []);
 
   /** Per transaction, what its own part of the work is: a look around now and then is nobody's. */
   function perTransaction(statements: readonly string[]): Record<string, number> {
     const counts: Record<string, number> = {};
     for (const one of statements)
-      if (/^(app (BEGIN|UPDATE|SELECT multimaster|PREPARE)|pgmm (apply|committer))/.test(one))
+      if (/^(app (BEGIN|UPDATE|SELECT multimaster|written|PREPARE)|pgmm (apply|committer))/.test(one))
         counts[one] = (counts[one] ?? 0) + 1 / TRANSACTIONS;
     return counts;
   }
@@ -82,11 +81,35 @@ describe('what a write costs', () => {
     };
     const close = (counts: Record<string, number>): Record<string, unknown> =>
       Object.fromEntries(Object.entries(counts).map(([what, count]) => [what, expect.closeTo(count)]));
-    const client = { 'app BEGIN READ': 1, 'app UPDATE t': 1, 'app SELECT multimaster.written': 1 };
+    const asked = { 'app SELECT multimaster.written': 1 / TRANSACTIONS, 'app written': 1 - 1 / TRANSACTIONS };
+    const client = { 'app BEGIN READ': 1, 'app UPDATE t': 1, ...asked };
     expect(origin).toEqual(close({ ...client, 'app PREPARE TRANSACTION': 1, ...commit }));
     const replay = { 'pgmm apply BEGIN': 1, 'pgmm apply UPDATE ONLY': 1, 'pgmm apply PREPARE TRANSACTION': 1 };
     const note = { 'pgmm apply SELECT pg_catalog.pg_logical_emit_message': 1 };
     for (const peer of peers) expect(peer).toEqual(close({ ...replay, ...note, ...commit }));
+  });
+
+  /** Bytes of WAL that each node writes for one of so many transactions: the least of some runs, as autovacuum writes too. */
+  async function walOf(transactions: number, work: () => Promise<unknown>): Promise<number[]> {
+    const position = `SELECT pg_current_wal_insert_lsn() - '0/0' AS bytes`;
+    const positions = () => Promise.all(NODES.map(async (node) => Number((await directly(node, position))[0].bytes)));
+    let least = NODES.map(() => Infinity);
+    for (let run = 0; run < 4; run++) {
+      const before = await positions();
+      await work();
+      least = (await positions()).map((after, i) => Math.min(least[i], (after - before[i]) / transactions));
+    }
+    return least;
+  }
+
+  it('is a few hundred bytes of WAL on each node, and less on the others where clients write together', async () => {
+    const write = (i: number) => on(1, 'SET synchronous_commit = remote_apply', ...updates(1 + i * TRANSACTIONS));
+    const alone = await walOf(TRANSACTIONS, () => write(0));
+    const together = await walOf(CLIENTS * TRANSACTIONS, () =>
+      Promise.all(Array.from({ length: CLIENTS }, (_, i) => write(i))),
+    );
+    for (const bytes of [...alone, together[0]]) expect(bytes).toBeLessThan(800);
+    for (const bytes of together.slice(1)) expect(bytes).toBeLessThan(500);
   });
 
   it('is shared among clients that write at the same time', async () => {

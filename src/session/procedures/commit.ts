@@ -3,7 +3,7 @@ import { literal } from '../../runtime/sql-text.ts';
 import { editError, errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { answered, answeredOrLost, awaited, refused, settled, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { HOLDABLE_CURSOR, probeSql, SHARED_OBJECTS, TEMPORARY_TABLES, writtenSql } from '../injected.ts';
+import { HOLDABLE_CURSOR, probeSql, SHARED_OBJECTS, TEMPORARY_TABLES } from '../injected.ts';
 import type { Style } from '../injected.ts';
 import type { CommitOutcome } from '../ports.ts';
 import type { InjectedSegment } from '../segments.ts';
@@ -23,10 +23,9 @@ export function askWhetherWritten(context: Context, style: Style, chain = false)
   if (context.temporary.actsAtCommit && context.transaction.parkAs === undefined)
     context.transaction.onCommit = context.injectFixed(style, 'SELECT multimaster.end_temporary_tables()');
   const { sharedRows, savepoints } = context.transaction;
-  const { setsSequences, ddl } = context;
-  const isOrdinary = !chain && !savepoints && !setsSequences && sharedRows === undefined;
+  const isOrdinary = !chain && !savepoints && !context.setsSequences && sharedRows === undefined;
   return isOrdinary && !mayHoldUnseen(context) && context.classifier.dependsOnSession === undefined
-    ? context.inject(style, writtenSql(context.transactionName(), ddl.sequences !== undefined))
+    ? context.written.ask(context, style)
     : askClosely(context, style, chain);
 }
 

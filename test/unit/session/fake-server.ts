@@ -11,7 +11,19 @@ import { Frontend } from '../../../src/wire/codes.ts';
 import type { TransactionStatus } from '../../../src/wire/codes.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
 
-const empty = (type: string): Buffer => Buffer.concat([Buffer.from(type), Buffer.from([0, 0, 0, 4])]);
+const empty = (type: string): Buffer => message(type);
+
+/** Of less than 252 bytes. */
+function message(type: string, ...parts: readonly Buffer[]): Buffer {
+  const body = Buffer.concat(parts);
+  return Buffer.concat([Buffer.from(type), Buffer.from([0, 0, 0, body.length + 4]), body]);
+}
+
+const field = (text: string): Buffer => Buffer.concat([Buffer.from([0, 0, 0, text.length]), Buffer.from(text)]);
+
+const WRITTEN_OID = 16_400;
+/** What a FunctionCall of it stands as among the statements. */
+const WRITTEN_CALL = 'SELECT multimaster.written()';
 
 /** NotificationResponse: process 1, channel c, no payload. */
 const NOTIFICATION = Buffer.from('A\0\0\0\x0b\0\0\0\x01c\0\0', 'latin1');
@@ -95,6 +107,7 @@ export class FakeServer {
       return [readyForQuery(this.status)];
     }
     if (this.#skipping) return [];
+    if (type === Frontend.functionCall && body.readUInt32BE(0) === WRITTEN_OID) return this.#query(WRITTEN_CALL);
     switch (type) {
       case Frontend.parse:
         if (strings[0] !== '' && this.#statements.has(strings[0])) {
@@ -229,19 +242,18 @@ export class FakeServer {
       this.#wrote = true;
     }
     if (sql.includes('multimaster.read_level')) return [READ_SETTINGS, commandComplete('SELECT 1')];
+    const written = field(this.#wrote ? 'on' : '');
+    if (sql === WRITTEN_CALL) return [message('V', written)];
     if (sql.includes('multimaster.written('))
-      return [textRow('c', this.#wrote ? 'on' : '').row, commandComplete('SELECT 1')];
+      return [message('D', Buffer.from([0, 2]), written, field(String(WRITTEN_OID))), commandComplete('SELECT 1')];
     if (!sql.includes('if_assigned')) {
       const { description, row } = textRow('c', 'value');
       // As a function can.
       const report = sql.includes('UNARMED') ? [parameterStatus('default_transaction_read_only', 'off')] : [];
       return [description, row, commandComplete('SELECT 1'), ...report];
     }
-    const { row } = textRow('c', 'on');
     // Two columns: the message's position or NULL, and synchronous_commit.
     const first = this.#wrote ? Buffer.from([0, 0, 0, 1, 0x31]) : Buffer.from([0xff, 0xff, 0xff, 0xff]);
-    const body = Buffer.concat([Buffer.from([0, 2]), first, row.subarray(7)]);
-    const head = Buffer.from([0x44, 0, 0, 0, body.length + 4]);
-    return [Buffer.concat([head, body]), commandComplete('SELECT 1')];
+    return [message('D', Buffer.from([0, 2]), first, field('on')), commandComplete('SELECT 1')];
   }
 }
