@@ -6,12 +6,14 @@ import { Interrupts } from './interrupts.ts';
 import { measure } from './measure.ts';
 import type { Measurement } from './measure.ts';
 import { BenchError, Pgbench } from './pgbench.ts';
+import { plotPhases } from './plot.ts';
 import { markdownReport, ratioToPlain, replaceBetweenMarks, SERIES, textReport } from './report.ts';
 import type { Report, Result, Series } from './report.ts';
+import { startStandbys } from './standbys.ts';
 import { load, startPlain, startProxies } from './targets.ts';
 import type { Target } from './targets.ts';
-import { workload } from './workloads.ts';
-import type { WorkloadName } from './workloads.ts';
+import { inTwoPhases, workload } from './workloads.ts';
+import type { Workload, WorkloadName } from './workloads.ts';
 
 export interface CompareOptions {
   readonly workloads: readonly WorkloadName[];
@@ -27,11 +29,15 @@ export interface CompareOptions {
   readonly postgresBin?: string;
   readonly json?: string;
   readonly markdown?: string;
+  readonly plot?: string;
+  /** Also one server with prepared transactions, and one with synchronous standbys. */
+  readonly baselines?: true;
 }
 
 interface Targets {
   readonly plain: Target;
   readonly cluster: Target;
+  readonly standbys: Target | undefined;
 }
 
 /** Before each workload, for caches and plans. */
@@ -52,8 +58,10 @@ export async function compare(options: CompareOptions): Promise<void> {
     const on = conditions(plain.version, pgbench.version);
     const cluster = await startProxies({ nodes, postgresBin });
     started.push(cluster);
+    const standbys = options.baselines === true ? await startStandbys({ nodes, postgresBin }) : undefined;
+    if (standbys !== undefined) started.push(standbys);
     for (const target of started) {
-      console.log(`loading ${scale * 100_000} rows into ${target.name === 'plain' ? 'PostgreSQL' : 'the cluster'}`);
+      console.log(`loading ${scale * 100_000} rows: ${target.name}`);
       await load(target, pgbench, scale);
       interrupts.check();
     }
@@ -61,7 +69,7 @@ export async function compare(options: CompareOptions): Promise<void> {
     const idle = await idleCpu(cluster);
     const results: Result[] = [];
     try {
-      await measureAll({ plain, cluster }, pgbench, options, interrupts, results);
+      await measureAll({ plain, cluster, standbys }, pgbench, options, interrupts, results);
     } finally {
       // What was measured before a failure is told all the same.
       if (results.length > 0)
@@ -112,21 +120,28 @@ async function measureOne(
   interrupts: Interrupts,
 ): Promise<Result> {
   const { name, clients, seconds, scale, maxTries, repeats, nodes } = options;
-  const chosen = SERIES.filter((series) => series !== 'spread' || clients >= nodes);
-  const runs: Record<Series, Measurement[]> = { plain: [], one: [], spread: [] };
-  const run = async (series: Series, length: number): Promise<Measurement> => {
-    interrupts.check();
-    const target = series === 'plain' ? targets.plain : targets.cluster;
-    const placement = series === 'spread' ? 'spread' : 'one';
-    return await measure(target, pgbench, {
-      ...{ workload: workload(name), placement, clients, seconds: length, scale, maxTries },
-    });
+  const { plain, standbys, cluster } = targets;
+  const work = workload(name);
+  const all: Record<Series, readonly [Target | undefined, Workload | undefined]> = {
+    plain: [plain, work],
+    'two-phase': [plain, options.baselines === true ? inTwoPhases(work) : undefined],
+    standbys: [standbys, work.writes ? work : undefined],
+    one: [cluster, work],
+    spread: [cluster, clients >= nodes ? work : undefined],
   };
-  for (const series of chosen) await run(series, WARM_UP_SECONDS);
-  for (let repeat = 0; repeat < repeats; repeat++) {
-    for (const series of chosen) runs[series].push(await run(series, seconds));
-  }
-  return { workload: name, clients, series: Object.fromEntries(chosen.map((series) => [series, runs[series]])) };
+  const chosen = SERIES.flatMap((series) => {
+    const [target, workload] = all[series];
+    if (target === undefined || workload === undefined) return [];
+    const placement = series === 'spread' ? 'spread' : 'one';
+    const run = async (length: number): Promise<Measurement> => {
+      interrupts.check();
+      return await measure(target, pgbench, { workload, placement, clients, seconds: length, scale, maxTries });
+    };
+    return [{ series, run, runs: [] as Measurement[] }];
+  });
+  for (const { run } of chosen) await run(WARM_UP_SECONDS);
+  for (let repeat = 0; repeat < repeats; repeat++) for (const { run, runs } of chosen) runs.push(await run(seconds));
+  return { workload: name, clients, series: Object.fromEntries(chosen.map(({ series, runs }) => [series, runs])) };
 }
 
 /** What heartbeats, decoders and samples cost while nobody asks for anything. */
@@ -139,9 +154,10 @@ async function idleCpu(cluster: Target): Promise<Report['idle']> {
   return { postgres: used(cluster.postgres), proxies: used(cluster.proxies) };
 }
 
-function tell(report: Report, { json, markdown }: CompareOptions): void {
+function tell(report: Report, { json, markdown, plot }: CompareOptions): void {
   console.log(`\n${textReport(report)}`);
   if (json !== undefined) writeFileSync(json, `${JSON.stringify(report, null, 1)}\n`);
+  if (plot !== undefined) writeFileSync(plot, plotPhases(report.results));
   if (markdown === undefined) return;
   const text = markdownReport(report);
   if (!existsSync(markdown)) return writeFileSync(markdown, `${text}\n`);

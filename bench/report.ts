@@ -3,14 +3,14 @@ import { median } from './latency.ts';
 import type { Measurement } from './measure.ts';
 import type { WorkloadName } from './workloads.ts';
 
-export const SERIES = ['plain', 'one', 'spread'] as const;
+export const SERIES = ['plain', 'two-phase', 'standbys', 'one', 'spread'] as const;
 export type Series = (typeof SERIES)[number];
 
 /** All repeats of one workload with so many clients; the n-th of each series ran side by side. */
 export interface Result {
   readonly workload: WorkloadName;
   readonly clients: number;
-  /** Without `spread` where there are fewer clients than nodes. */
+  /** Without `spread` where there are fewer clients than nodes; `two-phase` and `standbys` where they are asked for. */
   readonly series: Readonly<Partial<Record<Series, readonly Measurement[]>>>;
 }
 
@@ -27,7 +27,13 @@ export interface Report {
   readonly results: readonly Result[];
 }
 
-const NAMES: Readonly<Record<Series, string>> = { plain: 'PostgreSQL', one: 'one node', spread: 'all nodes' };
+const NAMES: Readonly<Record<Series, string>> = {
+  plain: 'PostgreSQL',
+  'two-phase': 'two phases',
+  standbys: 'standbys',
+  one: 'one node',
+  spread: 'all nodes',
+};
 /** Since PREPARE was sent: `total` ends with the answer to the client. `replay` and `raft_fsync` stand for themselves. */
 const PHASE_ORDER = ['prepare', 'decode', 'vote', 'precommit', 'commit', 'total', 'replay', 'raft_fsync'];
 
@@ -76,7 +82,7 @@ export function resultRows(results: readonly Result[]): Row[] {
           integer(sum(runs, (run) => run.failed)),
           integer(sum(runs, (run) => run.retried)),
           integer(middle((run) => run.cpu?.postgres)),
-          series === 'plain' ? '' : integer(middle((run) => run.cpu?.proxies)),
+          series === 'one' || series === 'spread' ? integer(middle((run) => run.cpu?.proxies)) : '',
           integer(middle((run) => run.cpu?.pgbench)),
         ];
       }),

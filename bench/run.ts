@@ -1,6 +1,8 @@
 /** `npm run bench`: one PostgreSQL and a cluster, measured in turn on the same machine. See docs/performance.md. */
 import { execFileSync } from 'node:child_process';
 import { Command, InvalidArgumentError } from 'commander';
+import { catchUp } from './catch-up.ts';
+import type { CatchUpOptions } from './catch-up.ts';
 import { compare } from './compare.ts';
 import { loading, LOADING_NAMES } from './loading.ts';
 import { BenchError } from './pgbench.ts';
@@ -26,6 +28,8 @@ interface Flags {
   readonly workloads?: WorkloadName[];
   readonly json?: string;
   readonly markdown?: string;
+  readonly plot?: string;
+  readonly baselines?: true;
   readonly quick?: true;
 }
 
@@ -73,6 +77,8 @@ function benchCommand(): Command {
     .option('--max-tries <n>', 'how often a transaction is tried that lost a conflict', integer, 100)
     .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 20)
     .option('--quick', 'short runs at a small scale, to see that all works')
+    .option('--baselines', 'also one server with prepared transactions, and one with synchronous standbys')
+    .option('--plot <file>', 'draw where the time of a write goes (*.svg)')
     .option('--json <file>', 'write all that was measured')
     .option('--markdown <file>', 'write the tables, between the marks of a file that has them')
     .action(async (names: string[], flags: Flags & CommonFlags, command: Command) => {
@@ -138,6 +144,19 @@ function poolerCommand(): Command {
     });
 }
 
+function catchUpCommand(): Command {
+  return common(new Command('catch-up'))
+    .description('how quickly a node that returns has the writes that it missed')
+    .option('--clients <n>', 'number of clients, all on node 1', integer, 32)
+    .option('--seconds <n>', 'how long the node is away', integer, 30)
+    .option('--repeats <n>', 'how often; the median counts', integer, 3)
+    .option('--scale <n>', "pgbench's scale", integer, 10)
+    .action(async (flags: CatchUpOptions & CommonFlags) => {
+      if (flags.build) build();
+      await catchUp(flags);
+    });
+}
+
 /** Those of the settings that were not given on the command line. */
 function unlessGiven<T extends object>(command: Command, settings: T): Partial<T> {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli';
@@ -175,6 +194,7 @@ function workloadList(text: string): WorkloadName[] {
 
 const program = new Command('bench')
   .addCommand(benchCommand(), { isDefault: true })
+  .addCommand(catchUpCommand())
   .addCommand(loadingCommand())
   .addCommand(poolerCommand())
   .addCommand(profileCommand());

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { startCluster } from '../test/support/cluster.ts';
 import { startPostgres } from '../test/support/postgres.ts';
+import type { TestPostgres } from '../test/support/postgres.ts';
 import { waitFor } from '../test/support/wait-for.ts';
 import { values } from './histograms.ts';
 import { BenchError } from './pgbench.ts';
@@ -19,7 +20,7 @@ const DRAIN_TIMEOUT_MS = 30_000;
 
 /** One PostgreSQL, or a cluster of them behind proxies. */
 export interface Target {
-  readonly name: 'plain' | 'cluster';
+  readonly name: 'plain' | 'standbys' | 'cluster';
   /** Where clients connect, one port per node. */
   readonly ports: readonly number[];
   /** Process numbers of what does the work; a PostgreSQL by its first process. */
@@ -40,17 +41,30 @@ export interface TargetOptions {
   readonly env?: NodeJS.ProcessEnv;
 }
 
+export interface ClusterTarget extends Target {
+  /** Runs a command of `pgmm dev`. */
+  dev(...words: string[]): Promise<string>;
+  /** Waits until every node takes writes. */
+  writable(): Promise<void>;
+}
+
+/** Beyond those of a test's server: as a node's. */
+export const PLAIN_SETTINGS = { shared_buffers: '128MB' };
+
+export function pidOf({ server }: TestPostgres): number {
+  if (server.pid === null) throw new Error('PostgreSQL ended at once');
+  return server.pid;
+}
+
 export async function startPlain({
   postgresBin,
 }: Pick<TargetOptions, 'postgresBin'>): Promise<Target & { version: string }> {
-  const server = await startPostgres({ settings: { shared_buffers: '128MB' }, bin: postgresBin });
-  const pid = server.server.pid;
-  if (pid === null) throw new Error('PostgreSQL ended at once');
+  const server = await startPostgres({ settings: PLAIN_SETTINGS, bin: postgresBin });
   return {
     name: 'plain',
     version: server.version,
     ports: [server.port],
-    postgres: [pid],
+    postgres: [pidOf(server)],
     proxies: [],
     servers: [server.uri()],
     metrics: () => Promise.resolve([]),
@@ -60,7 +74,7 @@ export async function startPlain({
 }
 
 /** The proxies run the build: what tsx makes of the sources is slower. */
-export async function startProxies({ nodes, postgresBin, env }: TargetOptions): Promise<Target> {
+export async function startProxies({ nodes, postgresBin, env }: TargetOptions): Promise<ClusterTarget> {
   if (!existsSync(MAIN)) throw new BenchError('there is no build to measure: npm run build');
   const command = JSON.stringify([process.execPath, MAIN, 'run']);
   const ids = Array.from({ length: nodes }, (_, index) => index + 1);
@@ -71,11 +85,14 @@ export async function startProxies({ nodes, postgresBin, env }: TargetOptions): 
     env: { ...env, PGMM_DEV_PROXY_COMMAND: command },
   });
   const metrics = async (): Promise<string[]> => Promise.all(ids.map((id) => page(cluster.node(id).metrics)));
+  const areWritable = async (): Promise<boolean> =>
+    (await metrics()).every((text) => values(text, 'pgmm_writable').includes(1));
+  const writable = async (): Promise<void> => {
+    await waitFor('every node accepts writes', areWritable, { timeoutMs: READY_TIMEOUT_MS, everyMs: 100 });
+  };
   try {
     await cluster.ready();
-    const writable = async (): Promise<boolean> =>
-      (await metrics()).every((text) => values(text, 'pgmm_writable').includes(1));
-    await waitFor('every node accepts writes', writable, { timeoutMs: READY_TIMEOUT_MS, everyMs: 100 });
+    await writable();
   } catch (error) {
     await cluster.stop();
     throw error;
@@ -92,6 +109,8 @@ export async function startProxies({ nodes, postgresBin, env }: TargetOptions): 
     proxies: all.map((node) => running(node.pids.proxy)),
     servers: all.map((node) => node.postgresUri),
     metrics,
+    writable,
+    dev: (...words) => cluster.dev(...words),
     drain: async () => {
       await sleep(SAMPLE_INTERVAL_MS);
       const drained = async (): Promise<boolean> =>

@@ -68,6 +68,13 @@ const WORKLOADS: readonly Workload[] = [
   { name: 'tpcb', what: "pgbench's default, contended on few branches", writes: true, args: ['-b', 'tpcb-like'] },
 ];
 
+/** The same with each transaction prepared and then committed, which is the least that a node's server does for it. */
+export function inTwoPhases(one: Workload): Workload | undefined {
+  if (one.script === undefined || one.args.length > 0) return undefined;
+  const end = "PREPARE TRANSACTION 'bench :client_id';\nCOMMIT PREPARED 'bench :client_id';\n";
+  return { ...one, script: one.script.replace(/^([A-Z].*);\n$/m, `BEGIN\\; $1\\; ${end}`) };
+}
+
 export function workload(name: WorkloadName): Workload {
   return WORKLOADS.find((one) => one.name === name)!;
 }

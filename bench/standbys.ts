@@ -1,0 +1,64 @@
+import { execFileSync } from 'node:child_process';
+import { appendFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { startPostgres } from '../test/support/postgres.ts';
+import type { TestPostgres } from '../test/support/postgres.ts';
+import { waitFor } from '../test/support/wait-for.ts';
+import { pidOf, PLAIN_SETTINGS } from './targets.ts';
+import type { Target, TargetOptions } from './targets.ts';
+
+/** PostgreSQL's own synchronous replication: one primary whose commits wait until all its standbys show them. */
+export async function startStandbys({ nodes, postgresBin }: TargetOptions): Promise<Target> {
+  const servers: TestPostgres[] = [];
+  const stop = async (): Promise<void> => {
+    for (const server of servers) await server.stop();
+  };
+  try {
+    for (let i = 0; i < nodes; i++) servers.push(await startPostgres({ settings: PLAIN_SETTINGS, bin: postgresBin }));
+    await follow(servers[0], servers.slice(1));
+  } catch (error) {
+    await stop();
+    throw error;
+  }
+  return {
+    name: 'standbys',
+    ports: [servers[0].port],
+    postgres: servers.map(pidOf),
+    proxies: [],
+    servers: [servers[0].uri()],
+    metrics: () => Promise.resolve([]),
+    drain: () => Promise.resolve(),
+    stop,
+  };
+}
+
+/** By copies of a server that is stopped, as the PostgreSQL from npm has no pg_basebackup. */
+async function follow(primary: TestPostgres, standbys: readonly TestPostgres[]): Promise<void> {
+  const source = await stopped(primary);
+  for (const standby of standbys) {
+    const directory = await stopped(standby);
+    rmSync(directory, { recursive: true });
+    execFileSync('cp', ['-pR', source, directory]);
+    writeFileSync(join(directory, 'standby.signal'), '');
+    configure(directory, `primary_conninfo = 'host=${primary.host} port=${primary.port} user=postgres'`);
+  }
+  if (standbys.length > 0) configure(source, `synchronous_standby_names = '${standbys.length} (*)'`);
+  configure(source, 'synchronous_commit = remote_apply');
+  for (const server of [primary, ...standbys]) await server.start();
+  const client = await primary.connect();
+  const synchronous = `SELECT FROM pg_stat_replication WHERE sync_state = 'sync'`;
+  await waitFor('all standbys follow', async () => (await client.query(synchronous)).rowCount === standbys.length);
+  await client.end();
+}
+
+/** Answers its data directory. */
+async function stopped(server: TestPostgres): Promise<string> {
+  const client = await server.connect();
+  const { rows } = await client.query<{ data_directory: string }>('SHOW data_directory');
+  await client.end();
+  await server.server.stop();
+  return rows[0].data_directory;
+}
+
+const configure = (directory: string, line: string): void =>
+  appendFileSync(join(directory, 'postgresql.auto.conf'), `${line}\n`);
