@@ -396,7 +396,7 @@ export const MUTATIONS: readonly Mutation[] = [
   },
   {
     name: 'votes are not given again after an admission',
-    edits: [[NODE, 'if (this.#epoch === (index as number)) this.#voteAgain();', '']],
+    edits: [[NODE, "if (this.#epoch === (index as number)) this.#participate({ type: 'admitted' });", '']],
     because: 'the origin announces every undecided transaction again, and so asks for the vote',
   },
   {
@@ -579,6 +579,10 @@ export const MUTATIONS: readonly Mutation[] = [
   {
     name: 'a group waits for clients that do not come back',
     edits: [[RETURNING, 'if (!haveCome && now < awaited.until) {', 'if (!haveCome) {']],
+  },
+  {
+    name: 'takes a member that it has voted for for a copy',
+    edits: [[PARTICIPANT, 'if (isOver || isDissolved ||', 'if (isOver ||']],
   },
   {
     name: 'sends groups before all nodes know them',

@@ -433,7 +433,7 @@ export class NodeCore {
       this.#coordinate({ type: 'members', members: this.#logState.members });
       this.#participate({ type: 'epoch-ended', node, epoch: ended });
     }
-    if (this.#epoch === (index as number)) this.#voteAgain();
+    if (this.#epoch === (index as number)) this.#participate({ type: 'admitted' });
     this.#effects.push({ type: 'members-changed' });
   }
 
@@ -448,15 +448,6 @@ export class NodeCore {
       if (command.type === 'exclude') this.#admission.excluded(this.#now, command.slow === true);
       // Excluded; or admitted when it was no longer ready for that, so it has to ask again.
       this.#leave();
-    }
-  }
-
-  /** The votes given before the admission do not count. */
-  #voteAgain(): void {
-    for (const { gid, state } of this.#participant.list()) {
-      if (state === 'prepared' || state === 'failed') {
-        this.#participate({ type: 'announced', gid, database: '', dependsOn: 0 as LogIndex });
-      }
     }
   }
 

@@ -25,6 +25,8 @@ export type ParticipantEvent =
       /** Highest log index whose COMMIT PREPARED the origin had sent when it sent PREPARE: all that it can have seen. */
       readonly dependsOn: LogIndex;
     }
+  /** This node is a member under a new epoch: the votes given before do not count. */
+  | { readonly type: 'admitted' }
   /** PostgreSQL was looked at when the proxy started, or when it came back: all of the cluster's that is prepared in it. */
   | { readonly type: 'recovered'; readonly prepared: ReadonlyMap<Gid, string> }
   | { readonly type: 'applied'; readonly gid: Gid; readonly error?: ErrorReport | undefined }
@@ -118,6 +120,8 @@ interface Foreign {
   readonly database: string;
   dependsOn: LogIndex;
   state: State;
+  /** Its origin has asked this run for a vote under this name. What was only found prepared may be part of a copy. */
+  isAnnounced: boolean;
   /** In `missing`: the catch-up was asked for. */
   asked: boolean;
   /** Set when the replay in progress is to be given up. What to do if PREPARE got through before that is in it. */
@@ -207,6 +211,9 @@ export class Participant {
       case 'announced':
         this.#onAnnounced(event);
         break;
+      case 'admitted':
+        for (const t of this.#transactions.values()) if (t.isAnnounced) this.#voteAgain(t);
+        break;
       case 'recovered':
         this.#onRecovered(event.prepared);
         break;
@@ -267,20 +274,27 @@ export class Participant {
     const known = this.#transactions.get(gid);
     if (known !== undefined) {
       // The origin asks again after a broken link or a new admission; a vote may have been lost on the way.
-      if (known.state === 'prepared') this.#emit({ type: 'vote', to: known.name.node, gid });
-      else if (known.state === 'failed') this.#emit({ type: 'vote', to: known.name.node, gid, error: known.error });
-      return;
+      known.isAnnounced = true;
+      return this.#voteAgain(known);
     }
     const parts = parseGid(gid);
     const isOver = parts === undefined || this.#view.hasEnded(parts.node, parts.epoch) || this.#view.isInLog(gid);
-    if (isOver || parts.node === this.#self || this.#view.isParked(gid)) {
+    // Members go alone only when their group is dissolved: its announcement was overtaken, and they may have been voted for.
+    const isDissolved = members?.some((name) => this.#transactions.get(name)?.isAnnounced) === true;
+    if (isOver || isDissolved || parts.node === this.#self || this.#view.isParked(gid)) {
       this.#emit({ type: 'release', gid });
       return;
     }
     for (const name of members ?? []) this.#dropCopy(name);
     const t = this.#add(gid, database, dependsOn, 'waiting');
+    t.isAnnounced = true;
     if (dependsOn <= this.#committed) this.#apply(t);
     else this.#dependent.push(dependsOn, t);
+  }
+
+  #voteAgain({ gid, name, state, error }: Foreign): void {
+    if (state === 'prepared') this.#emit({ type: 'vote', to: name.node, gid });
+    else if (state === 'failed') this.#emit({ type: 'vote', to: name.node, gid, error });
   }
 
   /**
@@ -328,6 +342,7 @@ export class Participant {
       database,
       dependsOn,
       state,
+      isAnnounced: false,
       asked: false,
       doomed: undefined,
       notActiveAsOf: undefined,

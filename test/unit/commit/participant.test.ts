@@ -66,3 +66,18 @@ test('a copy of what the origin had prepared gives way to the group that it is a
     { type: 'apply', gid: group },
   ]);
 });
+
+test('what was voted for by its own name stays when the announcement of its dissolved group comes late', () => {
+  const other = participant(two, []);
+  const announced = { type: 'announced', database: 'app', dependsOn: logIndex(0) } as const;
+  other.step({ ...announced, gid: members[0] });
+  expect(other.step({ type: 'applied', gid: members[0] })).toMatchObject([{ type: 'vote' }]);
+  expect(other.step({ ...announced, gid: group, members })).toEqual([{ type: 'release', gid: group }]);
+  expect(other.state(members[0])).toBe('prepared');
+});
+
+test('a copy that may yet give way to its group is not voted for unasked', () => {
+  const copy = participant(two, members.slice(0, 2));
+  copy.step({ type: 'announced', gid: members[1], database: 'app', dependsOn: logIndex(0) });
+  expect(copy.step({ type: 'admitted' })).toEqual([{ type: 'vote', to: one, gid: members[1] }]);
+});
