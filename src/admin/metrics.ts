@@ -63,6 +63,8 @@ export class Metrics {
   readonly conflicts: Readonly<Record<Conflict, CounterChild>>;
   readonly bytes: Readonly<Record<Direction, CounterChild>>;
 
+  /** Sent so far, by type: the links' own count, which is read when the page is made. */
+  peerMessages: ReadonlyMap<string, number> = new Map();
   readonly logIndex: Gauge;
   readonly logTerm: Gauge;
   /** 1 on the node that leads the decision log, else 0. */
@@ -138,6 +140,16 @@ export class Metrics {
       fresh.inc(0);
     for (const phase of PHASES) phases.zero({ phase });
 
+    const peerMessages: Counter<'type'> = new Counter({
+      name: 'pgmm_peer_messages_total',
+      help: 'Messages sent to other nodes, by type.',
+      labelNames: ['type'],
+      registers,
+      collect: () => {
+        peerMessages.reset();
+        for (const [type, count] of this.peerMessages) peerMessages.inc({ type }, count);
+      },
+    });
     this.logIndex = gauge('log_index', 'Index of the last entry of the decision log on this node.');
     this.logTerm = gauge('log_term', 'Term of the decision log.');
     this.logLeader = gauge('log_leader', '1 if this node leads the decision log.');

@@ -68,6 +68,7 @@ export class NodeStatusSource implements StatusSource {
 
   constructor(parts: Parts) {
     this.#parts = parts;
+    parts.metrics.peerMessages = parts.links.traffic.messages;
   }
 
   readiness(): Readiness {

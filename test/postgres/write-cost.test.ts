@@ -89,6 +89,28 @@ describe('what a write costs', () => {
     for (const peer of peers) expect(peer).toEqual(close({ ...replay, ...note, ...commit }));
   });
 
+  /** What all nodes have sent to each other, by type; of the log, whose heartbeats go with time, nothing. */
+  async function messages(): Promise<number[]> {
+    const sent = async (type: string): Promise<number> => {
+      const counts = await Promise.all(NODES.map((node) => metric(node, `pgmm_peer_messages_total{type="${type}"}`)));
+      return counts.reduce((sum, count) => sum + (count || 0), 0);
+    };
+    return await Promise.all(['announce', 'vote', 'propose'].map(sent));
+  }
+
+  it.each([1, CLIENTS])(
+    'is one announcement and one vote for each peer and decision, with %i clients',
+    async (clients) => {
+      const read = async () => [await metric(1, 'pgmm_group_transactions_count'), ...(await messages())];
+      const before = await read();
+      await Promise.all(Array.from({ length: clients }, (_, i) => on(1, ...updates(1 + i * TRANSACTIONS))));
+      const [decisions, announcements, votes, proposals] = (await read()).map((count, i) => count - before[i]);
+      // On a machine that stands still for long, some are sent again.
+      for (const count of [announcements, votes]) expect(Math.round(count / decisions)).toBe(2);
+      expect(proposals).toBeLessThan(1.5 * decisions);
+    },
+  );
+
   /** Bytes of WAL that each node writes for one of so many transactions: the least of some runs, as autovacuum writes too. */
   async function walOf(transactions: number, work: () => Promise<unknown>): Promise<number[]> {
     const position = `SELECT pg_current_wal_insert_lsn() - '0/0' AS bytes`;

@@ -65,6 +65,8 @@ export interface LinkProtection {
 interface PeerTraffic {
   sent: number;
   received: number;
+  /** Those sent on control links, by their type. */
+  readonly messages: Map<string, number>;
 }
 
 /** A control connection of a peer, and what the process at its other end calls itself. */
@@ -206,7 +208,9 @@ class Outgoing {
       return false;
     }
     const body = this.#packr.pack(message);
+    const { messages } = this.#traffic;
     this.#traffic.sent += body.length;
+    if ('t' in message) messages.set(message.t, (messages.get(message.t) ?? 0) + 1);
     writer.send(body);
     return true;
   }
@@ -247,7 +251,7 @@ export class PeerLinks {
   readonly #run = randomUUID();
   readonly #tls: LinkTls | undefined;
   #looking: NodeJS.Timeout | undefined;
-  readonly traffic: PeerTraffic = { sent: 0, received: 0 };
+  readonly traffic: PeerTraffic = { sent: 0, received: 0, messages: new Map() };
 
   constructor(options: PeerLinksOptions) {
     this.#options = options;

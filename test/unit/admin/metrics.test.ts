@@ -33,6 +33,7 @@ describe('metrics', () => {
         'pgmm_log_leader',
         'pgmm_log_term',
         'pgmm_member',
+        'pgmm_peer_messages_total',
         'pgmm_phase_seconds',
         'pgmm_raft_fsync_seconds',
         'pgmm_reclone_bytes',
