@@ -178,6 +178,7 @@ apply:
   # Prepared statements kept on each of them: 0 to 100000.
   statement_cache: 200
   # How long a replay may wait before it is asked who blocks it: 1ms to 1min. Shorter finds conflicts sooner and asks more often.
+  # While nobody is found in the way, the time grows up to 50ms.
   conflict_check_after: 2ms
 
 # What a node does whose data can't be brought up to date any more: it was away for longer than the others keep history (`retention`), or its
@@ -240,7 +241,7 @@ session:
   # How often an INSERT, UPDATE, DELETE, MERGE or writing SELECT that is a transaction by itself is run again here when it loses a conflict (40001,
   # 40P01), before its client is told: 0 to 1000. So clients that send single statements see no conflicts, as on one server. 0 leaves it to the client:
   # for functions whose work goes beyond their transaction, as that happens in each attempt, or whose NOTICEs are wanted while they run, as they come at
-  # the end. See docs/performance.md, "Many clients, few rows".
+  # the end. See docs/isolation.md, "Many clients, few rows".
   statement_retries: 100
   # Parsed statements of up to 8 kB remembered for each database. Ordinary queries are not parsed.
   statement_cache: 5000

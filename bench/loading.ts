@@ -43,6 +43,8 @@ const ROW = `SELECT i AS id, i % 1000 AS kind, 'row number ' || i || ' of a tabl
 const TABLE = `CREATE TABLE loaded (id bigint PRIMARY KEY, kind integer, body text, price numeric, at timestamptz)`;
 const KEYLESS = `CREATE TABLE keyless (id integer, place point, body json)`;
 const DROP = 'DROP TABLE IF EXISTS loaded, keyless';
+/** Milliseconds between the writes beside a work: they show whether others are held up, and are to be no load. */
+const BESIDE_PAUSE = 200;
 const SINGLE_INSERTS = 3400;
 const SCHEMA_STATEMENTS = 1000;
 
@@ -231,7 +233,7 @@ function writeBeside(port: number): () => Promise<number> {
       const begun = performance.now();
       await client.query('UPDATE beside SET n = n + 1 WHERE id = 1');
       longest = Math.max(longest, (performance.now() - begun) / 1000);
-      await sleep(20);
+      await sleep(BESIDE_PAUSE);
     }
     await client.end();
   };
