@@ -126,7 +126,7 @@ export class ControlServer {
   #serve(socket: Socket): void {
     createInterface({ input: socket }).on('line', (line) => {
       const answer = this.#answer(line).then((reply) => {
-        if (!socket.destroyed) socket.write(`${JSON.stringify(reply)}\n`);
+        if (socket.writable) socket.write(`${JSON.stringify(reply)}\n`);
         this.#answers.delete(answer);
       });
       this.#answers.add(answer);
