@@ -30,7 +30,10 @@ test('waits in vain are forgotten when many have paid, and not before', () => {
     rounds(clients, paid, true);
     return rounds(clients, 17, false);
   };
-  expect([after(7), after(8)]).toEqual([[0, 16], [0, 2, 6, 14]]);
+  expect([after(7), after(8)]).toEqual([
+    [0, 16],
+    [0, 2, 6, 14],
+  ]);
 });
 
 test('a large group does not wait for its last few', () => {
