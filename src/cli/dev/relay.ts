@@ -98,8 +98,8 @@ class RelayedConnection {
   set(cut: Cut): void {
     const held = cut.forward || cut.backward;
     if (cut.reset && held) {
-      this.#client.resetAndDestroy();
-      this.#server?.resetAndDestroy();
+      reset(this.#client);
+      if (this.#server !== undefined) reset(this.#server);
       return;
     }
     if (this.#server === undefined) {
@@ -131,6 +131,18 @@ class RelayedConnection {
   }
 }
 
+/**
+ * libuv refuses to reset a socket whose sending half is just being closed. Node.js then never closes it, and the
+ * process can't exit.
+ */
+function reset(socket: Socket): void {
+  if (socket.destroyed) return;
+  const isHalfClosing = socket.writableEnded && socket.writableLength === 0 && !socket.writableFinished;
+  if (socket.connecting) socket.once('connect', () => reset(socket));
+  else if (isHalfClosing) socket.once('finish', () => reset(socket));
+  else socket.resetAndDestroy();
+}
+
 /** One direction of one connection. */
 class Flow {
   readonly #from: Socket;
@@ -146,6 +158,8 @@ class Flow {
     this.#to = to;
     from.on('data', (bytes: Buffer) => this.#take(bytes));
     to.on('drain', () => this.#flow());
+    // A delay may be longer than anybody waits for the program to exit.
+    to.on('close', () => clearTimeout(this.#timer));
     from.on('end', () => this.#take(undefined));
     from.on('error', () => {
       this.#broken = true;
@@ -162,6 +176,7 @@ class Flow {
 
   /** Undefined is the end. Nothing overtakes what is under way, even if the delay has become less since. */
   #take(bytes: Buffer | undefined): void {
+    if (this.#to.destroyed) return;
     if (this.#delay === 0 && this.#underWay.length === 0) return this.#deliver(bytes);
     this.#underWay.push({ at: performance.now() + this.#delay, bytes });
     this.#timer ??= setTimeout(() => this.#arrive(), this.#delay);
@@ -169,7 +184,7 @@ class Flow {
 
   #arrive(): void {
     this.#timer = undefined;
-    if (this.#held) return;
+    if (this.#held || this.#to.destroyed) return;
     let next = this.#underWay.at(0);
     for (; next !== undefined && next.at <= performance.now(); next = this.#underWay.at(0)) {
       this.#underWay.shift();
@@ -187,7 +202,7 @@ class Flow {
   #flow(): void {
     if (this.#held) return;
     if (this.#underWay.length > 0) this.#arrive();
-    if (this.#broken) this.#to.resetAndDestroy();
+    if (this.#broken) reset(this.#to);
     else if (!this.#to.writableNeedDrain) this.#from.resume();
   }
 }

@@ -1,8 +1,8 @@
 import { once } from 'node:events';
-import { connect, createServer } from 'node:net';
-import type { AddressInfo, Server, Socket } from 'node:net';
+import { connect, createServer, Socket } from 'node:net';
+import type { AddressInfo, Server } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { afterEach, beforeEach, describe, expect, it } from 'vitest';
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { OPEN, Relay } from '../../../src/cli/dev/relay.ts';
 import { waitFor } from '../../support/wait-for.ts';
 
@@ -154,6 +154,36 @@ describe('a relay', () => {
     expect(accepted).toHaveLength(1);
     relay.set(OPEN);
     await dialThrough();
+  });
+
+  it('resets a connection whose close it is just passing on', async () => {
+    const [client, server] = await dialThrough();
+    client.socket.end();
+    let passedTo: Socket | undefined;
+    const end = vi.spyOn(Socket.prototype, 'end').mockImplementationOnce(function (this: Socket) {
+      end.mockRestore();
+      passedTo = this.end();
+      // Behind the tick in which Node.js asks the kernel to close that half.
+      process.nextTick(() => relay.set({ ...FROZEN, reset: true }));
+      return this;
+    });
+    onTestFinished(() => end.mockRestore());
+    await waitFor('the close is passed on', () => server.ended || server.closed === 'reset');
+    server.socket.write('anybody?');
+    await waitFor('nobody is there', () => server.closed === 'reset');
+    expect(passedTo?.destroyed).toBe(true);
+  });
+
+  it('keeps no timer for what is delayed when it is closed', async () => {
+    const [client] = await dialThrough();
+    relay.set({ ...OPEN, delay: 3_600_000 });
+    const [set, clear] = [vi.spyOn(globalThis, 'setTimeout'), vi.spyOn(globalThis, 'clearTimeout')];
+    onTestFinished(() => void vi.restoreAllMocks());
+    client.socket.write('late');
+    const timer = (): unknown => set.mock.results[set.mock.calls.findIndex(([, ms]) => ms === 3_600_000)]?.value;
+    await waitFor('it is delayed', () => timer() !== undefined);
+    await relay.close();
+    await waitFor('the timer is gone', () => clear.mock.calls.some(([cleared]) => cleared === timer()));
   });
 
   it('resets a connection whose target is not there', async () => {
