@@ -439,11 +439,11 @@ export class Proxy {
           findSharedObjects(() => connect(this.#config, this.#databases.nameOf(database), `${APPLICATION_NAME} roles`)),
       },
       locks: {
-        position: (database) => this.#replica.database(database)?.received ?? ZERO_LSN,
+        position: (database) => this.#replica.lastKnown(database)?.received ?? ZERO_LSN,
         carry: (gid, since) => this.#replica.carryLocks(gid, since),
       },
       registry,
-      knownSafety: (database) => this.#replica.database(database)?.safety,
+      knownSafety: (database) => this.#replica.lastKnown(database)?.safety,
     });
   }
 

@@ -7,7 +7,6 @@ import { parseGid } from '../commit/gid.ts';
 import type { Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../session/ports.ts';
 import { deadline } from '../runtime/deadline.ts';
-import { cancelledResult } from './apply/apply-pool.ts';
 import type { RecordSource } from './apply/apply-session.ts';
 import { goesAlone } from './alone.ts';
 import { BackendsInTheWay } from './backends-in-the-way.ts';
@@ -20,6 +19,7 @@ import { HeldTransactions } from './held-transactions.ts';
 import { DatabaseDropped, HistoryServer, type HistoryAnswer, type HistoryRequest } from './history/history-server.ts';
 import { Housekeeping } from './housekeeping.ts';
 import type { KnownDatabase } from './known-databases.ts';
+import type { LostDatabase } from './lost-databases.ts';
 import { Mending } from './mending.ts';
 import { Notifications } from './notifications.ts';
 import { OpenRequests, remainder, type Found } from './open-requests.ts';
@@ -32,6 +32,11 @@ import type { LocalReplicaOptions } from './replica-options.ts';
 /** What PostgreSQL has: everything up to `committed` and what `progress` says, and prepared transactions with their databases. */
 interface Look extends Found {
   readonly committed: LogIndex;
+}
+
+/** Of a database that nobody has ever written to. */
+interface Created {
+  readonly isUnwanted: () => boolean;
 }
 
 const RECONNECT_DELAY = 500;
@@ -51,7 +56,12 @@ const STOP_LIMIT = 5000;
 export class LocalReplica {
   readonly #options: LocalReplicaOptions;
   readonly #committer: Committer;
-  readonly #databases = new DatabasesInUse();
+  readonly #databases = new DatabasesInUse({
+    isUp: () => this.#up && !this.#stopped,
+    connect: (database) => this.#connectAnew(database),
+  });
+  /** Keys of those that could not be connected to by themselves: the node does not go on without them once more. */
+  readonly #failing = new Set<string>();
   /** Those that are being connected to; meanwhile `#databases` has the lost ones for as long as that is to be mended. */
   #opening = new Map<string, DatabaseReplica>();
   #mending: Mending | undefined;
@@ -165,25 +175,31 @@ export class LocalReplica {
 
   /** Every write past the proxy that was made before PostgreSQL was connected to is known. */
   get hasReadWal(): boolean {
-    return this.#up && [...this.#databases.values()].every((database) => database.hasReadWal);
+    const { all, lost } = this.#databases;
+    return this.#up && lost.all.size === 0 && [...all.values()].every((database) => database.hasReadWal);
   }
 
   database(key: string): DatabaseReplica | undefined {
     return this.#databases.get(key);
   }
 
+  /** Also while it is being connected to anew. */
+  lastKnown(key: string): Pick<DatabaseReplica, 'received' | 'safety'> | undefined {
+    return this.#databases.lastKnown(key);
+  }
+
   /** Every database's history begins here, or before; 0 where that is not known. */
   get historyFrom(): LogIndex {
-    return Math.min(...[...this.#databases.values()].map(({ history }) => history?.from ?? 0)) as LogIndex;
+    return Math.min(...this.#databases.allKnown.map(({ history }) => history?.from ?? 0)) as LogIndex;
   }
 
   get databases(): readonly string[] {
-    return [...this.#databases.all.keys()];
+    return this.#databases.allKnown.map(({ key }) => key);
   }
 
   /** This database has jobs to be done, or the first one has, whose jobs create and drop others. */
   hasJobs(key: string): boolean {
-    return this.#databases.get(key)?.hasJobs === true || this.#databases.home?.hasJobs === true;
+    return this.#databases.lastKnown(key)?.hasJobs === true || this.#databases.home?.hasJobs === true;
   }
 
   /** Transactions that wait for an apply session, and sessions at work. */
@@ -198,16 +214,23 @@ export class LocalReplica {
       const generation = ++this.#generation;
       try {
         if (this.#mending !== undefined) await Promise.race([this.#becomesQuiet(), pause(QUIET_LIMIT)]);
-        await this.#openAll(generation);
+        const later = await this.#openNeeded(generation);
         const found = await this.#findOut();
         this.#mustBeCurrent(generation);
-        if (found === undefined) this.#giveUp();
+        if (found === undefined) {
+          this.#giveUp();
+          await this.#openRest(later.splice(0), generation);
+        }
+        // Some may have been let go of meanwhile.
+        const lost = later.filter(({ known }) => this.#databases.lastKnown(known.key) !== undefined);
         this.#databases.replace(this.#opening);
         this.#opening = new Map();
         for (const [gid, database] of this.#released) this.#databases.get(database)?.release(gid);
         this.#released.clear();
         this.#up = true;
         this.#problem = undefined;
+        this.#failing.clear();
+        this.#databases.lost.add(lost);
         this.#options.log.info('connected to the local PostgreSQL');
         this.#onReadiness();
         if (found === undefined) this.recover();
@@ -228,24 +251,49 @@ export class LocalReplica {
     }
   }
 
-  async #openAll(generation: number): Promise<void> {
+  /** Gives those that need not be there for the node to go on after lost connections. */
+  async #openNeeded(generation: number): Promise<LostDatabase[]> {
     const [home, ...others] = await this.#options.databases();
-    const { admission } = this.#options;
+    const { admission, order, log, database } = this.#options;
     // Whether this server is this node's is found out in the first one.
-    const replica = await DatabaseReplica.open({ ...this.#databaseOptions(home, generation), admission });
-    this.#opening.set(home.key, replica);
-    const open = async (): Promise<void> => {
-      for (let next = others.shift(); next !== undefined; next = others.shift())
-        this.#opening.set(next.key, await DatabaseReplica.open(this.#databaseOptions(next, generation)));
-    };
-    const opened = await Promise.allSettled(Array.from({ length: OPENED_AT_ONCE }, open));
-    const failed = opened.find((one) => one.status === 'rejected');
-    if (failed !== undefined) throw failed.reason;
-    const { order, log, database } = this.#options;
-    const { committers } = database;
-    this.#lanes = await chooseLanes([...this.#opening.values()], { order, committers, log });
-    for (const one of this.#opening.values()) await one.openCommitters(this.#lanes);
+    const first = await DatabaseReplica.open({ ...this.#databaseOptions(home, generation), admission });
+    this.#opening.set(home.key, first);
+    const needed: KnownDatabase[] = [];
+    const later: LostDatabase[] = [];
+    for (const known of others) {
+      const replica = this.#databases.lastKnown(known.key);
+      if (replica === undefined || this.#failing.has(known.key) || this.#isBusy(replica)) needed.push(known);
+      else later.push({ known, replica });
+    }
+    const opened = [first, ...(await this.#open(needed, generation))];
+    // The number has to suit all of them.
+    if (later.length === 0) this.#lanes = await chooseLanes(opened, { order, committers: database.committers, log });
+    for (const one of opened) await one.openCommitters(this.#lanes);
     this.#mustBeCurrent(generation);
+    return later;
+  }
+
+  async #openRest(later: readonly LostDatabase[], generation: number): Promise<void> {
+    const rest = later.map(({ known }) => known);
+    for (const one of await this.#open(rest, generation)) await one.openCommitters(this.#lanes);
+    this.#mustBeCurrent(generation);
+  }
+
+  async #open(databases: readonly KnownDatabase[], generation: number): Promise<DatabaseReplica[]> {
+    const left = [...databases];
+    const opened: DatabaseReplica[] = [];
+    const open = async (): Promise<void> => {
+      for (let next = left.shift(); next !== undefined; next = left.shift()) {
+        await this.#databases.lost.settled(next.key);
+        const replica = await DatabaseReplica.open(this.#databaseOptions(next, generation));
+        this.#opening.set(next.key, replica);
+        opened.push(replica);
+      }
+    };
+    const ends = await Promise.allSettled(Array.from({ length: OPENED_AT_ONCE }, open));
+    const failed = ends.find((one) => one.status === 'rejected');
+    if (failed !== undefined) throw failed.reason;
+    return opened;
   }
 
   #mustBeCurrent(generation: number): void {
@@ -282,7 +330,7 @@ export class LocalReplica {
         this.#own.onDecoded(gid);
         events.decoded(gid, key, data, data === undefined || goesAlone(data));
       },
-      receivedBefore: this.#databases.get(key)?.received,
+      receivedBefore: this.#databases.lastKnown(key)?.received,
       applied: (gid, result) => {
         if (generation === this.#generation) this.#replays.onApplied(gid, result);
       },
@@ -316,7 +364,6 @@ export class LocalReplica {
     this.#up = false;
     for (const database of [...this.#databases.values(), ...this.#opening.values()]) database.close();
     if (!wasUp) return; // the connecting under way notices
-    this.#databases.forgetReturning();
     // What is decided from here on must not be sent to where the others may be lost.
     void this.#committer.stop();
     if (isLost && this.#recovering === undefined)
@@ -347,7 +394,7 @@ export class LocalReplica {
   async #recover(generation: number): Promise<void> {
     let found: Look;
     try {
-      found = await this.#look();
+      found = await this.#look(generation);
     } catch (error) {
       this.#onClosed(error as Error, generation);
       return;
@@ -362,8 +409,10 @@ export class LocalReplica {
     this.#options.events.up(committed, progress, prepared);
   }
 
-  async #look(): Promise<Look> {
+  async #look(generation: number): Promise<Look> {
     await this.#becomesQuiet();
+    await this.#databases.lost.needAll(OPENED_AT_ONCE);
+    this.#mustBeCurrent(generation);
     const databases = [...this.#databases.values()];
     for (const database of databases) await database.readJobs();
     const found = await this.#ask(databases);
@@ -428,10 +477,7 @@ export class LocalReplica {
     this.#committer.reset(this.#lanes);
     for (const index of [...commits.keys()].sort((a, b) => a - b)) this.#commit(commits.get(index)!);
     for (const [gid, database] of [...rollbacks]) this.#rollbacks.begin(gid, database);
-    for (const [gid, { isCancelled }] of [...replays]) {
-      if (isCancelled) this.#replays.onApplied(gid, cancelledResult());
-      else this.#replays.begin(gid);
-    }
+    for (const gid of [...replays.keys()]) this.#replays.begin(gid);
     // What was said of jobs may have been committed without having been heard of.
     for (const database of this.#databases.all.keys()) this.#options.events.ordered(database);
   }
@@ -462,24 +508,41 @@ export class LocalReplica {
     const replica = this.#databases.get(key);
     const isOnlyThis =
       this.#up && generation === this.#generation && replica !== undefined && replica !== this.#databases.home;
-    if (!isOnlyThis || this.#isBusy(key, replica)) return this.#onClosed(error, generation);
+    if (!isOnlyThis || this.#isBusy(replica)) return this.#onClosed(error, generation);
     this.#options.log.warn({ database: database.name }, `connecting to a database anew: ${error.message}`);
     this.#databases.delete(key);
-    const connected = this.add(database).catch((failure: unknown) => this.#onClosed(failure as Error, generation));
-    this.#databases.awaitReturn(key, connected);
+    this.#databases.lost.add([{ known: database, replica }]);
   }
 
-  #isBusy(key: string, { pool }: DatabaseReplica): boolean {
-    const isCommitting = [...this.#requests.commits.values()].some(({ database }) => database === key);
-    return pool.busy + pool.queued + this.#rollbacks.size > 0 || this.#own.areIn(key) || isCommitting;
+  #isBusy({ key, pool, unready }: DatabaseReplica): boolean {
+    return pool.busy + pool.queued > 0 || unready !== undefined || this.#own.areIn(key) || this.#requests.areIn(key);
+  }
+
+  async #connectAnew(database: KnownDatabase): Promise<void> {
+    const { key } = database;
+    const generation = this.#generation;
+    try {
+      await this.#add(database);
+    } catch (error) {
+      // Whoever has taken it off the list is about to drop it.
+      if (generation !== this.#generation || !this.#databases.lost.all.has(key)) return;
+      this.#failing.add(key);
+      this.#onClosed(error as Error, generation);
+      return;
+    }
+    this.#options.database.safetyChanged?.();
+    this.#options.events.ordered(key);
   }
 
   /** One more, that nobody writes to before this resolves. `created`: nobody ever has. Leaves nothing open when it rejects. */
-  async add(database: KnownDatabase, created?: { readonly isUnwanted: () => boolean }): Promise<void> {
+  async add(database: KnownDatabase, created?: Created): Promise<void> {
+    if (!this.#up) throw new Error('the local PostgreSQL is not in use now');
+    if (this.#databases.lastKnown(database.key) === undefined) await this.#add(database, created);
+  }
+
+  async #add(database: KnownDatabase, created?: Created): Promise<void> {
     const generation = this.#generation;
     const isInUse = () => this.#up && generation === this.#generation;
-    if (!isInUse()) throw new Error('the local PostgreSQL is not in use now');
-    if (this.#databases.get(database.key) !== undefined) return;
     let isAdded = false;
     const options = this.#databaseOptions(database, generation);
     const replica = await DatabaseReplica.open({
@@ -497,17 +560,20 @@ export class LocalReplica {
       throw error;
     }
     isAdded = true;
+    for (const entry of this.#requests.commits.values())
+      if (entry.database === database.key) replica.onCommitting(entry.gid);
     this.#databases.set(database.key, replica);
     this.#onReadiness();
   }
 
   /** Lets go of a database, in which nothing may be under way. */
   async leave(key: string): Promise<void> {
+    await this.#databases.lost.forget(key);
     const replica = this.#databases.get(key);
-    if (replica === undefined) return;
     this.#databases.delete(key);
     this.#notifications.delete(key);
     this.#history.leave(key);
+    if (replica === undefined) return;
     await replica.pool.quiesce();
     replica.close();
     this.#onReadiness();
@@ -543,7 +609,7 @@ export class LocalReplica {
 
   async #rollBack(gid: Gid, database: string): Promise<void> {
     if (await this.#held.rollBack(gid)) return;
-    await this.#databases.returning(database);
+    await this.#databases.lost.need(database);
     const replica = this.#databases.getOrHome(database);
     if (replica === undefined) throw new Error('the local PostgreSQL is not in use now');
     await replica.rollbackPrepared(gid);
@@ -566,6 +632,8 @@ export class LocalReplica {
 
   /** One of this node's own is about to be prepared there. */
   expectWrite(database: string): void {
+    // The reader of one that has just been connected to is awake.
+    void this.#databases.lost.need(database);
     this.#databases.get(database)?.expectWrite();
   }
 
@@ -583,13 +651,15 @@ export class LocalReplica {
 
   /** The decoder gets nothing that is not durable, and no PREPARE makes this so. */
   showHeld(gid: Gid): void {
-    const database = this.#databases.get(this.#held.databaseOf(gid) ?? '');
-    database?.flushWal().catch((error: unknown) => {
-      this.#options.log.warn(
-        { err: error, gid },
-        'what a transaction has written is decoded later, as PostgreSQL was not told to flush it',
-      );
-    });
+    this.#databases
+      .getOrHome(this.#held.databaseOf(gid) ?? '')
+      ?.flushWal()
+      .catch((error: unknown) => {
+        this.#options.log.warn(
+          { err: error, gid },
+          'what a transaction has written is decoded later, as PostgreSQL was not told to flush it',
+        );
+      });
   }
 
   /** A transaction that is about to be prepared may have locked rows or tables since a position in the WAL. */
@@ -614,6 +684,7 @@ export class LocalReplica {
     request: HistoryRequest,
   ): Promise<HistoryAnswer & { readonly databases?: readonly string[] }> {
     const { database, headersOnly } = request;
+    await this.#databases.lost.need(database);
     if (this.#up && this.#databases.get(database) === undefined && this.#options.isDropped(database))
       throw new DatabaseDropped(database, this.#commits.last);
     const answer = await this.#history.read(reader, request);

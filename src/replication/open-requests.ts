@@ -19,6 +19,11 @@ export class OpenRequests {
   /** With their databases. */
   readonly rollbacks = new Map<Gid, string>();
 
+  areIn(key: string): boolean {
+    const databases = [...this.commits.values(), ...this.replays.values()].map(({ database }) => database);
+    return [...databases, ...this.rollbacks.values()].includes(key);
+  }
+
   /** The core knows no longer of any. */
   clear(): void {
     this.commits.clear();

@@ -1,4 +1,5 @@
 import type { Gid } from '../runtime/ids.ts';
+import { cancelledResult } from './apply/apply-pool.ts';
 import type { ApplyResult } from './apply/apply-session.ts';
 import type { DatabasesInUse } from './databases-in-use.ts';
 import type { Replay } from './open-requests.ts';
@@ -37,8 +38,9 @@ export class Replays {
     const { open, databases, isUp, generation } = this.#options;
     const replay = open.get(gid);
     if (replay === undefined) return;
-    const { database, source } = replay;
-    const returning = databases.returning(database);
+    const { database, source, isCancelled } = replay;
+    if (isCancelled) return this.onApplied(gid, cancelledResult());
+    const returning = databases.lost.need(database);
     if (returning !== undefined) {
       const before = generation();
       void returning.then(() => {

@@ -323,6 +323,46 @@ describe('the local PostgreSQL', () => {
     expect(downs).toBe(0);
   });
 
+  it('goes on after all its connections were ended, before it has those of idle databases again', async () => {
+    const events: string[] = [];
+    const client = await postgres.connect();
+    onTestFinished(() => client.end());
+    await client.query('CREATE DATABASE slow');
+    const names = ['postgres', 'slow', 'second'];
+    const replica = await open(
+      {
+        ...{ up: () => events.push('up'), down: () => events.push('down') },
+        applied: (_gid, error) => events.push(error?.message ?? 'applied'),
+        rolledBack: () => events.push('rolled back'),
+      },
+      names,
+    );
+    replica.start();
+    onTestFinished(() => replica.stop());
+    const isThere = (name: string) => replica.database(name) !== undefined && !replica.database(name)?.unready;
+    await waitFor('it is ready', () => events.length === 1 && names.every(isThere));
+    // It stands for dozens of them: it can't be connected to while this is held.
+    const slow = await postgres.connect({ database: 'slow' });
+    onTestFinished(() => slow.end());
+    await slow.query('BEGIN; LOCK multimaster.installation');
+    const lost = replica.database('postgres');
+    await client.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name LIKE 'pgmm %'");
+    await waitFor('it goes on', () => events.length > 1 || (replica.isUp && replica.database('postgres') !== lost));
+    const gid = formatGid({ cluster: 'test', node: nodeId(2), epoch: epoch(5), sequence: 1, clock: 1 });
+    replica.apply(gid, 'second', { type: 'inline', data: new Uint8Array(0) });
+    await waitFor('it is replayed', () => events.length > 1);
+    expect(events).toEqual(['up', 'applied']);
+    expect((await client.query('SELECT database FROM pg_prepared_xacts')).rows).toEqual([{ database: 'second' }]);
+    expect([replica.database('slow'), replica.databases.toSorted()]).toEqual([undefined, names.toSorted()]);
+    replica.rollbackPrepared(gid, 'second');
+    await waitFor('it is rolled back', () => events.length > 2);
+    // What PostgreSQL has is told only of all databases.
+    replica.recover();
+    await slow.query('ROLLBACK');
+    await waitFor('it has been looked at', () => events.length > 3);
+    expect([events.slice(2), names.every(isThere)]).toEqual([['rolled back', 'up'], true]);
+  });
+
   it('is out of use, and says why, while it would wait for the proxy as its standby', async () => {
     const events: string[] = [];
     const replica = await open({ up: () => events.push('up'), down: () => events.push('down') });
