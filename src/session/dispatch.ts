@@ -16,7 +16,7 @@ import { commitQuery } from './procedures/explicit.ts';
 import { repeated } from './procedures/repeated.ts';
 import { failDoomed, refuseNext, refuseQuery } from './procedures/fail.ts';
 import { attendReads } from './procedures/reads.ts';
-import { tellBeforeChange } from './procedures/session-state.ts';
+import { isToldBefore, tellBeforeChange, tellBeforeParse } from './procedures/session-state.ts';
 import { openTemporarySchema } from './procedures/temporary.ts';
 import { Script } from './procedures/script.ts';
 import { checkOnly, lockingCall, wrapped } from './procedures/wrapped.ts';
@@ -280,7 +280,7 @@ export class Dispatcher {
   #blockQuery(judgement: Judged): Dispatched {
     const context = this.#context;
     const { bytes, start, end } = context.stream;
-    tellBeforeChange(context, 'simple', bytes.subarray(start + 5, end - 1));
+    tellBeforeChange(context, bytes.subarray(start + 5, end - 1));
     context.mayLock(mayLock(judgement), judgement.type === 'local' && isSetting(judgement.statement.kind));
     switch (judgement.type) {
       case 'plain': {
@@ -399,7 +399,7 @@ export class Dispatcher {
       return new Batch(context, context.link.open).run(true);
     switch (type) {
       case Frontend.parse: {
-        tellBeforeChange(context, 'extended', bytes.subarray(start + 5, end));
+        tellBeforeParse(context, bytes.subarray(start + 5, end));
         const announced = announceParse(context, bytes, start, end);
         if (announced === undefined) return new Batch(context, context.link.open).run(true);
         this.#openSegment().parses.push(announced.prepared);
@@ -414,7 +414,8 @@ export class Dispatcher {
       }
       case Frontend.execute: {
         const prepared = statements.portal(readExecute(bytes, start, end));
-        if (needsAttention(context, prepared)) return new Batch(context, context.link.open).run(true);
+        if (needsAttention(context, prepared) || isToldBefore(context, prepared))
+          return new Batch(context, context.link.open).run(true);
         context.mayLock(prepared.locks, isSetting(prepared.kind));
         if (locksTables(prepared.kind)) context.stand();
         if (prepared.kind.type === 'local') this.#openSegment().forgets.push(prepared.kind.forgets);

@@ -4,6 +4,7 @@ import type { ParsedText } from './judge.ts';
 import { parseMessage } from './injected.ts';
 import { isPersistent, isPersistentText, isRepeatable } from './repeatable.ts';
 import { asksPrepared } from './prepared-view.ts';
+import { checksOf } from './procedures/session-state.ts';
 import { asks } from './questions.ts';
 import { UNKNOWN, type Prepared } from './statements.ts';
 import { readParse } from '../wire/frontend-fields.ts';
@@ -56,6 +57,7 @@ function announce(
     asks: asks(bytes, textStart, textEnd),
     asksPrepared: asksPrepared(bytes, textStart, textEnd),
     setsReads: setsReads === true || changesReads(kind),
+    checks: checksOf(kind, bytes.subarray(textStart, textEnd)),
     parameterTypes: kind.type === 'lock' || mayCommit(kind) ? Buffer.from(bytes.subarray(textEnd + 1, end)) : undefined,
     repeatable: isPersistent(kind)
       ? isPersistentText(context, bytes, textStart, textEnd)

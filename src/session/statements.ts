@@ -17,6 +17,8 @@ export interface Prepared {
   readonly asksPrepared?: boolean;
   /** It may change how new the session's reads must be. */
   readonly setsReads: boolean;
+  /** It may switch the checks of foreign keys off or on; or off and on again, with rows in between. */
+  readonly checks?: 'switches' | 'may skip' | undefined;
   /** Of a statement that locks or calls: the types of its parameters, as in its Parse. */
   readonly parameterTypes?: Buffer | undefined;
   /** As the whole of an implicit transaction it may be run again; see repeatable.ts. */

@@ -137,12 +137,15 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     await client.query({ text: `SELECT set_config('timezone', $1, true)`, values: ['UTC'] });
     await client.query(insert(6));
     await client.query('COMMIT');
+    await c.batch(3, zone('Asia/Tokyo'), insert(7), zone('UTC'), insert(8));
     expect(await c.rows('SELECT id, written FROM changing ORDER BY id')).toEqual([
       ['1', '2024-07-01 21:00:00+09'],
       ['3', '2024-07-01 21:00:00+09'],
       ['4', '2024-07-01 17:30:00+05:30'],
       ['5', '2024-07-01 21:00:00+09'],
       ['6', '2024-07-01 12:00:00+00'],
+      ['7', '2024-07-01 21:00:00+09'],
+      ['8', '2024-07-01 12:00:00+00'],
     ]);
   });
 

@@ -430,6 +430,26 @@ describe('replay of rows', () => {
     expect(await rows('SELECT count(*) FROM keeps WHERE id = 10')).toEqual(['4']);
   });
 
+  it('takes rows without a parent where the checks are switched off and on within one batch', async () => {
+    const off = 'SET LOCAL session_replication_role = replica';
+    const on = 'SET LOCAL session_replication_role = origin';
+    const orphan = 'INSERT INTO keeps VALUES (11)';
+    const call = (value: string): string => `SELECT set_config('session_replication_role', '${value}', true)`;
+    await c.batch(1, off, orphan, on);
+    await c.batch(2, 'BEGIN', off, orphan, on, 'INSERT INTO keeps VALUES (1)', 'COMMIT');
+    await c.batch(3, call('replica'), orphan, call('origin'));
+    const resetAll = ['RESET ALL', 'SET synchronous_commit = remote_apply'];
+    await c.batch(1, off, orphan, ...resetAll);
+    await c.on(2, off, orphan, ...resetAll);
+    // The second time nothing is parsed.
+    const block = `DO $$ BEGIN ${off}; ${orphan}; ${on}; END $$`;
+    for (let i = 0; i < 2; i++) {
+      for (const text of ['BEGIN', off, orphan, on, 'COMMIT', block])
+        await c.client(1).query({ text, name: `prepared ${text.length} ${text.slice(-9)}` });
+    }
+    expect(await rows('SELECT count(*) FROM keeps WHERE id = 11')).toEqual(['9']);
+  });
+
   it('takes names as they are', async () => {
     const table = `"S ""x"""."tä ble, "";--"`;
     await c.each(

@@ -81,6 +81,19 @@ export class ReplayCluster {
     for (const sql of statements) await this.run(sql);
   }
 
+  /** The statements in the extended protocol with a single Sync, over a connection of its own. */
+  async batch(node: number, ...statements: readonly string[]): Promise<void> {
+    const connection = await this.#rawConnection(node);
+    const write = new FrontendWriter();
+    for (const sql of statements) write.run(sql);
+    await new Promise<void>((resolve, reject) => {
+      connection.request(write.sync().take(), {
+        message: () => undefined,
+        done: (error) => (error === undefined ? resolve() : reject(error)),
+      });
+    }).finally(() => connection.end());
+  }
+
   /** COPY … FROM STDIN on this node, over a connection of its own. Gives the number of rows. */
   async copyIn(node: number, sql: string, data: Iterable<Buffer>): Promise<number> {
     const connection = await this.#rawConnection(node);

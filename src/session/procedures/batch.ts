@@ -21,7 +21,7 @@ import { examineCall, runCall } from './call.ts';
 import { askWhetherWritten, commitTransaction, failureOf, rollBack } from './commit.ts';
 import { poison } from './fail.ts';
 import { attendReads } from './reads.ts';
-import { maySkipChecks, tellSkippedChecks } from './session-state.ts';
+import { isToldBefore, tellBeforeExecute } from './session-state.ts';
 import { KeptBatch } from './kept-batch.ts';
 import { repeated } from './repeated.ts';
 import { isTemporary, noteOfSession, openTemporarySchema } from './temporary.ts';
@@ -160,10 +160,6 @@ export class Batch {
     }
     const { prepared, replacement } = yield* announceLater(this.#context, bytes, start, end);
     yield* this.#ensureBlock(prepared.kind);
-    if (prepared.kind.type === 'write' && !prepared.kind.certain && maySkipChecks(bytes.subarray(start + 5, end))) {
-      yield* this.#sender.cut();
-      if (!this.#hasFailed) tellSkippedChecks(this.#context, 'extended');
-    }
     if (this.#sender.failed) {
       this.#context.statements.withdraw(prepared);
       return;
@@ -179,6 +175,10 @@ export class Batch {
     this.#sender.setFlushing(false);
     if (needsTransaction(kind)) yield* this.#ensureBlock(kind);
     if (mayCommit(kind) && (yield* this.#committingCall(prepared, readExecute(bytes, start, end)))) return;
+    if (this.#block.state !== 'none' && isToldBefore(this.#context, prepared)) {
+      if (!(yield* this.#sender.cut())) return;
+      if (this.#context.link.status === 'T') tellBeforeExecute(this.#context, prepared);
+    }
     this.#hasExecuted = true;
     this.#context.mayLock(prepared.locks, isSetting(kind));
     if (prepared.setsReads) this.#context.reads.touch();

@@ -28,7 +28,7 @@ import { exclusive } from './exclusive.ts';
 import { failTransaction } from './fail.ts';
 import { attendReads } from './reads.ts';
 import { withCopyData } from './wrapped.ts';
-import { maySkipChecks, tellBeforeChange, tellSkippedChecks } from './session-state.ts';
+import { maySkipChecks, tellBeforeChange, tellBeforeReset, tellSkippedChecks } from './session-state.ts';
 import { isTemporary, noteOfSession, openTemporarySchema } from './temporary.ts';
 
 const IN_FAILED_TRANSACTION = new PgError(
@@ -231,7 +231,7 @@ export class Script {
   /** Sends a part as it is, in a block. */
   *#plain(part: Part): Procedure {
     this.#ensureBlock();
-    if (switchesChecks(part.kind)) tellBeforeChange(this.#context, 'simple', this.#sql(part));
+    if (switchesChecks(part.kind)) tellBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) tellSkippedChecks(this.#context, 'simple');
     this.#context.mayLock(part.locks, part.onlySets);
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
@@ -334,6 +334,7 @@ export class Script {
       return;
     }
     if (this.#parts.length > 1) this.#ensureBlock();
+    tellBeforeReset(this.#context, kind);
     if (kind.sql !== undefined) {
       const segment = this.#context.clientSegment();
       yield* this.#send(segment, kind.sql);

@@ -1,6 +1,8 @@
 import { literal } from '../../runtime/sql-text.ts';
+import { isSetting, switchesChecks, type StatementKind } from '../../sql/kinds.ts';
 import type { Context } from '../context.ts';
 import type { Style } from '../injected.ts';
+import type { Prepared } from '../statements.ts';
 
 const tellSession = (names = 'NULL', ofUser = 'NULL'): string =>
   `multimaster.tell_session(${names}, ${ofUser}, pg_catalog.current_schemas(false))`;
@@ -34,8 +36,8 @@ const FIRING = ['session_replication_role', 'SESSION_REPLICATION_ROLE'].map((nam
 const TELL_CHECKS = `pg_catalog.pg_logical_emit_message(true, CASE WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
   THEN 'pgmm:unchecked' ELSE 'pgmm:checked' END, '')::pg_catalog.text`;
 
-/** Where a statement begins; a Parse has its name and a zero byte before that. */
-const DO_BLOCK = /(?:^|[;\n\0]|\*\/)\s*do\b/i;
+/** Where a statement begins. */
+const DO_BLOCK = /(?:^|[;\n]|\*\/)\s*do\b/i;
 /** PostgreSQL refuses it behind a question. */
 const SET_TRANSACTION = /\bset\s+(?:local\s+)?transaction/i;
 
@@ -51,19 +53,63 @@ export function tellSkippedChecks(context: Context, style: Style): void {
   context.injectFixed(style, `SELECT pg_catalog.pg_logical_emit_message(true, 'pgmm:may-skip', '')`);
 }
 
+const resetsAll = (kind: StatementKind): boolean => kind.type === 'set-read-only' && kind.sql === 'RESET ALL';
+
+/** What a statement that is being prepared may do to the checks of foreign keys. */
+export function checksOf(kind: StatementKind, text: Buffer): Prepared['checks'] {
+  if (switchesChecks(kind) || resetsAll(kind)) return 'switches';
+  if (kind.type !== 'write' || kind.certain || !FIRING.some((name) => text.includes(name))) return undefined;
+  return maySkipChecks(text) ? 'may skip' : 'switches';
+}
+
+/** Whether the other nodes must be told something before a prepared statement runs, wherever in its batch that is. */
+export function isToldBefore({ classifier, transaction }: Context, { kind, checks }: Prepared): boolean {
+  if (checks === 'may skip') return true;
+  return (
+    transaction.hasRun && (checks === 'switches' || (isSetting(kind) && classifier.dependsOnSession !== undefined))
+  );
+}
+
+/** Between two parts of a batch. */
+export function tellBeforeExecute(context: Context, { checks }: Prepared): void {
+  if (checks === 'may skip') tellSkippedChecks(context, 'extended');
+  else tellOfRows(context, 'extended', checks === 'switches', true);
+}
+
+/** Before a Parse that begins a batch in a block: a query may call set_config(). */
+export function tellBeforeParse(context: Context, message: Buffer): void {
+  const { link, classifier, transaction } = context;
+  if (link.status !== 'T' || link.open !== undefined || !transaction.hasRun) return;
+  if (classifier.dependsOnSession !== undefined && /set_config/i.test(message.toString('latin1')))
+    tellOfRows(context, 'extended', false, true);
+}
+
 /**
- * Before a message of the client's in a transaction block, which begins a query or a batch: where its text may change settings, the rows so far were written by the
+ * Before a Query of the client's in a transaction block: where its text may change settings, the rows so far were written by the
  * ones before. What a function of the client's changes inside is not seen. Not before anything has run: the question takes a snapshot, behind which PostgreSQL
  * refuses SET TRANSACTION ISOLATION LEVEL.
  */
-export function tellBeforeChange(context: Context, style: Style, message: Buffer): void {
+export function tellBeforeChange(context: Context, message: Buffer): void {
   const { link } = context;
   if (link.status !== 'T' || link.open !== undefined) return;
-  if (maySkipChecks(message)) tellSkippedChecks(context, style);
+  if (maySkipChecks(message)) tellSkippedChecks(context, 'simple');
   if (!context.transaction.hasRun) return;
-  const told = FIRING.some((name) => message.includes(name)) ? [TELL_CHECKS] : [];
-  const session = settingsExpression(context);
-  if (session !== undefined && CHANGES_SETTINGS.test(message.toString('latin1'))) told.push(session);
+  const ofChecks = FIRING.some((name) => message.includes(name));
+  const ofSession =
+    context.classifier.dependsOnSession !== undefined && CHANGES_SETTINGS.test(message.toString('latin1'));
+  tellOfRows(context, 'simple', ofChecks, ofSession);
+}
+
+/** Before a statement of a Query that is not passed on as it is. */
+export function tellBeforeReset(context: Context, kind: StatementKind): void {
+  if (resetsAll(kind) && context.link.status === 'T' && context.transaction.hasRun)
+    tellOfRows(context, 'simple', true, true);
+}
+
+/** How the rows so far were written. */
+function tellOfRows(context: Context, style: Style, ofChecks: boolean, ofSession: boolean): void {
+  const session = ofSession ? settingsExpression(context) : undefined;
+  const told = [...(ofChecks ? [TELL_CHECKS] : []), ...(session === undefined ? [] : [session])];
   if (told.length === 0) return;
   const all = `pg_catalog.concat(${told.join(', ')})`;
   context.inject(style, `SELECT CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN ${all} END`);
