@@ -27,6 +27,9 @@ export interface SubscriberNode {
 /** A backend that waits for a lock has to notice that its connection was given up. */
 const SETTINGS = { ...APPLY_SETTINGS, client_connection_check_interval: '100ms' };
 
+/** Where it has written to a table with generated columns that are compared (catalog/sql/generated-columns.ts). */
+const TELL_CHECKSUMS = `SELECT multimaster.tell_checksums() WHERE current_setting('multimaster.checksums', true) <> ''`;
+
 const emit = (prefix: string, content: string): string =>
   `SELECT pg_logical_emit_message(true, '${prefix}', convert_to(${plainLiteral(content)}, 'UTF8'))`;
 
@@ -110,7 +113,7 @@ export class SubscriberSession implements ConflictVictim {
     if (lost !== undefined) throw valuesLost(lost);
     if (told !== undefined) await this.connection.query(emit(SEQUENCES_PREFIX, sequences.carry(gid, told)));
     await this.connection.query(
-      `SET CONSTRAINTS ALL IMMEDIATE; ${emit(UNCHECKED_PREFIX, '')}; ${emit(GID_PREFIX, gid)}`,
+      `SET CONSTRAINTS ALL IMMEDIATE; ${TELL_CHECKSUMS}; ${emit(UNCHECKED_PREFIX, '')}; ${emit(GID_PREFIX, gid)}`,
     );
     this.#isCommitting = true;
     const error = await prepareAndCommit(this.connection, commits, gid, this.#database);

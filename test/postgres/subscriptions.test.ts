@@ -132,6 +132,17 @@ describe('a cluster that subscribes to an ordinary server', () => {
     await expectArrived('(SELECT id FROM some_of WHERE id > 4)');
   });
 
+  it('stops at a row whose generated column is another on each node', async () => {
+    await c.each(
+      `CREATE FUNCTION chance(int) RETURNS float IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN ($1 - 1) * random(); END'`,
+      'ALTER TABLE later ADD g float GENERATED ALWAYS AS (chance(n)) STORED',
+    );
+    await publisher.query('INSERT INTO later VALUES (2)');
+    await expect.poll(enabled, PATIENCE).toEqual(['(moved,f)']);
+    await c.each('ALTER TABLE later DROP g', 'ALTER SUBSCRIPTION moved ENABLE');
+    await expectArrived('later');
+  });
+
   it('brings each row once though its node dies, and comes back', { timeout: 180_000 }, async () => {
     await c.client(1).end();
     await whileWritten(async () => {
