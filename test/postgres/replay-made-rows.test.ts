@@ -197,6 +197,24 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
+  it('are refused where that catalog is locked by a statement of the same transaction', async () => {
+    const comment = `COMMENT ON VIEW labels IS 'locked'`;
+    const hidden = (write: string): string => `WITH w AS (${write} RETURNING 1) SELECT FROM w`;
+    const reword = hidden(`UPDATE pg_description SET description = 'hidden' WHERE objoid = 'labels'::regclass`);
+    const describe = hidden(`INSERT INTO pg_description VALUES ('labels'::regclass, 'pg_class'::regclass, 1, 'x')`);
+    for (const statements of [
+      [comment, reword],
+      [comment, describe],
+      [comment, 'SAVEPOINT s', comment, 'ROLLBACK TO s', reword],
+      [`UPDATE pg_enum SET enumlabel = 'b' WHERE enumlabel = 'a'`, 'SELECT relabel()'],
+    ])
+      expect([statements, (await c.refusal(1, ...statements))?.code]).toEqual([statements, '0A000']);
+    await c.run(`CREATE TABLE emptied (); SELECT lo_create(7000); COMMENT ON LARGE OBJECT 7000 IS 'goes with it'`);
+    await c.run(`UPDATE pg_class SET reltuples = 1 WHERE relname = 'labels'`, 'TRUNCATE emptied');
+    await c.run(comment, 'SELECT lo_unlink(7000)');
+    await c.expectSame();
+  });
+
   it(`are the same where a type change reads 'now' from a row`, async () => {
     await c.each(
       `CREATE DOMAIN instant AS timestamptz; CREATE TABLE worded AS SELECT 'now' AS a, 'now' AS b`,

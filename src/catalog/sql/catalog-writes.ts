@@ -14,12 +14,18 @@ const changedRows = (catalog: string): string =>
     .map((kind) => `pg_catalog.pg_stat_get_xact_tuples_${kind}(${catalog})`)
     .join(' OPERATOR(pg_catalog.+) ');
 
-const ALL_CHANGED_ROWS = `(SELECT sum(${changedRows('c')})::text FROM unnest(${ALL}) c)`;
+export const ALL_CHANGED_ROWS = `(SELECT sum(${changedRows('c')})::text FROM unnest(${ALL}) c)`;
 
-const LOCKED = `SELECT l.relation FROM pg_locks l
-  WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation = ANY (${ALL})`;
+/** The catalogs that the transaction has locked for writing, and the indexes of catalogs. */
+const LOCKED = `SELECT l.relation, k.catalog FROM pg_locks l,
+    LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation), l.relation)) k (catalog)
+  WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 16384 AND k.catalog = ANY (${ALL})`;
 
-const EXPLAINED = `coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::oid[]`;
+/** By the object id of what is locked: how many rows of its catalog were changed when that was accounted for. */
+const EXPLAINED = `coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb`;
+
+/** Goes up with every schema statement that begins while catalogs are locked; no rollback takes a count of scans back. */
+const BEGUN = `pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text`;
 
 /** Changed rows of pg_class from which on a transaction has so many locks that reading them all takes too long. */
 const MANY_RELATIONS = 2000;
@@ -35,14 +41,22 @@ export const changedCatalogs = (others: readonly number[]): string => `EXISTS (
  * Such a write keeps its lock on the catalog until the transaction ends. A few schema statements do so too: so the
  * locks are noted behind each (`multimaster.locked_catalogs`), and any other is refused before the next one and at
  * COMMIT. The locks are read only where the count of changed rows is not `multimaster.catalog_rows` any more.
+ *
+ * In a catalog whose lock is accounted for, a write shows in two ways. UPDATE and DELETE keep locks on its indexes too,
+ * which schema statements don't. And its count of changed rows has grown; but so it has by a schema statement that was
+ * rolled back, and that of pg_class by TRUNCATE.
  */
 export const CATALOG_WRITES_SQL = `
--- For the proxy's own functions that write to a catalog.
+CREATE TABLE IF NOT EXISTS multimaster.begun ();
+COMMENT ON TABLE multimaster.begun IS 'Always empty. It is read when a schema statement begins, which PostgreSQL counts.';
+
+-- For the proxy's own functions, when they have written to a catalog.
 CREATE OR REPLACE FUNCTION multimaster.explain_locks(catalogs regclass[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM set_config('multimaster.locked_catalogs',
-    ARRAY(SELECT DISTINCT unnest(${EXPLAINED} || catalogs::oid[]))::text, true);
+  PERFORM set_config('multimaster.locked_catalogs', (${EXPLAINED} || jsonb_object_agg(l.relation, ${changedRows('c')}))::text, true)
+  FROM unnest(catalogs::oid[]) c, LATERAL (SELECT c UNION ALL SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c) l (relation)
+  HAVING count(*) > 0;
 END
 $function$;
 
@@ -51,12 +65,14 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   changed text := ${ALL_CHANGED_ROWS};
 BEGIN
+  PERFORM set_config('multimaster.begun', ${BEGUN}, true);
   IF changed = current_setting('multimaster.catalog_rows', true) AND current_setting('track_counts') = 'on' THEN
     RETURN;
   END IF;
   PERFORM set_config('multimaster.catalog_rows', changed, true);
   IF ${changedRows(`'pg_class'::regclass`)} < ${MANY_RELATIONS} THEN
-    PERFORM multimaster.explain_locks(ARRAY(${LOCKED})::regclass[]);
+    PERFORM set_config('multimaster.locked_catalogs', (${EXPLAINED} || jsonb_object_agg(l.relation, ${changedRows('l.catalog')}))::text, true)
+    FROM (${LOCKED}) l HAVING count(*) > 0;
   ELSE
     PERFORM multimaster.explain_locks(ARRAY(SELECT c FROM unnest(${ALL}) c WHERE ${changedRows('c')} > 0)::regclass[]);
   END IF;
@@ -71,10 +87,14 @@ DECLARE
 BEGIN
   IF is_counted AND ${ALL_CHANGED_ROWS} = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
   THEN RETURN; END IF;
-  SELECT l.relation INTO written FROM (${LOCKED}) l
-  WHERE l.relation <> ALL (${EXPLAINED}) AND (${changedRows('l.relation')} > 0 OR NOT is_counted)
+  SELECT l.catalog INTO written FROM (${LOCKED}) l, LATERAL (SELECT (${EXPLAINED} -> l.relation::text)::bigint) e (rows)
+  WHERE CASE WHEN e.rows IS NULL THEN ${changedRows('l.catalog')} > coalesce((${EXPLAINED} -> l.catalog::text)::bigint, 0) OR NOT is_counted
+      ELSE l.relation = l.catalog AND ${changedRows('l.catalog')} > e.rows AND l.catalog <> 'pg_class'::regclass
+        AND ${BEGUN} = current_setting('multimaster.begun', true)
+        -- lo_unlink() takes the object's comment along.
+        AND (l.catalog <> 'pg_description'::regclass OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
     -- REASSIGN OWNED keeps the locks of some catalogs that have owners, and the other nodes are told of it (owners.ts).
-    AND NOT (multimaster.owners_changed() AND l.relation <> 'pg_class'::regclass AND EXISTS (
+    AND NOT (l.relation = l.catalog AND multimaster.owners_changed() AND l.relation <> 'pg_class'::regclass AND EXISTS (
       SELECT FROM pg_attribute a WHERE a.attrelid = l.relation AND a.attname ~ 'owner$'));
   IF FOUND THEN
     RAISE EXCEPTION 'this change of system catalog "%" cannot be repeated on the other nodes', written
@@ -94,10 +114,13 @@ BEGIN
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   IF tg_event = 'ddl_command_end' THEN
     PERFORM multimaster.note_catalog_locks();
+    RETURN;
+  END IF;
   -- Inside another schema statement the locks may be that one's.
-  ELSIF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
+  IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
     PERFORM multimaster.refuse_catalog_writes();
   END IF;
+  IF current_setting('multimaster.locked_catalogs', true) <> '' THEN PERFORM FROM multimaster.begun; END IF;
 END
 $function$;
 `;

@@ -314,8 +314,8 @@ BEGIN
   -- The decoder of PostgreSQL 15 goes on calling tables by the old name of their schema (pgoutput does not look at pg_namespace before 16),
   -- until the publication changes: then it describes every table anew.
   IF tg_tag = 'ALTER SCHEMA' AND current_setting('server_version_num')::int < 160000 THEN
-    PERFORM multimaster.explain_locks('{pg_publication}');
     UPDATE pg_publication SET pubname = pubname WHERE pubname = 'pgmm';
+    PERFORM multimaster.explain_locks('{pg_publication}');
   END IF;
   FOR touched IN
     -- A subquery for each: the planner takes the commands for hundreds, and would read all of pg_class.

@@ -115,10 +115,10 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET chec
 BEGIN
   PERFORM multimaster.execute_quietly(format('CREATE PROCEDURE pg_temp.%I(%s) LANGUAGE plpgsql AS %L; GRANT EXECUTE ON PROCEDURE pg_temp.%1$I(%2$s) TO PUBLIC',
     name, pg_get_function_identity_arguments(original), source));
-  PERFORM multimaster.explain_locks('{pg_proc}');
   -- Not as text: reading a constant may run the CHECK of a domain, here with a superuser's rights.
   UPDATE pg_proc c SET proargdefaults = o.proargdefaults, pronargdefaults = o.pronargdefaults FROM pg_proc o
   WHERE o.oid = original AND c.proname = name::name AND c.proargtypes = o.proargtypes AND c.pronamespace = pg_my_temp_schema();
+  PERFORM multimaster.explain_locks('{pg_proc}');
 END
 $function$;
 

@@ -109,8 +109,8 @@ BEGIN
       'FOR EACH ROW EXECUTE FUNCTION multimaster.on_generated()', relation));
   END IF;
   PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE ALWAYS TRIGGER ${GENERATED_TRIGGER}', relation));
-  PERFORM multimaster.explain_locks('{pg_trigger}');
   UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = '${GENERATED_TRIGGER}';
+  PERFORM multimaster.explain_locks('{pg_trigger}');
 END
 $function$;
 

@@ -75,8 +75,8 @@ BEGIN
       'CREATE TRIGGER multimaster_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
       'WHEN (pg_catalog.current_setting(''multimaster.proxy'', true) IS DISTINCT FROM ''on'') '
       'EXECUTE FUNCTION multimaster.on_bypass()', relation));
-    PERFORM multimaster.explain_locks('{pg_trigger}');
     UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = 'multimaster_guard';
+    PERFORM multimaster.explain_locks('{pg_trigger}');
     RETURN true;
   EXCEPTION WHEN lock_not_available THEN
     RETURN false;

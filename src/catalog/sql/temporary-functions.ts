@@ -38,11 +38,11 @@ DECLARE
 BEGIN
   PERFORM pg_catalog.set_config('multimaster.temporary_function', 'on', true);
   PERFORM multimaster.execute_quietly('CREATE TYPE ' || support);
-  PERFORM multimaster.explain_locks('{pg_depend}');
   INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
   SELECT 'pg_proc'::regclass, p.oid, 0, 'pg_type'::regclass, t.oid, 0, 'a' FROM pg_proc p, pg_type t
   WHERE p.oid = removed AND p.pronamespace = pg_my_temp_schema()
     AND t.typnamespace = 'multimaster'::regnamespace AND t.typname = 'support_' || pg_backend_pid();
+  PERFORM multimaster.explain_locks('{pg_depend}');
   PERFORM multimaster.execute_quietly('DROP TYPE ' || support);
 END
 $function$;

@@ -30,8 +30,8 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   entered name;
 BEGIN
-  PERFORM multimaster.explain_locks('{pg_namespace}');
   UPDATE pg_namespace SET nspname = 'pgmm_' || nspname WHERE oid = pg_my_temp_schema() RETURNING nspname INTO entered;
+  PERFORM multimaster.explain_locks('{pg_namespace}');
   IF entered IS NULL THEN
     RAISE EXCEPTION 'temporary tables cannot be made in this transaction' USING ERRCODE = 'feature_not_supported',
       HINT = 'Run it again: there is a schema for them now.';
@@ -47,7 +47,7 @@ CREATE OR REPLACE FUNCTION multimaster.leave_temporary_schema() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   UPDATE pg_namespace SET nspname = substr(nspname, 6) WHERE oid = pg_my_temp_schema() AND nspname LIKE 'pgmm\\_%';
-  PERFORM set_config('multimaster.quiet', '', true);
+  PERFORM multimaster.explain_locks('{pg_namespace}'), set_config('multimaster.quiet', '', true);
 END
 $function$;
 
