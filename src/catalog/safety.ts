@@ -2,6 +2,7 @@ import type { ClientBase } from 'pg';
 import { mayNameByOid, mentionsLocks, releasesWhatItTakes, wordsOf, type HiddenLocks } from '../sql/advisory.ts';
 import type { SessionDependence } from '../sql/names.ts';
 import { RememberedAnswers } from './remembered-answers.ts';
+import { DEFERS_TRIGGERS } from './sql/last-look.ts';
 import { SESSION_DEPENDENCE } from './sql/session-state.ts';
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
 
@@ -25,6 +26,8 @@ export interface FunctionSafety {
   readonly hidesLocks: boolean;
   /** What is computed with rows may depend on the session that writes them. */
   readonly dependsOnSession: SessionDependence | undefined;
+  /** Some trigger of a user's can be put off until COMMIT. */
+  readonly defersTriggers: boolean;
 }
 
 interface FunctionRow {
@@ -122,6 +125,8 @@ export async function loadSafety(client: ClientBase, known = new RememberedAnswe
     hiddenAdvisory: await loadHiddenAdvisory(client, known, calls),
     hidesLocks: (await known.ask<{ hides: boolean }>(HIDES_LOCKS, 'functions', 'callers'))[0].hides,
     dependsOnSession: await loadSessionDependence(client),
+    defersTriggers:
+      (await client.query({ name: 'defers triggers', text: `SELECT WHERE ${DEFERS_TRIGGERS}` })).rowCount === 1,
   };
 }
 

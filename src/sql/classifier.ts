@@ -161,6 +161,12 @@ export class Classifier {
     return changingSince === undefined ? dependsOnSession : 'unknown';
   }
 
+  /** Whether triggers of users may run within COMMIT; `unknown` as above. */
+  get defersTriggers(): boolean | 'unknown' {
+    const { defersTriggers = false, changingSince } = this.#safety();
+    return changingSince === undefined ? defersTriggers : 'unknown';
+  }
+
   /** Since this position in the WAL they may, and nobody has looked yet. */
   get changingSince(): Lsn | undefined {
     return this.#safety().changingSince;

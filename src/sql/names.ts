@@ -22,6 +22,8 @@ export interface SafetyNames {
   readonly hidesLocks: boolean;
   /** Undefined where CHECK constraints, generated columns, indexes and domains are the same for every session. */
   readonly dependsOnSession?: SessionDependence | undefined;
+  /** Some trigger of a user's can be put off until COMMIT. */
+  readonly defersTriggers?: boolean;
   /** A schema change is being committed, or has been and was not looked at yet: since this position in the WAL there may be more than is said here. */
   readonly changingSince?: Lsn;
 }

@@ -3,6 +3,9 @@ import { callsUserFunction } from './generated-columns.ts';
 /** What an expression of the catalog calls by number: current_setting(text) and current_setting(text, boolean). */
 const CURRENT_SETTING = ':funcid (2077|3294) ';
 
+/** Of the transaction: what was last told of its session. */
+export const SESSION_TOLD = 'multimaster.session_told';
+
 /** Above this, object ids are not PostgreSQL's own. */
 const FIRST_OF_USERS = 16_384;
 
@@ -97,7 +100,7 @@ BEGIN
     SELECT d.names, d.of_user INTO names, of_user FROM (${SESSION_DEPENDENCE}) d;
     IF names IS NULL THEN RETURN NULL; END IF;
   END IF;
-  PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(json_build_object(
+  PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(set_config('${SESSION_TOLD}', json_build_object(
     'settings', (
       SELECT json_object_agg(s.name, current_setting(s.name, true))
       FROM (SELECT unnest('{${VALUE_SETTINGS.join(',')}}'::text[]) UNION SELECT n FROM unnest(names) n WHERE n LIKE '%.%' AND n NOT LIKE 'multimaster.%') s (name)
@@ -108,7 +111,7 @@ BEGIN
       WHERE p.schema <> 'pg_catalog' AND p.schema NOT LIKE 'pg\\_temp%'),
     'role', CASE WHEN of_user THEN current_user END,
     'sessionRole', CASE WHEN of_user THEN session_user END
-  )::text, 'UTF8'));
+  )::text, true), 'UTF8'));
   RETURN NULL;
 END
 $function$;

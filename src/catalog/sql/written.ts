@@ -6,6 +6,9 @@ import { UNSEEN_CATALOGS, UNSEEN_ROWS, UNTOLD_ROWS } from './unseen-changes.ts';
 /** Written so, all operators bind alike, from left to right. */
 const from = (text: string): string => text.replaceAll(/ ([+=<>]+) /g, ' OPERATOR(pg_catalog.$1) ');
 
+/** Of pg_trigger: they may be deferred (last-look.ts). */
+const NEW_TRIGGERS = 'pg_catalog.pg_stat_get_xact_tuples_inserted(2620)';
+
 /** Of sequence `s`: its values are read from its page, unless the session has some in store. */
 const USED = from('pg_catalog.pg_stat_get_xact_blocks_fetched(s.seqrelid) > 0');
 const CACHES = from('s.seqcache > 1');
@@ -47,7 +50,7 @@ BEGIN
     CASE WHEN NOT (${MANY_SEQUENCES}) THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE ${MAY_BE_USED}) END
   INTO has_changed_catalogs, used;
   IF has_changed_catalogs THEN
-    IF ${from(`${UNSEEN_ROWS} + ${UNTOLD_ROWS} > 0`)} THEN RETURN NULL; END IF;
+    IF ${from(`${UNSEEN_ROWS} + ${UNTOLD_ROWS} + ${NEW_TRIGGERS} > 0`)} THEN RETURN NULL; END IF;
     PERFORM multimaster.refuse_catalog_writes();
   END IF;
   ${REFUSE_LONG_ROWS}

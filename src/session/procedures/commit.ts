@@ -10,6 +10,7 @@ import type { InjectedSegment } from '../segments.ts';
 import { heldExpression, heldLocks } from '../advisory/held.ts';
 import { claimLocks } from '../advisory/unforeseen.ts';
 import { isToBeHeld, readyToHold } from './held.ts';
+import { claimLateSequences, lastLookExpression } from './last-look.ts';
 import { dueListening, listen } from './listening.ts';
 import { parkingRefusal } from './parking-refusal.ts';
 import { reportToken } from './reads.ts';
@@ -24,7 +25,8 @@ export function askWhetherWritten(context: Context, style: Style, chain = false)
     context.transaction.onCommit = context.injectFixed(style, 'SELECT multimaster.end_temporary_tables()');
   const { sharedRows, savepoints } = context.transaction;
   const isOrdinary = !chain && !savepoints && !context.setsSequences && sharedRows === undefined;
-  return isOrdinary && !mayHoldUnseen(context) && context.classifier.dependsOnSession === undefined
+  const { dependsOnSession, defersTriggers } = context.classifier;
+  return isOrdinary && !mayHoldUnseen(context) && dependsOnSession === undefined && defersTriggers === false
     ? context.written.ask(context, style)
     : askClosely(context, style, chain);
 }
@@ -38,7 +40,7 @@ function askClosely(context: Context, style: Style, chain = false, claimed = fal
   const hidden = mayHoldUnseen(context) ? `pg_catalog.concat(${literal(HELD_MARK)}, ${heldExpression()})` : undefined;
   const { sharedRows: announced, savepoints } = context.transaction;
   const claims = claimed ? undefined : claimExpression(context);
-  const session = sessionExpression(context);
+  const session = `${sessionExpression(context)}, ${lastLookExpression(context)}`;
   return context.inject(
     style,
     probeSql(context.transactionName(), { chain, announced, savepoints, last: hidden, claims, session }),
@@ -212,6 +214,7 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
     link.keepReadOnly();
     reportToken(context, outcome.index);
     yield* listen(context, style, listening);
+    yield* claimLateSequences(context, style);
   } else if (outcome.error.sqlstate === '40001') context.noteLoss();
   context.forgetTransaction();
   hooks.count(outcome.type);
