@@ -39,6 +39,9 @@ export class ReplicationStream {
   #stopped = false;
   /** Since the last message of another kind. */
   #rows = 0;
+  /** Counts the rows that had many others before them. */
+  #rowsOfRuns = 0;
+  #isPaused = false;
   #isGathering = false;
   #gatheredAt = 0;
 
@@ -85,26 +88,32 @@ export class ReplicationStream {
   }
 
   pause(): void {
+    this.#isPaused = true;
     this.#server.pause();
   }
 
   resume(): void {
-    this.#server.resume();
+    this.#isPaused = false;
+    if (!this.#isGathering) this.#server.resume();
   }
 
   /**
-   * A walsender sends each row by itself. Read at once, a large transaction would come in a million pieces, each of which
-   * wakes this process up. So a turn of the event loop is made to last while rows stream in: not by a timer, as the
-   * walsender fills a Unix-domain socket in less than the millisecond that the shortest one takes.
+   * A walsender sends each row by itself, and each would wake this process up, at the walsender's cost as well. So while
+   * rows stream in the socket is not watched, but read once in a turn of the event loop, which is made to last: not by a
+   * timer, as the walsender fills a Unix-domain socket in less than the millisecond that the shortest one takes.
    */
   #gather(): void {
-    if (this.#isGathering) return;
     this.#isGathering = true;
+    this.#server.pause();
     setImmediate(() => {
       const left = this.#gatheredAt + GATHER - performance.now();
       if (left > 0) Atomics.wait(NEVER_NOTIFIED, 0, 0, left);
       this.#gatheredAt = performance.now();
+      const rowsBefore = this.#rowsOfRuns;
+      if (!this.#isPaused && !this.#stopped) this.#server.readNow();
+      if (this.#rowsOfRuns > rowsBefore) return this.#gather();
       this.#isGathering = false;
+      if (!this.#isPaused || this.#stopped) this.#server.resume();
     });
   }
 
@@ -133,7 +142,10 @@ export class ReplicationStream {
     if (this.#stopped) return;
     if (bytes[at] === 0x77) {
       this.#rows = isRow(bytes[at + 25]) ? this.#rows + 1 : 0;
-      if (this.#rows >= MANY) this.#gather();
+      if (this.#rows >= MANY) {
+        this.#rowsOfRuns += 1;
+        if (!this.#isGathering) this.#gather();
+      }
       return this.#handlers.message(bytes, at + 25, end);
     }
     if (bytes[at] !== 0x6b) return;

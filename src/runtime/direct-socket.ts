@@ -1,4 +1,4 @@
-import { writeSync } from 'node:fs';
+import { readSync, writeSync } from 'node:fs';
 import { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 
@@ -39,6 +39,8 @@ export class DirectSocket {
   readonly #descriptor: number;
   /** The stream may have something left to send, which nothing must overtake. */
   #mayBeBehind = true;
+  /** Of what is read past the stream. */
+  #take: ((chunk: Buffer) => void) | undefined;
 
   constructor(socket: Socket) {
     this.#socket = socket;
@@ -57,6 +59,7 @@ export class DirectSocket {
     }
     Object.assign(socket, { [BUFFER]: SHARED, [ON_READ]: (length: number): void => take(firstBytes(length)) });
     this.#handle.useUserBuffer(SHARED);
+    this.#take = take;
     // A paused stream reads on until its own buffer is full.
     if (socket.isPaused()) socket.pause();
   }
@@ -64,6 +67,19 @@ export class DirectSocket {
   /** The same where `take` may keep the bytes. */
   give(take: (chunk: Buffer) => void): void {
     this.lend((chunk) => take(lasting(chunk)));
+  }
+
+  /** Hands over what has come to a paused socket. False if there is nothing, or if only the stream can read it. */
+  readNow(): boolean {
+    if (this.#take === undefined || !this.#hasDescriptor) return false;
+    let length = 0;
+    try {
+      length = readSync(this.#descriptor, SHARED, 0, READ_SIZE, null);
+    } catch (error) {
+      this.#onError(error);
+    }
+    if (length > 0) this.#take(firstBytes(length));
+    return length > 0;
   }
 
   /** The bytes may be lent ones. False when the socket asks for a pause until it emits 'drain'. */
@@ -76,18 +92,25 @@ export class DirectSocket {
 
   /** Answers how many bytes the kernel has taken. */
   #writeAtOnce(bytes: Buffer, start: number, end: number): number {
-    const socket = this.#socket;
-    // The descriptor of a socket that is closed may be another one's by now.
-    if (this.#descriptor < 0 || handleOf(socket) !== this.#handle) return 0;
-    this.#mayBeBehind &&= socket.writableLength > 0;
+    if (!this.#hasDescriptor) return 0;
+    this.#mayBeBehind &&= this.#socket.writableLength > 0;
     if (this.#mayBeBehind) return 0;
     try {
       return writeSync(this.#descriptor, bytes, start, end - start);
     } catch (error) {
-      const { code } = error as NodeJS.ErrnoException;
-      if (code !== 'EAGAIN' && code !== 'EINTR') socket.destroy(error as Error);
+      this.#onError(error);
       return 0;
     }
+  }
+
+  /** The descriptor of a socket that is closed may be another one's by now. */
+  get #hasDescriptor(): boolean {
+    return this.#descriptor >= 0 && handleOf(this.#socket) === this.#handle;
+  }
+
+  #onError(error: unknown): void {
+    const { code } = error as NodeJS.ErrnoException;
+    if (code !== 'EAGAIN' && code !== 'EINTR') this.#socket.destroy(error as Error);
   }
 }
 

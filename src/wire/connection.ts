@@ -162,6 +162,11 @@ export class ServerConnection {
     this.#socket.resume();
   }
 
+  /** While paused: takes in what has come. False if there was nothing, or if it takes `resume` to read it. */
+  readNow(): boolean {
+    return this.#direct.readNow();
+  }
+
   /** One simple query; all rows of all its statements, values as text. */
   query(sql: string): Promise<(string | null)[][]> {
     return new Promise((resolve, reject) => {
