@@ -292,11 +292,11 @@ export class ApplySession {
   async #feed(gid: Gid, replay: TransactionReplay, source: RecordSource): Promise<void> {
     const reader = new RecordReader();
     if (source.type === 'inline') {
-      await replayAll(replay, reader.push(bufferOf(source.data)));
+      await replayAll(replay, reader.push(bufferOf(source.data), replay.takeRun));
     } else {
       for await (const bytes of pieces(source)) {
         if (this.#cancelled !== undefined) throw this.#cancelled;
-        await replayAll(replay, reader.push(bytes));
+        await replayAll(replay, reader.push(bytes, replay.takeRun));
         if (this.#pipeline.error !== undefined) return;
         this.#options.onProgress(gid);
       }

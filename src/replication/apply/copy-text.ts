@@ -19,13 +19,23 @@ const LETTER: Readonly<Record<number, number>> = {
   [BACKSLASH]: BACKSLASH,
 };
 
+/** Whether one of four bytes is a backslash, or no greater than a carriage return. */
+function mayNeedEscape(word: number): boolean {
+  const unlike = word ^ 0x5c5c5c5c;
+  return ((((word - 0x0e0e0e0e) & ~word) | ((unlike - 0x01010101) & ~unlike)) & 0x80808080) !== 0;
+}
+
+export const viewOf = ({ buffer, byteOffset, length }: Buffer): DataView => new DataView(buffer, byteOffset, length);
+
 const FIRST_SIZE = 64 * 1024;
 const NOTHING: Buffer = Buffer.alloc(0);
+const NO_VIEW = viewOf(NOTHING);
 
 /** Gathers rows in COPY's text format. */
 export class CopyText {
   /** Empty until there is something: most transactions have no use for it. */
   #buffer = NOTHING;
+  #view = NO_VIEW;
   #length = 0;
   /** Of what was taken last: the next will be about as large. */
   #lastSize = 0;
@@ -44,13 +54,13 @@ export class CopyText {
     this.#byte(NEWLINE);
   }
 
-  /** These columns of a row, straight from its record. */
-  rowAt(bytes: Buffer, { starts, ends }: TuplePlaces, columns: readonly number[]): void {
+  /** These columns of a row, straight from its record. `view` is of the same bytes. */
+  rowAt(bytes: Buffer, view: DataView, { starts, ends }: TuplePlaces, columns: readonly number[]): void {
     for (let i = 0; i < columns.length; i++) {
       if (i > 0) this.#byte(TAB);
       const start = starts[columns[i]];
       if (start < 0) this.#null();
-      else this.#value(bytes, start, ends[columns[i]]);
+      else if (!this.#plainValue(view, start, ends[columns[i]])) this.#value(bytes, start, ends[columns[i]]);
     }
     this.#byte(NEWLINE);
   }
@@ -60,6 +70,7 @@ export class CopyText {
     const bytes = this.#buffer.subarray(0, this.#length);
     this.#lastSize = this.#length;
     this.#buffer = NOTHING;
+    this.#view = NO_VIEW;
     this.#length = 0;
     return bytes;
   }
@@ -67,6 +78,23 @@ export class CopyText {
   #null(): void {
     this.#byte(BACKSLASH);
     this.#byte(0x4e);
+  }
+
+  /** Four bytes at a time, as most values have nothing to escape. False where it takes `#value`. */
+  #plainValue(source: DataView, start: number, end: number): boolean {
+    // The last word reaches beyond the value, here and there.
+    if (end + 3 > source.byteLength) return false;
+    this.#room(end - start + 3);
+    const view = this.#view;
+    const shift = this.#length - start;
+    for (let i = start; i < end; i += 4) {
+      const word = source.getInt32(i, true);
+      const beyond = end - i < 4 ? -1 << (8 * (end - i)) : 0;
+      if (mayNeedEscape(word | beyond)) return false;
+      view.setInt32(i + shift, word, true);
+    }
+    this.#length = end + shift;
+    return true;
   }
 
   #value(bytes: Buffer, start: number, end: number): void {
@@ -98,5 +126,6 @@ export class CopyText {
     );
     this.#buffer.copy(larger, 0, 0, this.#length);
     this.#buffer = larger;
+    this.#view = viewOf(larger);
   }
 }

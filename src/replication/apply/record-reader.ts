@@ -1,13 +1,16 @@
 import { isLarge, LargeMessage } from '../../wire/large-message.ts';
 
+/** Deals with as many whole records from `at` on as it can without an object for each. Answers where the next one begins. */
+export type TakeRun = (bytes: Buffer, at: number) => number;
+
 /** Cuts a stream of records `[u32 length][bytes]`, which arrives in pieces, into records. */
 export class RecordReader {
   #held: Buffer[] = [];
   #heldLength = 0;
   #large: LargeMessage | undefined;
 
-  /** The records that are complete with this piece; views into it or into a joined copy. */
-  *push(piece: Buffer): Iterable<Buffer> {
+  /** The records that are complete with this piece; views into it or into a joined copy. Not those that `takeRun` takes. */
+  *push(piece: Buffer, takeRun?: TakeRun): Iterable<Buffer> {
     let bytes = piece;
     const large = this.#large;
     if (large !== undefined) {
@@ -35,7 +38,7 @@ export class RecordReader {
       const end = at + 4 + bytes.readUInt32BE(at);
       if (end > bytes.length) break;
       yield bytes.subarray(at + 4, end);
-      at = end;
+      at = takeRun?.(bytes, end) ?? end;
     }
     if (at === bytes.length) return;
     this.#held = [bytes.subarray(at)];

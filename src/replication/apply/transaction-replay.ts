@@ -20,6 +20,7 @@ import {
 import { decodeLocks, LOCKS_RECORD, type Locks, type RowLocks } from '../row-locks/lock-record.ts';
 import type { StatementPipeline } from './pipeline.ts';
 import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES, PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
+import type { TakeRun } from './record-reader.ts';
 import { lockedRelation, lockRows, lockTable } from './replayed-locks.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../transaction-records.ts';
 import { SchemaNames, type SchemaRename } from './schema-names.ts';
@@ -190,6 +191,17 @@ export class TransactionReplay {
         return undefined;
     }
   }
+
+  /** Inserts that go on with the last record's COPY, and have no parents to look for. */
+  readonly takeRun: TakeRun = (bytes, at) => {
+    if (this.#bulk === undefined || bytes[at + 4] !== Message.insert || at + 9 > bytes.length) return at;
+    const id = readRelationId(bytes, at + 4);
+    const table = this.#tables.get(id);
+    if (table === undefined || table.foreignKeys.length > 0 || table.info.isView || this.#scripts.running) return at;
+    const { rows, end } = this.#bulk.addRun(table, bytes, at);
+    this.rows += rows;
+    return end;
+  };
 
   /** Before everything else. */
   begin(): void {

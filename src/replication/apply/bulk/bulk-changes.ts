@@ -1,6 +1,6 @@
 import { Message } from '../../pgoutput/messages.ts';
 import type { TableStatements } from '../statements.ts';
-import { Inserts } from './inserts.ts';
+import { Inserts, type Run } from './inserts.ts';
 import { KeyedChanges } from './keyed-changes.ts';
 import { KeylessChanges } from './keyless-changes.ts';
 import type { BulkSink } from './sink.ts';
@@ -50,6 +50,16 @@ export class BulkChanges {
     this.#size += gathering.size - before;
     if (this.#size >= MAX_SIZE) this.flush();
     return true;
+  }
+
+  /** See `Inserts.addRun`. */
+  addRun(table: TableStatements, bytes: Buffer, at: number): Run {
+    const gathering = this.#gathered.get(table.name);
+    if (!(gathering instanceof Inserts) || gathering.table !== table) return { rows: 0, end: at };
+    const before = gathering.size;
+    const run = gathering.addRun(bytes, at);
+    this.#size += gathering.size - before;
+    return run;
   }
 
   #gathering(table: TableStatements, record: Buffer): Inserts | KeyedChanges | KeylessChanges | undefined {

@@ -1,6 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { CopyText } from '../../../../src/replication/apply/copy-text.ts';
+import { CopyText, viewOf } from '../../../../src/replication/apply/copy-text.ts';
+import { TuplePlaces } from '../../../../src/replication/pgoutput/tuple-places.ts';
+import { insert } from '../messages.ts';
 
 const LETTERS: Readonly<Record<string, string>> = { t: '\t', n: '\n', r: '\r', '\\': '\\' };
 
@@ -40,6 +42,21 @@ it('gives back every row of any bytes', () => {
       expect(parse(copy.take().toString('latin1'))).toEqual(rows);
       expect(copy.length).toBe(0);
     }),
+  );
+});
+
+it('makes the same of a row in its record, whatever stands behind that', () => {
+  fc.assert(
+    fc.property(ROWS, fc.string({ unit: fc.constantFrom(...CHARACTERS), maxLength: 5 }), (rows, behind) => {
+      const [copy, places] = [new CopyText(), new TuplePlaces()];
+      for (const row of rows) {
+        const bytes = Buffer.concat([insert(1, row), Buffer.from(behind)]);
+        places.read(bytes, 6);
+        copy.rowAt(bytes, viewOf(bytes), places, [...row.keys()]);
+      }
+      expect(parse(copy.take().toString())).toEqual(rows);
+    }),
+    { numRuns: 500 },
   );
 });
 
