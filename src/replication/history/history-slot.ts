@@ -10,6 +10,8 @@ interface Sample {
   /** Every COMMIT PREPARED of a higher index was sent after `position` was read. */
   readonly index: LogIndex;
   readonly position: Lsn;
+  /** Transactions that were in progress then have lower ids. */
+  readonly nextXid: bigint;
 }
 
 /** How much is kept for nodes that are away. */
@@ -43,6 +45,16 @@ export interface HistorySlotOptions {
 const MAX_SAMPLES = 1000;
 /** Bytes of WAL for which advancing the slot, which decodes them once more, is worth it. */
 const STEP = 16n * 1024n * 1024n;
+/**
+ * Milliseconds for which the slot does not move into a transaction in progress. Its WAL would be kept all the same, and
+ * be read from its beginning by each step, beside a load that needs the processors.
+ */
+const WAIT_FOR_WRITERS = 60_000;
+
+/** `oldest`: of the transactions in progress, or the next one. `age` counts from it to the next. */
+const WHERE_IT_IS = `
+SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS position, oldest::pg_catalog.text, pg_catalog.age(oldest::pg_catalog.xid)
+FROM pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot()) oldest`;
 
 /**
  * The slot that keeps this database's WAL for nodes that are away: not two-phase, so that whole transactions come in commit
@@ -142,15 +154,16 @@ export class HistorySlot {
   }
 
   async #moveOn(handedOut: () => LogIndex, needed: LogIndex, retention: Retention): Promise<Surrender | undefined> {
-    const { rows } = await this.#control.ask<{ position: string }>(
-      'SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS position',
-    );
-    const newest = { at: performance.now(), index: handedOut(), position: parseLsn(rows[0].position) };
+    const { rows } = await this.#control.ask<{ position: string; oldest: string; age: number }>(WHERE_IT_IS);
+    const oldest = BigInt(rows[0].oldest);
+    const nextXid = oldest + BigInt(rows[0].age);
+    const newest = { at: performance.now(), index: handedOut(), position: parseLsn(rows[0].position), nextXid };
     this.#samples.push(newest);
     if (this.#samples.length > MAX_SAMPLES) this.#samples = this.#samples.filter((_, i) => i % 2 === 1);
-    const wanted = this.#samples.filter(({ index }) => index <= needed).at(-1);
+    const unneeded = this.#samples.filter(({ index }) => index <= needed);
+    const wanted = unneeded.findLast((one) => one.nextXid <= oldest || one.at <= newest.at - WAIT_FOR_WRITERS);
     const overdue = this.#overdue(newest, retention);
-    const isSurrender = overdue !== undefined && overdue.index > (wanted?.index ?? needed);
+    const isSurrender = overdue !== undefined && overdue.index > (unneeded.at(-1)?.index ?? needed);
     const passed = isSurrender ? overdue : wanted;
     if (passed === undefined || passed.position - this.#confirmed < STEP) return undefined;
     // First the note: after a crash between the two it promises too little, never too much.

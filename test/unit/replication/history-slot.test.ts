@@ -28,12 +28,12 @@ describe('the note of what a history slot has', () => {
     const real = await vi.importActual<typeof durable>('../../../src/runtime/durable-file.ts');
     vi.mocked(durable.replaceDurably).mockImplementation(ends('note', real.replaceDurably));
     vi.mocked(durable.removeDurably).mockImplementation(ends('no note', real.removeDurably));
-    const server = { hasSlot: false, position: '0/1000000' };
+    const server = { hasSlot: false, position: '0/1000000', oldest: '700', age: 0 };
     const ask = (sql: string): Promise<{ rows: unknown[] }> => {
       if (sql.includes('pg_replication_slots'))
         return Promise.resolve({ rows: server.hasSlot ? [{ confirmed: '0/1000000', lost: false }] : [] });
       if (sql.includes('slot_advance')) done.push('moved on');
-      return Promise.resolve({ rows: [{ position: server.position }] });
+      return Promise.resolve({ rows: [server] });
     };
     const options = {
       control: { ask } as never,
@@ -58,5 +58,19 @@ describe('the note of what a history slot has', () => {
     await slot.advance(() => logIndex(8), options.committed, logIndex(9), RETENTION);
     expect(done).toEqual(['note', 'moved on']);
     expect((await HistorySlot.open(options)).from).toBe(8);
+  });
+
+  it('moves past what a transaction has written only when that has ended', async () => {
+    const { done, server, options } = await setUp();
+    const slot = await HistorySlot.open(options);
+    const advance = () => slot.advance(() => logIndex(8), options.committed, logIndex(9), RETENTION);
+
+    Object.assign(server, { position: '0/9000000', oldest: '700', age: 3 });
+    await advance();
+    expect(done).not.toContain('moved on');
+
+    Object.assign(server, { oldest: '703', age: 1 });
+    await advance();
+    expect(done).toContain('moved on');
   });
 });
