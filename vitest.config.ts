@@ -14,6 +14,7 @@ const ALONE = [
   'dev',
   'garbage',
   'read-levels',
+  'replay-early',
   'replay-large',
   'workers',
 ].map((name) => `test/postgres/${name}.test.ts`);

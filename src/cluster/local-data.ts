@@ -193,6 +193,12 @@ export class LocalData {
     this.#options.node().step({ type: 'decoding', database });
   }
 
+  /** The decoder has enough of a large transaction for the members to begin with. */
+  onPartlyDecoded(gid: Gid, database: string): void {
+    faultPoint('coordinator.changes.partly-decoded');
+    this.#options.node().step({ type: 'partly-decoded', gid, database });
+  }
+
   /** The decoder has all changes of an own transaction. */
   onDecoded(gid: Gid, database: string, data: Uint8Array | undefined, alone: boolean): void {
     this.#options.commits.mark({ gid }, 'decoded');

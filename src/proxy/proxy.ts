@@ -345,6 +345,7 @@ export class Proxy {
         applied: (gid, error) => this.#data.onApplied(gid, error),
         rolledBack: (gid) => this.#node.step({ type: 'rolled-back', gid }),
         blocked: (gid, holder, table) => this.#node.step({ type: 'blocked', gid, holder, table }),
+        partlyDecoded: (gid, database) => this.#data.onPartlyDecoded(gid, database),
         decoded: (gid, database, data, alone) => this.#data.onDecoded(gid, database, data, alone),
         progress: (gid) => this.#data.onProgress(gid),
         decoding: (database) => this.#data.onDecoding(database),

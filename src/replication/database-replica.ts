@@ -72,6 +72,8 @@ export interface DatabaseReplicaOptions {
   /** Since when in the WAL a transaction may have locked rows or tables; undefined if it has not. */
   readonly locksSince: (gid: Gid) => Lsn | undefined;
   readonly decoded: (gid: Gid, data: Buffer | undefined) => void;
+  /** The beginning of a large one can be read from the spool. */
+  readonly partlyDecoded: (gid: Gid) => void;
   readonly applied: (gid: Gid, result: ApplyResult) => void;
   readonly progress: (gid: Gid) => void;
   /** Up to where an earlier connection to this database had read the WAL. */
@@ -342,7 +344,7 @@ export class DatabaseReplica {
 
   #createReader(): LiveReader {
     const { server, database, spool, notifications, protocolVersion, log } = this.#options;
-    const { wants, locksSince, decoding, decoded, bypass, receivedBefore = ZERO_LSN } = this.#options;
+    const { wants, locksSince, decoding, partlyDecoded, decoded, bypass, receivedBefore = ZERO_LSN } = this.#options;
     const connection = { ...server, database, applicationName: `${APPLICATION_NAME} decoder` };
     return new LiveReader({
       ...{ database, receivedBefore, decoding, log, mayRest: this.#isFrugal, control: this.#control },
@@ -352,9 +354,10 @@ export class DatabaseReplica {
       decoder: (slot, closed) =>
         spoolingDecoder({
           ...{ connection, slot, spool, notifications, protocolVersion, log },
-          ...{ wants, locksSince, decoding, decoded, bypass, closed },
+          ...{ wants, locksSince, decoding, partlyDecoded, decoded, bypass, closed },
           secret: this.#options.secret,
           readWriters: (messages) => readWriters(this.#control, messages),
+          control: this.#control,
           schema: this.#schema,
           locks: this.#locks,
         }),

@@ -17,17 +17,19 @@ import {
   readStreamXid,
 } from './pgoutput/messages.ts';
 import { ReplicationStream } from './replication-stream.ts';
-import { StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
+import { firmLength, hasGid, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
 import { connectForText } from './text-settings.ts';
 import { TransactionRecords } from './transaction-records.ts';
 
 export interface DecoderHandlers {
-  /** A prepared transaction of this run begins; answer whether it's wanted. */
-  begin(gid: Gid): boolean;
+  /** Whether a prepared transaction is one of this run's, whose changes are needed. */
+  wants(gid: Gid): boolean;
   /** A part of it, as `TransactionRecords` describes. False pauses the decoder until `resume`. */
   changes(gid: Gid, records: Buffer): boolean;
   /** It gets on with some large transaction, behind which everything else waits. */
   decoding(): void;
+  /** Much has come of a transaction whose end has not. Told again as it grows, until `offer` gives it its gid. */
+  large(xid: number): void;
   /** It holds a DDL statement. */
   ddl(gid: Gid): void;
   /** It holds one that ran inside a function, a DO block or a trigger. */
@@ -61,6 +63,9 @@ export interface DecoderOptions {
 
 /** Bytes of one transaction between two calls of `decoding`. */
 const LARGE = 1024 * 1024;
+
+/** Bytes of a transaction from which on its replay is worth beginning before all of it is decoded. */
+const WORTH_OFFERING = 4 * LARGE;
 
 const isOurs = (gid: string) => gid.startsWith('pgmm:');
 
@@ -158,6 +163,11 @@ export class Decoder {
     if (this.#outstanding.length === 0) this.#finished.clear();
   }
 
+  /** The WAL names a prepared transaction only at its end: with the name, the store can give out its beginning. False if it does not. */
+  offer(xid: number, gid: Gid): boolean {
+    return this.#streamed.offer(xid, gid, (name) => this.#options.handlers.wants(name));
+  }
+
   /** Goes on after `changes` said false. */
   resume(): void {
     this.#stream?.resume();
@@ -243,7 +253,8 @@ export class Decoder {
       return this.#onHeld(streamed, bytes.subarray(start, end));
     if (bytes[start] === Message.message && isDdl(bytes, start, end)) streamed.hasDdl = true;
     streamed.records.add(bytes, start, end);
-    this.#count(end - start);
+    if (this.#count(end - start) && !hasGid(streamed) && firmLength(streamed) >= WORTH_OFFERING)
+      this.#options.handlers.large(streamed.xid);
   }
 
   #onStreamPrepare(bytes: Buffer, at: number): void {
@@ -286,7 +297,7 @@ export class Decoder {
     const { handlers, streams } = this.#options;
     const changed = streamed.records.end();
     this.#records.learnFrom(streamed.records);
-    if (!handlers.begin(gid)) {
+    if (!handlers.wants(gid)) {
       streams.release(streamed.name);
       if (!isOurs(gid) && !streamed.hasOrigin && changed.size > 0) this.#strangers.set(gid, changed);
       return;
@@ -308,21 +319,24 @@ export class Decoder {
     if (!streamed.hasOrigin && changed.size > 0) this.#options.handlers.bypass(xid, [...changed]);
   }
 
-  #count(bytes: number): void {
+  /** True where it has called `decoding`. */
+  #count(bytes: number): boolean {
     this.#bytes += bytes;
-    if (this.#bytes < LARGE) return;
+    if (this.#bytes < LARGE) return false;
     this.#bytes = 0;
     this.#options.handlers.decoding();
+    return true;
   }
 
   #onBeginPrepare(bytes: Buffer, at: number): void {
     const { gid, prepareLsn, endLsn, xid } = readBeginPrepare(bytes, at);
     this.#bytes = 0;
     this.#plain = undefined;
-    const wanted = this.#options.handlers.begin(gid as Gid);
+    const wanted = this.#options.handlers.wants(gid as Gid);
     this.#records.begin(wanted);
     this.#stranger = wanted || isOurs(gid) ? undefined : gid;
     if (!wanted) return;
+    this.#options.streams.begin(gid as Gid);
     this.#gid = gid as Gid;
     this.#xid = xid;
     this.#end = endLsn;

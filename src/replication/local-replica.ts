@@ -326,6 +326,7 @@ export class LocalReplica {
         return true;
       },
       locksSince: (gid) => this.#own.locksSince(gid),
+      partlyDecoded: (gid) => events.partlyDecoded(gid, key),
       decoded: (gid, data) => {
         this.#own.onDecoded(gid);
         events.decoded(gid, key, data, data === undefined || goesAlone(data));

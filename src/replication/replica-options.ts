@@ -21,6 +21,8 @@ export interface ReplicaEvents {
   blocked(gid: Gid, holder: Blocker, table: string | undefined): void;
   /** `alone`: it must not go in a group with others. */
   decoded(gid: Gid, database: string, data: Uint8Array | undefined, alone: boolean): void;
+  /** The beginning of a large one can be fetched. */
+  partlyDecoded(gid: Gid, database: string): void;
   progress(gid: Gid): void;
   /** Something about this database's jobs was committed, by any node. */
   ordered(database: string): void;

@@ -25,6 +25,8 @@ interface Spooled {
   /** Writes one after the other; rejects with the first failure. */
   writing: Promise<void>;
   complete: boolean;
+  /** Bytes that readers may have before it is complete, where the others may yet be taken back. */
+  offered: number | undefined;
   failure: PgError | undefined;
   readers: (() => void)[];
 }
@@ -39,6 +41,12 @@ export interface SpoolOptions {
 
 /** Bytes that are gathered before they are written to the file. */
 const WRITE_SIZE = 1 << 20;
+/** Milliseconds after which a reader that waits for the decoder is given an empty piece, so that its own patience lasts. */
+const NOTHING_YET = 50;
+
+const NOTHING: Piece = { bytes: Buffer.alloc(0), last: false };
+
+const INTERRUPTED = new PgError('58030', 'their decoding was interrupted');
 
 /**
  * Keeps the changes of this node's own prepared transactions until nobody needs them: small ones in memory, large ones in
@@ -71,7 +79,7 @@ export class TransactionSpool {
 
   /** Begins a transaction anew: what an interrupted decoding left of it is dropped. */
   begin(gid: Gid): void {
-    this.release(gid);
+    if (!this.#makeWay(gid)) return;
     this.#transactions.set(gid, {
       path: '',
       parts: [],
@@ -82,6 +90,7 @@ export class TransactionSpool {
       rewinding: 0,
       writing: Promise.resolve(),
       complete: false,
+      offered: undefined,
       failure: undefined,
       readers: [],
     });
@@ -90,16 +99,37 @@ export class TransactionSpool {
   /** Gives what came in under a provisional name its own. */
   rename(from: Gid, to: Gid): void {
     const t = this.#transactions.get(from);
-    if (t === undefined) return;
-    this.release(to);
+    if (t === undefined || from === to) return;
+    if (!this.#makeWay(to)) return this.release(from);
     this.#transactions.delete(from);
     this.#transactions.set(to, t);
   }
 
-  /** Takes back all but the first so many bytes. Only before anybody reads it. */
+  /** Lets readers have its first bytes, which will not be taken back. */
+  offer(gid: Gid, length: number): void {
+    const t = this.#transactions.get(gid);
+    if (t === undefined) return;
+    t.offered = length;
+    if (t.spilled) this.#wake(t);
+    else this.#write(gid, t);
+  }
+
+  /** Decoded again it may be other bytes, which must not follow those that a reader has: so one that was offered has failed. */
+  interrupt(gid: Gid): void {
+    if (this.#transactions.get(gid)?.offered === undefined) this.release(gid);
+    else this.fail(gid, INTERRUPTED);
+  }
+
+  /** For another decoding of it. False where the one before stays, as failed. */
+  #makeWay(gid: Gid): boolean {
+    this.interrupt(gid);
+    return !this.#transactions.has(gid);
+  }
+
+  /** Takes back all but the first so many bytes, and none that were offered. */
   truncate(gid: Gid, length: number): void {
     const t = this.#transactions.get(gid);
-    if (t === undefined || length >= t.length) return;
+    if (t === undefined || t.failure === INTERRUPTED || length >= t.length) return;
     const parts = Buffer.concat(t.parts);
     const spilled = t.length - parts.length;
     const kept = parts.subarray(0, Math.max(length - spilled, 0));
@@ -166,7 +196,7 @@ export class TransactionSpool {
 
   /** Up to `limit` bytes from `offset`; waits while the reader is ahead of what came in. Rejects once it's released. */
   async read(gid: Gid, offset: number, limit: number): Promise<Piece> {
-    for (;;) {
+    for (const begun = performance.now(); ;) {
       const t = this.#transactions.get(gid);
       if (t === undefined) throw new Error('they are not kept any more');
       if (t.failure !== undefined) throw t.failure;
@@ -174,14 +204,23 @@ export class TransactionSpool {
         const bytes = t.parts[0].subarray(offset, offset + limit);
         return { bytes, last: offset + bytes.length === t.length };
       }
-      const available = t.rewinding > 0 ? 0 : Math.min(limit, t.written - offset);
+      const firm = t.complete ? t.written : Math.min(t.written, t.offered ?? t.written);
+      const available = t.rewinding > 0 ? 0 : Math.min(limit, firm - offset);
       if (t.file !== undefined && t.rewinding === 0 && (available > 0 || (t.complete && offset === t.length))) {
         const bytes = Buffer.allocUnsafe(Math.max(available, 0));
         const { bytesRead } = await t.file.read(bytes, 0, bytes.length, offset);
         return { bytes: bytes.subarray(0, bytesRead), last: t.complete && offset + bytesRead === t.length };
       }
-      await new Promise<void>((resolve) => t.readers.push(resolve));
+      if (t.offered !== undefined && performance.now() >= begun + NOTHING_YET) return NOTHING;
+      await this.#changed(t);
     }
+  }
+
+  #changed(t: Spooled): Promise<void> {
+    return new Promise((resolve) => {
+      t.readers.push(resolve);
+      if (t.offered !== undefined) setTimeout(() => this.#wake(t), NOTHING_YET);
+    });
   }
 
   release(gid: Gid): void {

@@ -4,6 +4,7 @@ import { PgError } from '../runtime/errors.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConnectionOptions } from '../wire/connection.ts';
+import type { ControlClient } from './control-client.ts';
 import { Decoder, type DecoderOptions } from './decoder.ts';
 import type { KnownSchema } from './known-schema.ts';
 import type { Notifications } from './notifications.ts';
@@ -14,6 +15,7 @@ import type { TransactionSpool } from './spool.ts';
 export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'readWriters' | 'secret'> {
   readonly connection: ConnectionOptions;
   readonly slot: string;
+  readonly control: ControlClient;
   readonly spool: TransactionSpool;
   readonly schema: KnownSchema;
   readonly locks: LockCompletion;
@@ -22,16 +24,33 @@ export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'readWriter
   readonly wants: (gid: Gid) => boolean;
   readonly locksSince: (gid: Gid) => Lsn | undefined;
   readonly decoding: () => void;
+  readonly partlyDecoded: (gid: Gid) => void;
   readonly decoded: (gid: Gid, data: Buffer | undefined) => void;
   readonly bypass: (xid: number, relations: readonly string[]) => void;
   readonly closed: (error: Error) => void;
   readonly log: Logger;
 }
 
+const PREPARED_AS =
+  'SELECT gid FROM pg_catalog.pg_prepared_xact() WHERE transaction OPERATOR(pg_catalog.=) $1::pg_catalog.xid';
+/** Milliseconds between two questions whether a large transaction is prepared. */
+const ASK_INTERVAL = 100;
+
 /** A decoder that brings this node's own transactions from one database's WAL into the spool, for the other nodes. */
 export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
   const { connection, slot, spool, schema, locks, notifications, protocolVersion } = options;
   const { wants, locksSince, decoding, decoded, bypass, closed, log } = options;
+  let asksFrom = 0;
+  const offerIfPrepared = async (xid: number): Promise<void> => {
+    if (performance.now() < asksFrom) return;
+    asksFrom = Infinity;
+    const answer = await options.control.ask<{ gid: Gid }>(PREPARED_AS, [String(xid)]).catch((error: unknown) => {
+      log.warn({ err: error, xid }, 'PostgreSQL could not be asked whether a large transaction is prepared');
+    });
+    asksFrom = performance.now() + ASK_INTERVAL;
+    const gid = answer?.rows.at(0)?.gid;
+    if (gid !== undefined && decoder.offer(xid, gid)) options.partlyDecoded(gid);
+  };
   const decoder = new Decoder({
     connection,
     slot,
@@ -41,11 +60,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     readWriters: options.readWriters,
     secret: options.secret,
     handlers: {
-      begin: (gid) => {
-        if (!wants(gid)) return false;
-        spool.begin(gid);
-        return true;
-      },
+      wants,
       changes: (gid, records) => {
         if (spool.append(gid, records)) return true;
         const resume = () => decoder.resume();
@@ -56,6 +71,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         return false;
       },
       decoding,
+      large: (xid) => void offerIfPrepared(xid),
       ddl: (gid) => schema.add(gid),
       nestedDdl: (gid) => {
         schema.add(gid);

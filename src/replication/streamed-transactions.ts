@@ -8,6 +8,10 @@ export interface StreamStore {
   truncate(name: Gid, length: number): void;
   rename(from: Gid, to: Gid): void;
   release(name: Gid): void;
+  /** Readers may have its first bytes before it is complete. */
+  offer(name: Gid, length: number): void;
+  /** Nothing more comes of it. */
+  interrupt(name: Gid): void;
 }
 
 /** Where the changes of another subtransaction than before begin, or a logical message. */
@@ -20,16 +24,27 @@ interface Turn {
 /** Subtransactions get their ids in the order in which they begin, and ids wrap around. */
 const isBefore = ({ writer }: Turn, xid: number): boolean => typeof writer === 'number' && ((writer - xid) | 0) < 0;
 
+const provisionalName = (xid: number): Gid => `streamed:${xid}` as Gid;
+
 /** A large transaction that has not come to its end. */
 export interface Streamed {
   readonly xid: number;
-  /** What its changes are kept under. */
-  readonly name: Gid;
+  /** What its changes are kept under: its gid, where that is known before its end. */
+  name: Gid;
+  /** Bytes that come before the last turn, and that no savepoint can take back. */
+  firm: number;
   readonly records: TransactionRecords;
   readonly turns: Turn[];
   hasDdl: boolean;
   hasNestedDdl: boolean;
   hasOrigin: boolean;
+}
+
+export const hasGid = ({ xid, name }: Streamed): boolean => name !== provisionalName(xid);
+
+/** Bytes of it that stay if it is committed: when the transaction itself writes, each savepoint before has come to its end. */
+export function firmLength({ xid, turns, records, firm }: Streamed): number {
+  return turns.at(-1)?.writer === xid ? records.mark.length : firm;
 }
 
 /**
@@ -61,25 +76,37 @@ export class StreamedTransactions {
   }
 
   stop(): void {
+    if (this.#current !== undefined && hasGid(this.#current))
+      this.#store.offer(this.#current.name, firmLength(this.#current));
     // Such as what a held transaction changes in the catalog at its COMMIT, of which PostgreSQL may tell nothing more.
     if (this.#current?.turns.length === 0 && !this.#isKnown) this.#forget(this.#current);
     this.#current = undefined;
   }
 
   #begin(xid: number): Streamed {
-    const name = `streamed:${xid}` as Gid;
+    const name = provisionalName(xid);
     this.#store.begin(name);
     const records = new TransactionRecords(
-      (bytes) => this.#handOver(name, bytes),
+      (bytes) => this.#handOver(streamed.name, bytes),
       () => (streamed.hasNestedDdl = true),
     );
     records.begin(true);
     const streamed: Streamed = {
-      ...{ xid, name, records, turns: [] },
+      ...{ xid, name, records, turns: [], firm: 0 },
       ...{ hasDdl: false, hasNestedDdl: false, hasOrigin: false },
     };
     this.#streamed.set(xid, streamed);
     return streamed;
+  }
+
+  /** Lets its beginning be read under its gid, if `wants` it. False when it has come to its end meanwhile. */
+  offer(xid: number, gid: Gid, wants: (gid: Gid) => boolean): boolean {
+    const streamed = this.#streamed.get(xid);
+    if (streamed === undefined || !wants(gid)) return false;
+    this.#store.rename(streamed.name, gid);
+    streamed.name = gid;
+    this.#store.offer(gid, firmLength(streamed));
+    return true;
   }
 
   /** Gives the message the form that it has outside a stream. Answers where it begins then. */
@@ -87,7 +114,10 @@ export class StreamedTransactions {
     const type = bytes[at];
     if (type === Message.origin) return at;
     const writer = type === Message.message ? readLsn(bytes, at + 6) : readStreamXid(bytes, at);
-    if (streamed.turns.at(-1)?.writer !== writer) streamed.turns.push({ writer, mark: streamed.records.mark });
+    if (streamed.turns.at(-1)?.writer !== writer) {
+      streamed.firm = firmLength(streamed);
+      streamed.turns.push({ writer, mark: streamed.records.mark });
+    }
     bytes[at + 4] = type;
     return at + 4;
   }
@@ -149,7 +179,7 @@ export class StreamedTransactions {
 
   /** Nothing comes any more. */
   close(): void {
-    for (const { name } of this.#streamed.values()) this.#store.release(name);
+    for (const { name } of this.#streamed.values()) this.#store.interrupt(name);
     this.#streamed.clear();
   }
 }

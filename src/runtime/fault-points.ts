@@ -37,13 +37,16 @@ export const COPY_FAULT_POINTS = ['copy.noted', 'copy.first-replaced', 'copy.ado
 type GroupFaultPoint = 'coordinator.group.begun';
 /** The committer has let go of its origin for a session that holds a transaction. */
 type HeldFaultPoint = 'coordinator.origin.lent';
+/** The members are about to be told of a large transaction whose rest is not decoded. */
+type LargeFaultPoint = 'coordinator.changes.partly-decoded';
 
 type Role = keyof typeof FAULT_POINTS;
 type FaultPoint =
   | { [R in Role]: `${R}.${(typeof FAULT_POINTS)[R][number]}` }[Role]
   | (typeof COPY_FAULT_POINTS)[number]
   | GroupFaultPoint
-  | HeldFaultPoint;
+  | HeldFaultPoint
+  | LargeFaultPoint;
 
 /** A test puts files here, named after nodes, that hold the point, and the process to kill instead of this one. */
 const directory = process.env['PGMM_FAULT_DIR'];

@@ -65,6 +65,7 @@ describe('the local PostgreSQL', () => {
           memberCommitted: nothing,
           decoded: nothing,
           progress: nothing,
+          partlyDecoded: () => undefined,
           decoding: nothing,
           bypass: nothing,
           unseen: nothing,

@@ -142,11 +142,8 @@ export class ReplicationPair {
         return readWriters(control, messages).finally(() => control.end());
       },
       handlers: {
-        begin: (gid) => {
-          if (!gid.startsWith('pgmm:')) return false;
-          spool.begin(gid);
-          return true;
-        },
+        wants: (gid) => gid.startsWith('pgmm:'),
+        large: () => undefined,
         changes: (gid, records) => {
           if (spool.append(gid, records)) return true;
           void spool.settled(gid).finally(() => decoder.resume());

@@ -156,6 +156,10 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
+    name: 'waits for votes on what is only partly decoded',
+    edits: [[NODE, 'this.#instant)) this.#announceToMembers(gid);', 'this.#instant)) this.#announceToAll(gid);']],
+  },
+  {
     name: 'blames members for what they have not heard of',
     edits: [
       [COORDINATOR, "if (t.phase === 'collecting' && t.announced && waited", "if (t.phase === 'collecting' && waited"],

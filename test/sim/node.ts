@@ -23,6 +23,9 @@ import { RaftStorage } from './storage.ts';
 import { Violation } from './trace.ts';
 import type { World } from './world.ts';
 
+/** Pieces of a large transaction that are still to be decoded when the members are told of it. */
+const EARLY_BY = 3;
+
 /** What the nodes can read that are not of an earlier version. */
 export const NEWEST_VERSION = Math.max(PROTOCOL_VERSION, GROUPS_SINCE);
 
@@ -431,7 +434,7 @@ export class SimNode implements Endpoint {
 
   /** The server's WAL tells of a transaction that was prepared here; again after a crash, as positions may go back. */
   decode(gid: Gid, tx: Tx): void {
-    const { loop, rng, settings } = this.world;
+    const { loop, oracle, rng, settings } = this.world;
     const { slot } = this.postgres;
     if (!slot.handsOver(tx)) {
       this.world.count('never decoded');
@@ -447,8 +450,16 @@ export class SimNode implements Endpoint {
       loop.in(this.postgres.process, latency, () => {
         loop.in(this.process, rng.between(0.05, 0.3), () => {
           if (!this.replica.isUp || !slot.handsOver(tx)) return;
-          if (left === 0) return this.feed({ type: 'decoded', gid, database: DATABASE, data: undefined, alone });
+          if (left === 0) {
+            oracle.partlyDecoded.delete(gid);
+            return this.feed({ type: 'decoded', gid, database: DATABASE, data: undefined, alone });
+          }
           this.feed({ type: 'decoding', database: DATABASE });
+          if (left === EARLY_BY && !tx.held && !oracle.isAnnounced(gid)) {
+            this.world.count('announced early');
+            oracle.partlyDecoded.set(gid, loop.now + left * settings.voteTimeout);
+            this.feed({ type: 'partly-decoded', gid, database: DATABASE });
+          }
           next(left - 1);
         });
       });

@@ -36,6 +36,8 @@ export class Oracle {
   /** Of two nodes, within a millisecond: which one wins. */
   readonly #lots = new Map<string, number>();
   readonly #announced = new Set<Gid>();
+  /** Those that were announced before all of them was decoded, and when the rest is due. */
+  readonly partlyDecoded = new Map<Gid, number>();
   /** Those that their sessions hold open: their origin has them, and may lose them. */
   readonly held = new Set<Gid>();
   readonly parked = new ParkedOracle(() => this.#nodes());
@@ -162,11 +164,15 @@ export class Oracle {
     this.log.push({ payload, command, lastCommit, members });
   }
 
-  /** Nobody is excluded for want of a vote on what nobody has heard of. */
+  isAnnounced(gid: Gid): boolean {
+    return this.#announced.has(gid);
+  }
+
+  /** Nobody is excluded for want of a vote on what nobody has heard of, or of which only a part can be had. */
   #wasAsked(index: number, reason: string): void {
     const gid = /^no vote for (\S+) /.exec(reason)?.[1];
     if (gid !== undefined && !this.#announced.has(gid as Gid))
-      throw new Violation('blame', `EXCLUDE at ${index} for a vote on ${gid}, which was never announced`);
+      throw new Violation('blame', `EXCLUDE at ${index} for a vote on ${gid}, which was never announced whole`);
   }
 
   #newCommit(index: number, command: Commit, members: ReadonlyMap<number, number>): void {
@@ -301,7 +307,7 @@ export class Oracle {
   /** I4: a yes is given only for what a crash can't take away. */
   sent(node: SimNode, message: PeerMessage): void {
     if (message.t === 'announce') {
-      this.#announced.add(message.gid);
+      if (!this.partlyDecoded.has(message.gid)) this.#announced.add(message.gid);
       if (message.members !== undefined) this.#grouped(message.gid, message.members);
     }
     if (message.t !== 'vote' || message.error !== undefined) return;

@@ -220,18 +220,22 @@ export class Replica {
     }
     const backend = this.#connect();
     this.#replays.set(gid, backend);
-    this.call(
-      backend,
-      (reply) => postgres.replay(backend, gid, world.oracle.payload(gid), reply),
-      (result) => {
-        this.#replays.delete(gid);
-        postgres.close(backend);
-        if (result.ok) return this.#node.feed({ type: 'applied', gid });
-        world.count(`replay ${result.sqlstate}`);
-        const error = { sqlstate: result.sqlstate, message: 'replay failed' };
-        this.#node.feed({ type: 'applied', gid, error });
-      },
-    );
+    const replayWhenWhole: Parameters<typeof this.call>[1] = (reply) => {
+      const due = world.oracle.partlyDecoded.get(gid);
+      if (due === undefined) return postgres.replay(backend, gid, world.oracle.payload(gid), reply);
+      if (world.loop.now > due) return reply({ ok: false, sqlstate: '58030' });
+      world.loop.in(postgres.process, world.settings.voteTimeout / 20, () => {
+        if (!backend.closed) replayWhenWhole(reply);
+      });
+    };
+    this.call(backend, replayWhenWhole, (result) => {
+      this.#replays.delete(gid);
+      postgres.close(backend);
+      if (result.ok) return this.#node.feed({ type: 'applied', gid });
+      world.count(`replay ${result.sqlstate}`);
+      const error = { sqlstate: result.sqlstate, message: 'replay failed' };
+      this.#node.feed({ type: 'applied', gid, error });
+    });
   }
 
   cancelApply(gid: Gid): void {

@@ -25,7 +25,7 @@ export const GROUP_LIMITS: GroupLimits = { members: 128, bytes: 1024 * 1024, pat
 
 interface Own {
   readonly dependsOn: LogIndex;
-  /** Undefined until the decoder has all of it. */
+  /** Undefined until the decoder has all of it, or it is sent early. */
   changes: Announcement | undefined;
   /** Not with others in a group. */
   alone: boolean;
@@ -65,6 +65,16 @@ export class Announcements {
 
   begin(gid: Gid, dependsOn: LogIndex): void {
     this.#own.set(gid, { dependsOn, changes: undefined, alone: false, sent: false });
+  }
+
+  /** The members may fetch what the decoder has of it so far. False when they know of it already. */
+  sendEarly(gid: Gid, database: string, now: number): boolean {
+    const own = this.#own.get(gid);
+    if (own === undefined || own.changes !== undefined) return false;
+    own.changes = { database, dependsOn: own.dependsOn, data: undefined };
+    own.alone = true;
+    this.send(gid, now);
+    return true;
   }
 
   /** The decoder has all of it, maybe once more. False when nobody waits for it any more. */

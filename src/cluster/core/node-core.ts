@@ -308,6 +308,8 @@ export class NodeCore {
         return this.#participate(event);
       case 'decoding':
         return this.#coordinate({ ...event, now: this.#now });
+      case 'partly-decoded':
+        return this.#onPartlyDecoded(event);
       case 'decoded':
         return this.#onDecoded(event);
       case 'begin':
@@ -562,13 +564,19 @@ export class NodeCore {
     this.#inquiries.askOne(peer);
   }
 
+  /** No member can vote before the decoder has the rest, so the coordinator does not wait for votes yet. */
+  #onPartlyDecoded({ gid, database }: Extract<NodeEvent, { type: 'partly-decoded' }>): void {
+    if (!this.#coordinator.isUndecided(gid)) this.#effects.push({ type: 'release', gid });
+    else if (this.#announcements.sendEarly(gid, database, this.#instant)) this.#announceToMembers(gid);
+  }
+
   /** The decoder has all changes of an own prepared transaction; `data` when they are small enough to travel at once. */
   #onDecoded({ gid, database, data, alone }: Extract<NodeEvent, { type: 'decoded' }>): void {
     // One that was named under an ended epoch, and is about to be aborted for it, must not take others with it.
     const isAlone = alone || parseGid(gid)?.epoch !== this.#epoch;
     if (!this.#coordinator.isUndecided(gid) || !this.#announcements.complete(gid, database, data, isAlone))
       this.#effects.push({ type: 'release', gid });
-    else if (this.#announcements.get(gid) !== undefined) this.#announceToAll(gid); // decoded again after a loss
+    else if (this.#announcements.get(gid) !== undefined) this.#announceToAll(gid); // sent early, or decoded again
   }
 
   /** What is ready goes to the members, as far as it need not wait for more; see Announcements. */
@@ -593,8 +601,12 @@ export class NodeCore {
   }
 
   #announceToAll(gid: Gid): void {
-    for (const node of this.#logState.members.keys()) if (node !== this.#settings.self) this.#announce(gid, node);
+    this.#announceToMembers(gid);
     this.#coordinate({ type: 'announced', gid, now: this.#now });
+  }
+
+  #announceToMembers(gid: Gid): void {
+    for (const node of this.#logState.members.keys()) if (node !== this.#settings.self) this.#announce(gid, node);
   }
 
   #announce(gid: Gid, to: NodeId): void {

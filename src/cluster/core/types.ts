@@ -84,6 +84,8 @@ export type NodeEvent =
   | { readonly type: 'rolled-back'; readonly gid: Gid }
   /** The decoder of this database gets on with a transaction that it does not have completely yet. */
   | { readonly type: 'decoding'; readonly database: string }
+  /** It has much of a prepared transaction, which the members can begin to replay while the rest is decoded. */
+  | { readonly type: 'partly-decoded'; readonly gid: Gid; readonly database: string }
   | {
       readonly type: 'decoded';
       readonly gid: Gid;

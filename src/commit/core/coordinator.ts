@@ -273,7 +273,8 @@ export class Coordinator {
         t.announced = true;
         return;
       case 'progress':
-        t.since = event.now;
+        // A member that waits for the decoder says so too, whether that gets on or not.
+        if (t.announced) t.since = event.now;
         return;
       case 'prepare-failed':
         if (t.group !== undefined) throw new Error(`${t.gid} came out of the WAL and was not prepared`);

@@ -40,6 +40,37 @@ describe('TransactionSpool', () => {
     expect(spool.usage.memory).toBe(0);
   });
 
+  it('gives readers what is offered, and an empty piece while no more is', async () => {
+    const spool = await open();
+    spool.begin(GID);
+    spool.append(GID, Buffer.from('firm, doubtful'));
+    spool.offer(GID, 4);
+    await spool.settled(GID);
+    expect(await spool.read(GID, 0, 100)).toEqual({ bytes: Buffer.from('firm'), last: false });
+    expect(await spool.read(GID, 4, 100)).toEqual({ bytes: Buffer.alloc(0), last: false });
+    spool.truncate(GID, 4);
+    spool.append(GID, Buffer.from(' and whole'));
+    expect(spool.complete(GID)).toBeUndefined();
+    expect((await readAll(spool, GID, 3)).toString()).toBe('firm and whole');
+    spool.release(GID);
+  });
+
+  it.for(['begin', 'rename'])('lets no second decoding follow what was offered of the first: %s', async (way) => {
+    const spool = await open();
+    spool.begin(GID);
+    spool.append(GID, Buffer.from('first'));
+    spool.offer(GID, 5);
+    spool.interrupt(GID);
+    const name = way === 'begin' ? GID : ('streamed:1' as Gid);
+    spool.begin(name);
+    spool.append(name, Buffer.from('the second'));
+    spool.rename(name, GID);
+    expect(spool.complete(GID)).toBeUndefined();
+    await expect(spool.read(GID, 5, 100)).rejects.toThrow('their decoding was interrupted');
+    spool.release(GID);
+    expect(spool.usage).toEqual({ memory: 0, disk: 0 });
+  });
+
   it('takes back the end of a transaction under a provisional name, in memory or in its file', async () => {
     for (const inline of [5, 1000]) {
       const spool = await open(inline);

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { RecordReader } from '../../../src/replication/apply/record-reader.ts';
 import { StreamedTransactions } from '../../../src/replication/streamed-transactions.ts';
+import type { Gid } from '../../../src/runtime/ids.ts';
 import * as m from './messages.ts';
 
 /** A message as it comes within a stream: behind its type stands the transaction, or subtransaction, that it is of. */
@@ -23,11 +24,14 @@ const unasked = (): never => {
 
 describe('transactions that are decoded while they run', () => {
   const kept = new Map<string, Buffer>();
+  const offered = new Map<string, number>();
   const streams = new StreamedTransactions(
     {
       begin: (name) => kept.set(name, Buffer.alloc(0)),
       truncate: (name, length) => kept.set(name, kept.get(name)!.subarray(0, length)),
-      rename: () => undefined,
+      rename: (from, to) => kept.set(to, kept.get(from)!),
+      offer: (name, length) => offered.set(name, length),
+      interrupt: (name) => kept.delete(name),
       release: (name) => kept.delete(name),
     },
     (name, records) => kept.set(name, Buffer.concat([kept.get(name)!, records])),
@@ -62,6 +66,22 @@ describe('transactions that are decoded while they run', () => {
     // Described once more: it could have been what was taken back.
     expect(end(10)).toEqual([relation, row('1'), row('2'), relation, row('3')].map(String));
     expect(end(20)).toEqual([relation, row('other')].map(String));
+  });
+
+  it('are offered as far as no savepoint can take anything back', () => {
+    const gid = 'pgmm:test:1:1:1:1' as Gid;
+    const length = (...messages: Buffer[]): number => messages.reduce((sum, one) => sum + 4 + one.length, 0);
+    piece(40, within(40, relation), within(40, row('1')), within(41, row('2')), within(42, row('3')));
+    expect(streams.offer(40, gid, () => true)).toBe(true);
+    expect(offered.get(gid)).toBe(length(relation, row('1')));
+    void streams.abort(control('A', 40, 42), 0, unasked);
+    piece(40, within(43, row('4')));
+    expect(offered.get(gid)).toBe(length(relation, row('1')));
+    piece(40, within(40, row('5')));
+    const all = [relation, row('1'), row('2'), relation, row('4'), row('5')];
+    expect(offered.get(gid)).toBe(length(...all));
+    expect(end(40)).toEqual(all.map(String));
+    expect(streams.offer(40, gid, () => true)).toBe(false);
   });
 
   it('leave nothing when they are rolled back', () => {
