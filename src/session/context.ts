@@ -105,6 +105,8 @@ class TemporaryState {
   actsAtCommit = false;
   /** The schema statement in progress is about one. */
   isChanged = false;
+  /** It may make a sequence there, so their schema has its other name meanwhile. */
+  isEntered = false;
 
   get isOpen(): boolean {
     return this.opened !== undefined && this.opened.failed === undefined;

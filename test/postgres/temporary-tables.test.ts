@@ -39,6 +39,37 @@ describe('temporary tables', () => {
     await client.end();
   });
 
+  it('take a serial or an identity column later', async () => {
+    const { run, client } = await session();
+    await run('CREATE TEMP TABLE numbered AS SELECT generate_series(41, 42) AS a');
+    await run('ALTER TABLE numbered ADD b serial');
+    await run('BEGIN');
+    await run('ALTER TABLE pg_temp.numbered ADD c int GENERATED ALWAYS AS IDENTITY (START 7)');
+    await run(`INSERT INTO kept SELECT a, b || ' ' || c FROM numbered`);
+    await run('COMMIT');
+    await expect(run('ALTER TABLE numbered ADD b serial')).rejects.toMatchObject({ code: '42701' });
+    await run('CREATE TEMP TABLE of_own_kind (a int) PARTITION BY LIST (a)');
+    await run('ALTER TABLE of_own_kind ADD b serial');
+    expect(await run('DELETE FROM kept WHERE id IN (41, 42) RETURNING v')).toEqual(['1 7', '2 8']);
+    await cluster.expectSame();
+    await client.end();
+  });
+
+  it('of an ordinary role, whose objects PostgreSQL keeps a list of, are not told of as having a new owner', async () => {
+    await cluster.run('CREATE ROLE application', 'GRANT ALL ON kept TO application');
+    const { run, client } = await session();
+    await run('SET SESSION AUTHORIZATION application');
+    await run('BEGIN');
+    await run('CREATE TEMP TABLE staying (a serial)');
+    await run('CREATE TEMP TABLE passing (a int) ON COMMIT DROP');
+    await run('CREATE TEMP VIEW shown AS TABLE staying');
+    await run(`INSERT INTO kept VALUES (43, 'ordinary')`);
+    await run('COMMIT');
+    await cluster.expectSame();
+    expect(await run('DELETE FROM kept WHERE id = 43 RETURNING v')).toEqual(['ordinary']);
+    await client.end();
+  });
+
   it('belong to their session and last as long as it does, or as ON COMMIT says', async () => {
     const [one, other] = [await session(), await session()];
     for (const { run } of [one, other]) {

@@ -13,7 +13,7 @@ import { sessionValues } from '../../sql/session-values.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { failureOf } from './commit.ts';
 import { tellSharedObjects } from './shared-objects.ts';
-import { concernsTemporary } from './temporary.ts';
+import { concernsTemporary, enterForSequence, leaveAfterSequence } from './temporary.ts';
 
 /** The bytes of its UTF-8 in hexadecimal: independent of client_encoding. */
 export const inUtf8 = (text: string): string => `pg_catalog.encode(pg_catalog.convert_to(${text}, 'UTF8'), 'hex')`;
@@ -92,7 +92,7 @@ const TOO_DEEP = new PgError('54001', 'stack depth limit exceeded', {
 
 function* announce(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
   context.temporary.isChanged = yield* concernsTemporary(context, style, text);
-  if (context.temporary.isChanged) return undefined;
+  if (context.temporary.isChanged) return yield* enterForSequence(context, style, text);
   const ddl = yield* describeDdl(context, style, text);
   if (Buffer.isBuffer(ddl)) return ddl;
   context.transaction.renames ||= renamesWithoutLock(ddl.statement);
@@ -144,7 +144,8 @@ const SETTLE_SQL = 'SELECT multimaster.settle_new_tables()';
  * changes of rows are the statement's own.
  */
 export function* endDdl(context: Context, style: Style): Procedure {
-  if (context.link.status !== 'T' || context.temporary.isChanged) return;
+  if (context.link.status !== 'T') return;
+  if (context.temporary.isChanged) return yield* leaveAfterSequence(context, style);
   if (context.explainsDdl) yield* answered(context.injectFixed(style, SETTLE_SQL));
   const ended = context.injectFixed(style, END_SQL);
   yield* answered(ended);

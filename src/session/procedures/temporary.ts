@@ -3,6 +3,7 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import { answered } from '../context.ts';
 import type { ClientText, Context, Procedure } from '../context.ts';
 import type { Style } from '../injected.ts';
+import { failureOf } from './commit.ts';
 
 const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 'COMMIT'];
 
@@ -43,4 +44,21 @@ export function* concernsTemporary(context: Context, style: Style, text: ClientT
   );
   yield* answered(asked);
   return asked.rows.at(0)?.at(0) === 't';
+}
+
+const MAY_ADD_SEQUENCE = /\balter\s+table\b[^]*\badd\b[^]*\b((small|big)?serial[248]?|identity)\b/i;
+
+/** Before a statement about temporary tables. A serial or identity column brings an unlogged sequence, which is made as the table was. */
+export function* enterForSequence(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
+  context.temporary.isEntered = MAY_ADD_SEQUENCE.test(text.bytes.toString('latin1'));
+  if (!context.temporary.isEntered) return undefined;
+  const entered = context.injectFixed(style, 'SELECT multimaster.enter_temporary_schema()');
+  yield* answered(entered);
+  return entered.failed && failureOf(context, entered.failed);
+}
+
+/** After it. */
+export function* leaveAfterSequence(context: Context, style: Style): Procedure {
+  if (context.temporary.isEntered)
+    yield* answered(context.injectFixed(style, 'SELECT multimaster.leave_temporary_schema()'));
 }
