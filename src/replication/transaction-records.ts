@@ -8,6 +8,7 @@ import {
   readTruncate,
   Message,
 } from './pgoutput/messages.ts';
+import { Copier } from '../runtime/bytes.ts';
 import { isLarge } from '../wire/large-message.ts';
 import { readRowChange } from './pgoutput/tuples.ts';
 
@@ -68,6 +69,8 @@ export class TransactionRecords {
   #length = 0;
   /** Bytes of the transaction that were handed over. */
   #handed = 0;
+  /** Of a transaction that has filled a chunk. */
+  #copier: Copier | undefined;
   readonly #handOver: (records: Buffer) => void;
   readonly #onStatement: () => void;
 
@@ -123,6 +126,7 @@ export class TransactionRecords {
   /** Hands over the rest. Answers the names of the tables that were changed. */
   end(): ReadonlySet<string> {
     this.#flush();
+    this.#copier = undefined;
     this.#described = undefined;
     return this.#changed;
   }
@@ -214,12 +218,17 @@ export class TransactionRecords {
       this.#gathered = larger;
     }
     this.#gathered.writeUInt32BE(end - at, this.#length);
-    if (!apart) bytes.copy(this.#gathered, this.#length + 4, at, end);
+    if (!apart) this.#copy(bytes, at, end);
     this.#length = needed;
     if (apart || needed >= CHUNK) this.#flush();
     if (!apart) return;
     this.#handed += end - at;
     this.#handOver(bytes.subarray(at, end));
+  }
+
+  #copy(bytes: Buffer, at: number, end: number): void {
+    if (this.#handed === 0) bytes.copy(this.#gathered, this.#length + 4, at, end);
+    else (this.#copier ??= new Copier()).copy(bytes, at, end, this.#gathered, this.#length + 4);
   }
 
   #flush(): void {

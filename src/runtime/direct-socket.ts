@@ -73,10 +73,15 @@ export class DirectSocket {
   readNow(): boolean {
     if (this.#take === undefined || !this.#hasDescriptor) return false;
     let length = 0;
+    // "Nothing there" comes as an error, whose stack would cost as much as several reads.
+    const { stackTraceLimit } = Error;
+    Error.stackTraceLimit = 0;
     try {
       length = readSync(this.#descriptor, SHARED, 0, READ_SIZE, null);
     } catch (error) {
       this.#onError(error);
+    } finally {
+      Error.stackTraceLimit = stackTraceLimit;
     }
     if (length > 0) this.#take(firstBytes(length));
     return length > 0;

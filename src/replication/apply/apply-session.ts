@@ -10,6 +10,7 @@ import { SET_POSITION } from '../origins.ts';
 import { connectForText } from '../text-settings.ts';
 import type { Together } from './bulk/bulk-changes.ts';
 import { ClientSession, sessionsOf, toldSessions } from './client-session.ts';
+import { bufferOf, pieces, type RemoteSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
 import { RecordReader } from './record-reader.ts';
 import { divergence, TransactionReplay, type ReplayedDdl, type TableCache } from './transaction-replay.ts';
@@ -23,10 +24,7 @@ export type RecordSource = {
   readonly isDecided?: boolean;
   /** And all that comes before it there is committed here. */
   readonly isNext?: boolean;
-} & (
-  | { readonly type: 'inline'; readonly data: Uint8Array }
-  | { readonly type: 'remote'; read(offset: number, limit: number): Promise<{ bytes: Uint8Array; last: boolean }> }
-);
+} & ({ readonly type: 'inline'; readonly data: Uint8Array } | RemoteSource);
 
 export type ApplyResult =
   | { readonly type: 'prepared'; readonly rows: number }
@@ -89,7 +87,6 @@ const SCHEMA_CHANGED = new PgError('40001', 'the schema changed while a transact
 
 const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without the settings of its session');
 
-const PIECE = 256 * 1024;
 /** Statements before the first COMMIT PREPARED of a group's members. */
 const SET_UP = 3;
 const DUPLICATE_OBJECT = '42710';
@@ -234,7 +231,7 @@ export class ApplySession {
   }
 
   /** Of a large transaction, which most of the time has none: only where the last one had. */
-  async #askForSessions(source: Extract<RecordSource, { type: 'remote' }>): Promise<Buffer[] | PgError> {
+  async #askForSessions(source: RemoteSource): Promise<Buffer[] | PgError> {
     if (!this.#expectsSessions) return [];
     try {
       return await toldSessions(pieces(source));
@@ -373,33 +370,6 @@ export class ApplySession {
   end(): void {
     this.#connection.end();
   }
-}
-
-const bufferOf = ({ buffer, byteOffset, byteLength }: Uint8Array): Buffer =>
-  Buffer.from(buffer, byteOffset, byteLength);
-
-/** While one piece is being replayed the next is on its way. */
-async function* pieces(source: Extract<RecordSource, { type: 'remote' }>): AsyncIterable<Buffer> {
-  let next = source.read(0, PIECE);
-  try {
-    for (let offset = 0, isLast = false; !isLast;) {
-      const { bytes, last } = await next.catch(unreadable);
-      offset += bytes.length;
-      isLast = last;
-      if (!last) next = source.read(offset, PIECE);
-      // It may fail while nobody waits for it: whoever does is told then.
-      next.catch(() => undefined);
-      yield bufferOf(bytes);
-    }
-  } finally {
-    // The source has one reader at a time.
-    await next.catch(() => undefined);
-  }
-}
-
-/** The node that has the changes says in words why it can't give them: to the client it is trouble of input and output, as it is there. */
-function unreadable(error: Error): never {
-  throw error instanceof PgError ? error : new PgError('58030', error.message);
 }
 
 async function replayAll(replay: TransactionReplay, records: Iterable<Buffer>): Promise<void> {

@@ -1,3 +1,4 @@
+import { viewOf } from '../../runtime/bytes.ts';
 import { LARGE } from '../../wire/large-message.ts';
 import type { TuplePlaces } from '../pgoutput/tuple-places.ts';
 import type { Value } from '../pgoutput/tuples.ts';
@@ -24,8 +25,6 @@ function mayNeedEscape(word: number): boolean {
   const unlike = word ^ 0x5c5c5c5c;
   return ((((word - 0x0e0e0e0e) & ~word) | ((unlike - 0x01010101) & ~unlike)) & 0x80808080) !== 0;
 }
-
-export const viewOf = ({ buffer, byteOffset, length }: Buffer): DataView => new DataView(buffer, byteOffset, length);
 
 const FIRST_SIZE = 64 * 1024;
 const NOTHING: Buffer = Buffer.alloc(0);

@@ -1,8 +1,9 @@
+import { viewOf } from '../../../runtime/bytes.ts';
 import { LARGE } from '../../../wire/large-message.ts';
 import { damagedMessage, Message } from '../../pgoutput/messages.ts';
 import { TuplePlaces } from '../../pgoutput/tuple-places.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
-import { CopyText, viewOf } from '../copy-text.ts';
+import { CopyText } from '../copy-text.ts';
 import type { TableStatements } from '../statements.ts';
 import { MANY, type BulkSink, type Gathering } from './sink.ts';
 

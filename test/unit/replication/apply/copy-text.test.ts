@@ -1,7 +1,8 @@
 import fc from 'fast-check';
 import { expect, it } from 'vitest';
-import { CopyText, viewOf } from '../../../../src/replication/apply/copy-text.ts';
+import { CopyText } from '../../../../src/replication/apply/copy-text.ts';
 import { TuplePlaces } from '../../../../src/replication/pgoutput/tuple-places.ts';
+import { viewOf } from '../../../../src/runtime/bytes.ts';
 import { insert } from '../messages.ts';
 
 const LETTERS: Readonly<Record<string, string>> = { t: '\t', n: '\n', r: '\r', '\\': '\\' };

@@ -1,0 +1,25 @@
+/** For reading and writing four bytes at a time, wherever they stand. */
+export const viewOf = ({ buffer, byteOffset, length }: Buffer): DataView => new DataView(buffer, byteOffset, length);
+
+/** From this length on it pays that `Buffer.copy` makes an object first. */
+const LONG = 512;
+
+/** Copies many short parts of one buffer into another one: it keeps its views of the last two. */
+export class Copier {
+  #source: Buffer | undefined;
+  #target: Buffer | undefined;
+  #views: readonly [source: DataView, target: DataView] | undefined;
+
+  copy(source: Buffer, start: number, end: number, target: Buffer, at: number): void {
+    if (end - start >= LONG) return void source.copy(target, at, start, end);
+    if (this.#views === undefined || source !== this.#source || target !== this.#target) {
+      [this.#source, this.#target] = [source, target];
+      this.#views = [viewOf(source), viewOf(target)];
+    }
+    const from = this.#views[0];
+    const to = this.#views[1];
+    let i = start;
+    for (; i + 4 <= end; i += 4) to.setInt32(at + i - start, from.getInt32(i, true), true);
+    for (; i < end; i++) target[at + i - start] = source[i];
+  }
+}
