@@ -1,4 +1,5 @@
 import pino from 'pino';
+import { LogOutput } from './log-output.ts';
 import { asText } from './log-text.ts';
 
 export type Logger = pino.Logger;
@@ -11,9 +12,11 @@ export function createLogger(
   level: string,
   node?: number,
   format: 'json' | 'text' = 'json',
-  output: pino.DestinationStream = pino.destination(2),
+  destination?: pino.DestinationStream,
 ): Logger {
-  return pino(
+  const output =
+    destination ?? new LogOutput(2, (lines, err) => log.warn({ err, lines }, 'lines of this log were lost'));
+  const log: Logger = pino(
     {
       level,
       base: node === undefined ? {} : { node },
@@ -22,4 +25,5 @@ export function createLogger(
     },
     format === 'json' ? output : { write: (line) => output.write(asText(line)) },
   );
+  return log;
 }
