@@ -38,7 +38,7 @@ const BY_TURNS = [
   ],
   [
     ...['faults/manual', 'faults/tablespace', 'postgres/dev-lifecycle', 'postgres/reclone-sequences'],
-    ...['faults/join-interrupted', 'faults/restore-third-vote', 'faults/planned-stop'],
+    ...['faults/join-interrupted', 'faults/restore-third-vote', 'faults/planned-stop', 'faults/full-disk'],
   ],
 ].map((names) => names.map((name) => `test/${name}.test.ts`));
 const commit = spawnSync('git', ['rev-parse', '--short=7', 'HEAD'], { encoding: 'utf8' }).stdout;

@@ -1,3 +1,4 @@
+import { PgError } from '../runtime/errors.ts';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { BulkMessage, PeerMessage } from './messages.ts';
 import type { Replica } from './ports.ts';
@@ -39,7 +40,8 @@ export class Donor {
       await sendBulk(to, { gid, offset, bytes, last });
     } catch (error) {
       const reason = `node ${self} does not have the changes of "${gid}": ${(error as Error).message}`;
-      await sendBulk(to, { gid, offset, bytes: new Uint8Array(0), last: true, error: reason });
+      const sqlstate = error instanceof PgError ? error.sqlstate : undefined;
+      await sendBulk(to, { gid, offset, bytes: new Uint8Array(0), last: true, error: reason, sqlstate });
     }
   }
 

@@ -153,6 +153,8 @@ export interface Chunk {
   readonly bytes: Uint8Array;
   readonly last: boolean;
   readonly error?: string;
+  /** Of the error, for the client. Older proxies leave it out. */
+  readonly sqlstate?: string | undefined;
 }
 
 export interface Beat {

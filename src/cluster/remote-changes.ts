@@ -1,4 +1,5 @@
 import type { RecordSource } from '../replication/apply/apply-session.ts';
+import { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { Chunk, PeerMessage } from './messages.ts';
 
@@ -40,18 +41,18 @@ export class RemoteChanges {
   onChunk(from: NodeId, chunk: Chunk): void {
     const waiting = this.#waiting.get(chunk.gid);
     if (waiting === undefined || waiting.from !== from || waiting.offset !== chunk.offset) return;
-    if (chunk.error !== undefined) return this.#fail(chunk.gid, chunk.error);
+    if (chunk.error !== undefined) return this.#fail(chunk.gid, chunk.error, chunk.sqlstate);
     clearTimeout(waiting.timer);
     this.#waiting.delete(chunk.gid);
     waiting.resolve({ bytes: chunk.bytes, last: chunk.last });
   }
 
-  #fail(gid: Gid, reason: string): void {
+  #fail(gid: Gid, reason: string, sqlstate?: string): void {
     const waiting = this.#waiting.get(gid);
     if (waiting === undefined) return;
     clearTimeout(waiting.timer);
     this.#waiting.delete(gid);
-    waiting.reject(new Error(reason));
+    waiting.reject(sqlstate === undefined ? new Error(reason) : new PgError(sqlstate, reason));
   }
 
   /** Nobody reads this transaction any more. */

@@ -18,7 +18,7 @@ import {
 } from '../replication/known-databases.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
 import { dropUnusedOrigins, dropUnusedSlots, removeUnusedNotes } from '../replication/leftovers.ts';
-import { PgError } from '../runtime/errors.ts';
+import { isDiskFull, PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../subscriptions/subscriptions.ts';
 import { connect } from './adopt.ts';
@@ -332,6 +332,7 @@ export class Databases implements ServerObjects {
 /** Each database takes slots, origins and connections, which PostgreSQL has only so many of. */
 function noRoom(error: unknown): unknown {
   const { sqlstate, code, message } = error as { sqlstate?: string; code?: string; message: string };
+  if (isDiskFull(error)) return new PgError('53100', `there is no room for another database: ${message}`);
   const state = sqlstate ?? code ?? '';
   if (!state.startsWith('53')) return error;
   return new PgError(state, `there is no room for another database: ${message}`, {

@@ -74,6 +74,7 @@ export class LocalReplica {
   #generation = 0;
   #up = false;
   #problem: string | undefined;
+  #lostBy: Error | undefined;
   #stopped = false;
   #recovering: Promise<void> | undefined;
   #recoverAgain = false;
@@ -111,6 +112,7 @@ export class LocalReplica {
       positions: () => Promise.all([...this.#databases.values()].map((database) => database.commitPositions())),
     });
     this.#replays = new Replays({
+      node: options.database.node,
       conflictCheckAfter: options.conflictCheckAfter,
       victim: options.victim,
       events: options.events,
@@ -238,7 +240,8 @@ export class LocalReplica {
         void this.#housekeeping.fixGuards();
         return;
       } catch (error) {
-        const { message } = error as Error;
+        // Once one connection is lost the others are closed, and fail by that.
+        const { message } = (generation === this.#generation ? undefined : this.#lostBy) ?? (error as Error);
         if (message !== reported) this.#options.log.warn(`the local PostgreSQL cannot be used yet: ${message}`);
         reported = message;
         this.#problem = message;
@@ -359,6 +362,8 @@ export class LocalReplica {
   #onClosed(error: Error, generation: number, isLost = true): void {
     if (generation !== this.#generation || this.#stopped) return;
     this.#generation += 1;
+    this.#lostBy = error;
+    this.#problem = error.message;
     const what = isLost ? 'lost a connection to the local PostgreSQL' : 'the local PostgreSQL cannot be used any more';
     this.#options.log.error(`${what}: ${error.message}`);
     const wasUp = this.#up;

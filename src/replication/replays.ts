@@ -1,4 +1,4 @@
-import type { Gid } from '../runtime/ids.ts';
+import type { Gid, NodeId } from '../runtime/ids.ts';
 import { cancelledResult } from './apply/apply-pool.ts';
 import type { ApplyResult } from './apply/apply-session.ts';
 import type { DatabasesInUse } from './databases-in-use.ts';
@@ -7,6 +7,7 @@ import type { LocalReplicaOptions } from './replica-options.ts';
 import { ReplayWatch } from './replay-watch.ts';
 
 export interface ReplaysOptions extends Pick<LocalReplicaOptions, 'conflictCheckAfter' | 'victim' | 'events' | 'log'> {
+  readonly node: NodeId;
   /** What the core has asked for, and was not told the end of. */
   readonly open: Map<Gid, Replay>;
   readonly databases: DatabasesInUse;
@@ -75,7 +76,10 @@ export class Replays {
         if (begun !== undefined) events.replayed(result.rows, (performance.now() - begun) / 1000);
         return events.applied(gid, undefined);
       case 'failed': {
-        const { sqlstate, message, detail, hint, fields } = result.error;
+        const { sqlstate, message, hint, fields } = result.error;
+        // PostgreSQL's own error of that kind would have the client look at its own node.
+        const isOfMachine = sqlstate.startsWith('53') && 'R' in fields;
+        const detail = result.error.detail ?? (isOfMachine ? `It happened on node ${this.#options.node}.` : undefined);
         return events.applied(gid, { sqlstate, message, detail, hint, fields: { ...fields } });
       }
     }

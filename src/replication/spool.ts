@@ -1,6 +1,6 @@
 import { mkdir, open, rm, type FileHandle } from 'node:fs/promises';
 import { join } from 'node:path';
-import { PgError } from '../runtime/errors.ts';
+import { isDiskFull, PgError } from '../runtime/errors.ts';
 import type { Gid } from '../runtime/ids.ts';
 
 export interface Piece {
@@ -278,9 +278,9 @@ async function writeAll(file: FileHandle, parts: readonly Buffer[], position: nu
 }
 
 /** A full disk ends the transaction that filled it, and nothing else. */
-function spoolFailure({ code, message }: NodeJS.ErrnoException): PgError {
-  const full = code === 'ENOSPC' || code === 'EDQUOT';
-  return new PgError(full ? '53100' : '58030', `could not keep the changes of a large transaction: ${message}`, {
+function spoolFailure(error: Error): PgError {
+  const full = isDiskFull(error);
+  return new PgError(full ? '53100' : '58030', `could not keep the changes of a large transaction: ${error.message}`, {
     ...(full && { hint: 'Free disk space under data_dir on the node where the transaction ran.' }),
   });
 }

@@ -7,6 +7,10 @@ export async function replaceDurably(path: string, text: string): Promise<void> 
   try {
     await file.writeFile(text);
     await file.sync();
+  } catch (error) {
+    // That of a full disk names no file.
+    const { message, code } = error as NodeJS.ErrnoException;
+    throw Object.assign(new Error(`could not write ${path}: ${message}`, { cause: error }), { code });
   } finally {
     await file.close();
   }

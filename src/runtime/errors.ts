@@ -33,3 +33,9 @@ export class PgError extends Error {
     this.fields = more.fields ?? {};
   }
 }
+
+/** Of an error of the file system. */
+export function isDiskFull(error: unknown): boolean {
+  const { code } = error as NodeJS.ErrnoException;
+  return code === 'ENOSPC' || code === 'EDQUOT';
+}

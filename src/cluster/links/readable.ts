@@ -218,7 +218,14 @@ const MESSAGES: Kinds<PeerMessage, 't'> = {
 };
 const problemOfMessage = oneOf('t', MESSAGES, passed);
 
-const chunk = record<Chunk>({ gid: text, offset: whole, bytes, last: flag, error: optional(text) });
+const chunk = record<Chunk>({
+  gid: text,
+  offset: whole,
+  bytes,
+  last: flag,
+  error: optional(text),
+  sqlstate: optional(text),
+});
 const piece = record<HistoryPiece>({
   ...{ index: whole, offset: whole, bytes, last: flag, gid: optional(text), members: optional(list(text)) },
   ...{ time: optional(number), after: optional(whole) },

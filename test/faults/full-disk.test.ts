@@ -1,0 +1,82 @@
+import { execFileSync, spawnSync } from 'node:child_process';
+import { appendFileSync, mkdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
+import { isDiskFull } from '../../src/runtime/errors.ts';
+import { isReady } from '../support/ready.ts';
+import { ReplayCluster } from '../support/replay-cluster.ts';
+import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
+import { waitFor } from '../support/wait-for.ts';
+
+const PATIENCE = { timeoutMs: 90_000 };
+const mayMount = spawnSync('unshare', ['--mount', 'mount', '-t', 'tmpfs', 'tmpfs', '/tmp']).status === 0;
+
+/** Fills the disk of a directory; gives what frees it. */
+function fill(directory: string): () => void {
+  const filler = join(directory, 'filler');
+  const piece = Buffer.alloc(1 << 20);
+  try {
+    for (;;) appendFileSync(filler, piece);
+  } catch (error) {
+    if (!isDiskFull(error)) throw error;
+  }
+  return () => rmSync(filler);
+}
+
+describe.runIf(mayMount)('a disk that is full', () => {
+  let dir: string;
+  let c: ReplayCluster;
+  /** Node 2's data_dir, and all that node 3 writes: its log too. */
+  let disks: readonly [string, string];
+
+  beforeAll(async () => {
+    dir = makeTempDir('full-disk');
+    const directory = new PlaygroundDirectory(dir);
+    disks = [directory.node(2).proxyData, directory.node(3).dir];
+    for (const [disk, size] of [
+      [disks[0], '64m'],
+      [disks[1], '256m'],
+    ]) {
+      mkdirSync(disk, { recursive: true });
+      execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${size}`, 'tmpfs', disk]);
+    }
+    c = await ReplayCluster.start({ dir });
+    await c.run('CREATE TABLE t (v text)');
+  });
+  afterAll(async () => {
+    try {
+      await c.stop();
+    } finally {
+      execFileSync('umount', disks);
+      removeTempDir(dir);
+    }
+  });
+
+  const insert = (rows: number): string => `INSERT INTO t SELECT repeat('x', 1000) FROM generate_series(1, ${rows})`;
+
+  it('under data_dir refuses what needs room there, and nothing else', async () => {
+    const free = fill(disks[0]);
+    expect((await c.refusal(2, insert(3000)))?.code).toBe('53100');
+    expect(await c.refusal(1, 'CREATE DATABASE more')).toMatchObject({
+      code: '53100',
+      message: expect.stringContaining(disks[0]) as string,
+    });
+    await c.each(insert(1), insert(1), insert(1));
+    free();
+    await c.on(2, insert(3000));
+    await c.on(1, 'CREATE DATABASE more');
+    await c.on(1, 'DROP DATABASE more');
+  });
+
+  it('under PostgreSQL and the log takes its node out, which says why, and returns when there is room', async () => {
+    const free = fill(disks[1]);
+    expect(await c.refusal(1, insert(100))).toMatchObject({ code: '53100', detail: 'It happened on node 3.' });
+    await waitFor('the others go on', async () => (await c.refusal(1, insert(100))) === undefined, PATIENCE);
+    const url = new URL('/readyz', c.cluster.node(3).metrics);
+    await waitFor('it says why', async () => /no space left/i.test(await (await fetch(url)).text()), PATIENCE);
+    free();
+    await waitFor('it is back', () => isReady(c.cluster, 3), PATIENCE);
+    await c.expectSame();
+  });
+});
