@@ -313,7 +313,7 @@ export class DatabaseReplica {
       ddl: (gid, content, ordinal) => statements.ddl(gid, content, ordinal),
       nestedDdl: (gid, body, ordinal) => statements.nestedDdl(gid, body, ordinal),
       sequences: (gid, content) => statements.sequences(gid, content),
-      notifies: (gid, content) => notifications.add(gid, content),
+      notifies: (gid, content) => notifications.addReplayed(gid, content),
       // What is said of jobs changes no schema.
       onDdl: (gid) => {
         if (!this.#jobs.has(gid)) this.#schema.add(gid);

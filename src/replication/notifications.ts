@@ -1,4 +1,5 @@
 import { isUtf8 } from 'node:buffer';
+import { SENDER_CHANNEL } from '../catalog/sql/notifications.ts';
 import type { Gid } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { literal } from '../runtime/sql-text.ts';
@@ -11,26 +12,47 @@ const LONGEST_PAYLOAD = 8000;
 /** In one VALUES list. */
 const AT_ONCE = 1000;
 
+/** What one transaction notifies. */
+interface Said {
+  /** As the messages in the WAL have them. A transaction says the same only once ("NOTIFY"). */
+  readonly messages: Set<string>;
+  /** The process ID of its session, where that is one of this server. */
+  sender?: string;
+}
+
 /**
  * What the transactions of one database notify, for the listeners of this node: kept until each transaction is committed here, and then until PostgreSQL has it. Only in
  * memory, since whoever listens through this proxy has to connect anew when that is gone. It outlives the connections to PostgreSQL.
  */
 export class Notifications {
   readonly #log: Logger;
-  /** As the messages in the WAL have them. A transaction says the same only once ("NOTIFY"). */
-  readonly #waiting = new Map<Gid, Set<string>>();
-  #due: ReadonlySet<string>[] = [];
+  readonly #waiting = new Map<Gid, Said>();
+  #due: Said[] = [];
   #delivering = false;
 
   constructor(log: Logger) {
     this.#log = log;
   }
 
-  /** A transaction that is not committed yet says this as well. */
+  /** A transaction of this node that is not committed yet says this as well. */
   add(gid: Gid, message: Buffer): void {
-    if (!isNotification(message)) return;
-    const messages = this.#waiting.get(gid) ?? new Set();
-    this.#waiting.set(gid, messages.add(message.toString()));
+    const sender = senderIn(message);
+    if (sender === undefined) this.addReplayed(gid, message);
+    else this.#of(gid).sender ??= sender;
+  }
+
+  /**
+   * The same of another node. Its sender's process ID may be that of a listener here, which would take the notification
+   * for its own. So it comes with that of the connection that delivers it, which no client has.
+   */
+  addReplayed(gid: Gid, message: Buffer): void {
+    if (isNotification(message)) this.#of(gid).messages.add(message.toString());
+  }
+
+  #of(gid: Gid): Said {
+    const said = this.#waiting.get(gid) ?? { messages: new Set() };
+    this.#waiting.set(gid, said);
+    return said;
   }
 
   /** It will not be committed, or says something else. */
@@ -40,10 +62,10 @@ export class Notifications {
 
   /** To be called in the order of the commits. */
   committed(gid: Gid): void {
-    const messages = this.#waiting.get(gid);
-    if (messages === undefined) return;
+    const said = this.#waiting.get(gid);
+    if (said === undefined) return;
     this.#waiting.delete(gid);
-    this.#due.push(messages);
+    this.#due.push(said);
   }
 
   get areDue(): boolean {
@@ -59,9 +81,9 @@ export class Notifications {
     this.#delivering = true;
     try {
       const connection = await connected;
-      for (let messages = this.#due.at(0); messages !== undefined; messages = this.#due.at(0)) {
+      for (let said = this.#due.at(0); said !== undefined; said = this.#due.at(0)) {
         try {
-          await connection.query(notify([...messages]));
+          await connection.query(notify(withSender(said)));
         } catch (error) {
           if (connection.closed !== undefined) throw error;
           this.#log.error({ err: error }, 'the notifications of a transaction could not be delivered on this node');
@@ -82,8 +104,15 @@ function isNotification(message: Buffer): boolean {
   const parts = isUtf8(message) ? message.toString().split('\0') : [];
   if (parts.length !== 2) return false;
   const [channel, payload] = parts;
-  return channel !== '' && channel.length < LONGEST_CHANNEL && payload.length < LONGEST_PAYLOAD;
+  if (channel === '' || channel === SENDER_CHANNEL) return false;
+  return channel.length < LONGEST_CHANNEL && payload.length < LONGEST_PAYLOAD;
 }
+
+const senderIn = (message: Buffer): string | undefined =>
+  message[0] === 0 ? /^\d{1,10}$/.exec(message.toString('latin1', 1))?.[0] : undefined;
+
+const withSender = ({ messages, sender }: Said): string[] =>
+  sender === undefined ? [...messages] : [`${SENDER_CHANNEL}\0${sender}`, ...messages, `${SENDER_CHANNEL}\0`];
 
 /** Several statements in one Query are one transaction. */
 function notify(messages: readonly string[]): string {

@@ -18,6 +18,7 @@ import { Outbox } from './outbox.ts';
 import { ClientSegment, InjectedSegment, PassSegment } from './segments.ts';
 import { withoutOwnCalls } from './own-calls.ts';
 import type { Segment } from './segments.ts';
+import { Senders } from './senders.ts';
 import type { Statements } from './statements.ts';
 
 const READ_ONLY_SETTING = 'default_transaction_read_only';
@@ -64,6 +65,7 @@ export class ServerLink implements ServerSink {
   backend = 0;
 
   readonly #stream = new ServerStream(this);
+  readonly #senders = new Senders();
   readonly #events: LinkEvents;
   readonly #statements: Statements;
   #reportedReadOnly: boolean | undefined;
@@ -113,6 +115,7 @@ export class ServerLink implements ServerSink {
       case Backend.parameterStatus:
       case Backend.backendKeyData:
       case Backend.authentication:
+      case Backend.notification:
         return true;
       default:
         return this.queue.length > 0 && this.queue[0].wants(type);
@@ -151,13 +154,21 @@ export class ServerLink implements ServerSink {
       }
       case Backend.rowDescription:
         if (message.length === RULE_RESULT_LENGTH && message.includes(RULE_COLUMN)) return false;
-        return this.queue[0].wants(type) ? this.queue[0].whole(type, message) : this.stream(type);
+        return this.#toSegment(type, message);
+      case Backend.notification:
+        return this.#senders.pass(message) && this.#toSegment(type, message);
       default: {
         const segment = this.queue[0];
         if (type === Backend.closeComplete) this.#acknowledgeClose(segment);
         return segment.whole(type, message);
       }
     }
+  }
+
+  /** A message that was looked at goes the way that it would have gone otherwise. */
+  #toSegment(type: number, message: Buffer): boolean {
+    const segment = this.queue.at(0);
+    return segment?.wants(type) === true ? segment.whole(type, message) : this.stream(type);
   }
 
   forward(bytes: Buffer, start: number, end: number): void {

@@ -89,6 +89,31 @@ describe('notifications', () => {
     await client.end();
   });
 
+  it('come with the process ID of their sender on its node, and with that of no client on the others', async () => {
+    const clients = [nodes[0], await listener(cluster.node(1).uri, []), nodes[1]];
+    const pids: number[] = [];
+    for (const client of clients)
+      pids.push((await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows[0].pid);
+    const senders = clients.map((client) => {
+      const log: (number | 'none')[] = [];
+      client.on('notification', ({ processId }) =>
+        log.push(pids.includes(processId) ? pids.indexOf(processId) : 'none'),
+      );
+      return log;
+    });
+    await clients[0].query(
+      `BEGIN; SAVEPOINT s; NOTIFY jobs; ROLLBACK TO s; NOTIFY jobs, 'a'; NOTIFY jobs, 'b'; COMMIT`,
+    );
+    await clients[2].query(`NOTIFY jobs, 'a'`);
+    await clients[1].query(`SELECT pg_notify('pgmm:sender', '${pids[0]}'), pg_notify('jobs', 'a')`);
+    await clients[0].query('INSERT INTO jobs VALUES (15)');
+    await all(['jobs a', 'jobs b', 'jobs a', 'jobs a', 'jobs 15']);
+    await waitFor('the second listener of node 1 to hear all', () => senders[1].length === 5);
+    await clients[1].end();
+    const first = [0, 0, 'none', 1, 0];
+    expect(senders).toEqual([first, first, ['none', 'none', 2, 'none', 'none']]);
+  });
+
   it('of a large transaction are those that its savepoints have left', async () => {
     await nodes[0].query(
       `BEGIN; SAVEPOINT s; INSERT INTO jobs VALUES (20); ROLLBACK TO s; INSERT INTO jobs VALUES (21)`,

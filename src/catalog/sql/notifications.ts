@@ -1,5 +1,15 @@
-/** Under it the WAL has what a transaction notifies: channel and payload in UTF-8, with a zero byte between. */
+/**
+ * Under it the WAL has what a transaction notifies: channel and payload in UTF-8, with a zero byte between. The first
+ * such message has no channel, and the sender's process ID for a payload.
+ */
 export const NOTIFY_PREFIX = 'pgmm:notify';
+
+/**
+ * PostgreSQL gives a notification the process ID of the proxy's connection that delivers it. On this channel that one
+ * says whose the following notifications are, and then, by an empty payload, that they are over. A session listens to it
+ * beside its client's channels (session/senders.ts); who listens past the proxy hears nothing of it.
+ */
+export const SENDER_CHANNEL = 'pgmm:sender';
 
 /**
  * A transaction that has notified can't be prepared. So for the proxy's sessions pg_notify() writes a message into the WAL instead, which takes part in savepoints as a notification
@@ -14,8 +24,16 @@ BEGIN
   IF to_regprocedure('pg_catalog.pg_notify_here(text, text)') IS NULL THEN
     ALTER FUNCTION pg_catalog.pg_notify(text, text) RENAME TO pg_notify_here;
   END IF;
+  IF to_regprocedure('pg_catalog.pg_listening_channels_here()') IS NULL THEN
+    ALTER FUNCTION pg_catalog.pg_listening_channels() RENAME TO pg_listening_channels_here;
+  END IF;
 END
 $do$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.pg_listening_channels() RETURNS SETOF text
+LANGUAGE sql STABLE STRICT PARALLEL RESTRICTED ROWS 10 AS $function$
+  SELECT c FROM pg_catalog.pg_listening_channels_here() c WHERE c OPERATOR(pg_catalog.<>) '${SENDER_CHANNEL}'
+$function$;
 
 CREATE OR REPLACE FUNCTION pg_catalog.pg_notify(text, text) RETURNS void
 LANGUAGE plpgsql AS $function$
@@ -35,7 +53,11 @@ BEGIN
   ELSIF pg_catalog.octet_length(payload) OPERATOR(pg_catalog.>=) 8000 THEN
     RAISE EXCEPTION 'payload string too long' USING ERRCODE = 'invalid_parameter_value';
   END IF;
-  PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
+  IF pg_catalog.current_setting('multimaster.notifies', true) IS DISTINCT FROM 'on' THEN
+    PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
+    PERFORM pg_catalog.pg_logical_emit_message(true, '${NOTIFY_PREFIX}',
+      '\\x00'::pg_catalog.bytea OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'UTF8'));
+  END IF;
   PERFORM pg_catalog.pg_logical_emit_message(true, '${NOTIFY_PREFIX}',
     pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) '\\x00'::pg_catalog.bytea OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
 END
@@ -43,14 +65,16 @@ $function$;
 `;
 
 /** Where something of the user's needs it, it stays: without the proxy it does what PostgreSQL's own does. */
-export const NOTIFICATIONS_UNINSTALL_SQL = `
+const giveBack = (name: string, parameters: string): string => `
 DO $do$
 BEGIN
-  IF to_regprocedure('pg_catalog.pg_notify_here(text, text)') IS NULL THEN RETURN; END IF;
-  DROP FUNCTION pg_catalog.pg_notify(text, text);
-  ALTER FUNCTION pg_catalog.pg_notify_here(text, text) RENAME TO pg_notify;
+  IF to_regprocedure('pg_catalog.${name}_here(${parameters})') IS NULL THEN RETURN; END IF;
+  DROP FUNCTION pg_catalog.${name}(${parameters});
+  ALTER FUNCTION pg_catalog.${name}_here(${parameters}) RENAME TO ${name};
 EXCEPTION WHEN dependent_objects_still_exist THEN
-  RAISE WARNING 'pg_notify() stays as a function of this program, since other objects need it';
+  RAISE WARNING '${name}() stays as a function of this program, since other objects need it';
 END
 $do$;
 `;
+
+export const NOTIFICATIONS_UNINSTALL_SQL = giveBack('pg_notify', 'text, text') + giveBack('pg_listening_channels', '');

@@ -1,3 +1,4 @@
+import { SENDER_CHANNEL } from '../../catalog/sql/notifications.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import { channelIn, isListening, LISTENING } from '../../sql/listening.ts';
 import { answered, answeredOrLost } from '../context.ts';
@@ -12,13 +13,13 @@ export function* dueListening(context: Context, style: Style): Procedure<readonl
   const asked = context.injectFixed(style, ASK);
   yield* answered(asked);
   if (asked.failed !== undefined) return asked.failed;
-  return (asked.rows.at(0)?.at(0) ?? '').split(' ').filter(isListening).map(statementOf);
+  return (asked.rows.at(0)?.at(0) ?? '').split(' ').filter(isListening).flatMap(statementsOf);
 }
 
-function statementOf(change: string): string {
+function statementsOf(change: string): string[] {
   const channel = channelIn(change);
-  if (change.startsWith('+')) return `LISTEN ${quote(channel)}`;
-  return channel === '' ? 'UNLISTEN *' : `UNLISTEN ${quote(channel)}`;
+  if (change.startsWith('+')) return [SENDER_CHANNEL, channel].map((one) => `LISTEN ${quote(one)}`);
+  return [channel === '' ? 'UNLISTEN *' : `UNLISTEN ${quote(channel)}`];
 }
 
 /** Behind the transaction, which no error can undo any more. A session whose server is gone listens to nothing. */
