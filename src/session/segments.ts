@@ -148,6 +148,10 @@ export class ClientSegment extends Segment {
   readonly #release: (held: Buffer[]) => void;
   /** A Flush was the last message of the client: it waits for all there is. */
   flushing = false;
+  /** Execute messages that were sent, and how many of them before a Flush: the client may wait for the ends of those. */
+  executes = 0;
+  flushed = 0;
+  #ended = 0;
   /** SQLSTATE of a notice that is true only of the session's own BEGIN. */
   suppressed: string | undefined;
   held: Buffer[] = [];
@@ -208,8 +212,10 @@ export class ClientSegment extends Segment {
       return false;
     }
     if (type === Backend.notice && (this.suppressed === readSqlState(message) || this.#noticed())) return false;
+    const isEnd = type === Backend.commandComplete || type === Backend.emptyQuery || type === Backend.portalSuspended;
+    const isAwaited = isEnd && ++this.#ended <= this.flushed;
     if (!isAsynchronous(type) && this.#skipped()) return false;
-    if (type === Backend.commandComplete || type === Backend.emptyQuery || type === Backend.portalSuspended) {
+    if (isEnd) {
       this.commands++;
       this.copying = false;
       this.release();
@@ -217,6 +223,7 @@ export class ClientSegment extends Segment {
     if (this.held.length === 0 && (isAsynchronous(type) || this.flushing)) return true;
     const tag = type === Backend.commandComplete ? this.instead?.tag : undefined;
     this.held.push(tag === undefined ? Buffer.from(message) : commandComplete(tag));
+    if (isAwaited) this.release();
     return false;
   }
 

@@ -179,6 +179,18 @@ describe('a session answers as PostgreSQL does', () => {
     }
   });
 
+  it('all that stands before a Flush, though more has been sent behind it', async () => {
+    const flushed = async (port: number): Promise<string[]> => {
+      const raw = await RawClient.connect(port);
+      const [first, second] = [`insert into fz values (801)`, 'select 2'].map((sql) => send.run(sql));
+      raw.send(first, send.flush(), second);
+      const answer = await raw.until((messages) => messages.some(({ type }) => type === 'C'));
+      raw.destroy();
+      return lines(answer).slice(0, 3);
+    };
+    expect(await flushed(proxy.port)).toEqual(await flushed(proxy.postgres.port));
+  });
+
   it('with the same error positions in every statement of a query', async () => {
     const queries = [
       "select 1; insert into fz values (1, 'é'); selec 2",

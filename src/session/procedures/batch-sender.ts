@@ -1,4 +1,5 @@
 import type { Instead } from '../../sql/kinds.ts';
+import { Frontend } from '../../wire/codes.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { SYNC } from '../injected.ts';
@@ -53,7 +54,10 @@ export class BatchSender {
   /** `instead`: of an Execute between two cuts, whose Parse was given another text. */
   forward(bytes: Buffer, start: number, end: number, instead?: Instead): void {
     const segment = this.open();
-    if (instead !== undefined && segment instanceof ClientSegment) segment.instead = instead;
+    if (segment instanceof ClientSegment) {
+      if (instead !== undefined) segment.instead = instead;
+      if (bytes[start] === Frontend.execute) segment.executes++;
+    }
     this.#context.link.toServer.range(bytes, start, end);
   }
 
@@ -62,7 +66,9 @@ export class BatchSender {
     this.#flushing = flushing;
     if (!(this.segment instanceof ClientSegment)) return;
     this.segment.flushing = flushing;
-    if (flushing) this.segment.release();
+    if (!flushing) return;
+    this.segment.flushed = this.segment.executes;
+    this.segment.release();
   }
 
   releaseHeld(): void {
