@@ -4,7 +4,7 @@ import type { NodeId } from '../runtime/ids.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
 import { CATALOG_WRITES_PRIVILEGES_SQL, CATALOG_WRITES_SQL } from './sql/catalog-writes.ts';
 import { DDL_SQL } from './sql/ddl.ts';
-import { FIRING_SQL } from './sql/firing.ts';
+import { FIRING_SQL, FIRING_UNINSTALL_SQL } from './sql/firing.ts';
 import { GATE_PRIVILEGES_SQL, GATE_SQL } from './sql/gate.ts';
 import { GENERATED_COLUMNS_PRIVILEGES_SQL, GENERATED_COLUMNS_SQL } from './sql/generated-columns.ts';
 import { GUARD_SQL } from './sql/guard.ts';
@@ -169,6 +169,7 @@ export async function uninstallCatalog(client: ClientBase): Promise<void> {
     await client.query(RELEASE_SQL);
     for (const { name } of EVENT_TRIGGERS) await client.query(`DROP EVENT TRIGGER IF EXISTS ${name}`);
     if (rows[0]?.found) await client.query(UNINSTALL_SQL);
+    await client.query(FIRING_UNINSTALL_SQL);
     await client.query(NOTIFICATIONS_UNINSTALL_SQL);
     await client.query(TWO_PHASE_UNINSTALL_SQL);
     await client.query(`DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
@@ -272,6 +273,7 @@ async function ensurePublication(client: ClientBase): Promise<void> {
  * to wait for the very start that this is a part of.
  */
 async function fixExisting(client: ClientBase, moved: boolean): Promise<void> {
+  await client.query('SELECT multimaster.fix_all_firing()');
   await client.query(
     `SELECT multimaster.fix_identity(c.oid::regclass), multimaster.fix_deferrable(c.oid::regclass) FROM pg_class c
      WHERE c.relkind = 'r' AND c.relpersistence <> 't' AND c.oid >= 16384

@@ -486,6 +486,24 @@ describe.each(servers)('the catalog on $name', ({ bin }) => {
     expect(await column('SELECT pubname FROM pg_publication')).toEqual([]);
   });
 
+  it('takes in triggers that are ENABLE ALWAYS, and gives them back as they were', async () => {
+    await uninstallCatalog(client);
+    await client.query(`CREATE TABLE audited (a int);
+      CREATE FUNCTION object() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'fired'; END $$;
+      CREATE TRIGGER audit AFTER INSERT ON audited FOR EACH ROW WHEN (new.a > 0) EXECUTE FUNCTION object();
+      ALTER TABLE audited ENABLE ALWAYS TRIGGER audit`);
+    const definition = () =>
+      column(`SELECT pg_get_triggerdef(oid) || tgenabled::text FROM pg_trigger WHERE tgname = 'audit'`);
+    const asReplay = () => client.query('SET LOCAL session_replication_role = replica; INSERT INTO audited VALUES (1)');
+    const before = await definition();
+    await installCatalog(client, { nodeId: 1, stride: 16 });
+    await asReplay();
+    await expect(client.query('INSERT INTO audited VALUES (1)')).rejects.toThrow('fired');
+    await uninstallCatalog(client);
+    expect(await definition()).toEqual(before);
+    await expect(asReplay()).rejects.toThrow('fired');
+  });
+
   it('gives PostgreSQL its own pg_notify() back, as soon as nothing needs the other one', async () => {
     const own = async () => (await column(`SELECT proname FROM pg_proc WHERE oid = 3036`))[0];
     expect(await own()).toBe('pg_notify_here');
@@ -495,6 +513,7 @@ describe.each(servers)('the catalog on $name', ({ bin }) => {
     await client.query(`LISTEN a; SELECT * FROM told; DROP VIEW told`);
     await uninstallCatalog(client);
     expect(await own()).toBe('pg_notify');
+    expect(await column(`SELECT proname FROM pg_proc WHERE proname ~ '_here$'`)).toEqual([]);
     await client.query(`SELECT pg_notify('a', 'b')`);
   });
 
@@ -525,15 +544,14 @@ describe.each(servers)('the catalog on $name', ({ bin }) => {
     await inside.end();
   });
 
-  it('is not installed where a trigger fires on replay', async () => {
+  it('is not installed where a rule fires on replay', async () => {
     await announced('CREATE TABLE t (id int PRIMARY KEY DEFERRABLE)');
-    await announced(`CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'`);
-    await announced('CREATE TRIGGER audit AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION nothing()');
-    // From before the catalog: it sees to it that no such trigger is made.
-    await client.query(`UPDATE pg_trigger SET tgenabled = 'A' WHERE tgname = 'audit'`);
+    await announced('CREATE RULE audit AS ON INSERT TO t DO ALSO NOTHING');
+    // From before the catalog: it sees to it that no such rule is made.
+    await client.query(`UPDATE pg_rewrite SET ev_enabled = 'A' WHERE rulename = 'audit'`);
     const install = () => installCatalog(client, { nodeId: NODE, stride: STRIDE });
-    const cure = 'SET session_replication_role = replica;  ALTER TABLE public.t ENABLE TRIGGER audit;';
-    await expect(install()).rejects.toThrow(new RegExp(`^trigger audit of table public.t fires on replay.*: ${cure}$`));
+    const cure = 'SET session_replication_role = replica;  ALTER TABLE public.t ENABLE RULE audit;';
+    await expect(install()).rejects.toThrow(new RegExp(`^rule audit of table public.t fires on replay.*: ${cure}$`));
     await client.query(cure);
     await install();
     // Those that must fire do.

@@ -139,7 +139,7 @@ describe.each(servers)('pgmm check on $name', ({ bin }) => {
     const result = (await check(configFor(server, '', 'postgres', 'firing'))).get(title);
     expect(result).toMatchObject({
       status: 'failed',
-      found: expect.stringContaining('rule also of table t, trigger audit of table t:') as string,
+      found: expect.stringContaining('rule also of table t:') as string,
     });
     // The statements of the cure, and the triggers of a deferrable key, which pgmm enables itself.
     await client.query(result?.cure?.split('\n').slice(1).join('\n') ?? '');

@@ -134,10 +134,11 @@ describe('replay of extensions', () => {
     }
   });
 
-  it('makes a trigger of the script that would fire on replay an ordinary one, on every node', async () => {
+  it('keeps a trigger of the script that is ENABLE ALWAYS from firing on replay, on every node', async () => {
     await c.run('CREATE EXTENSION pgmm_firing');
     await c.expectSame();
-    expect(await c.rows(`SELECT tgenabled FROM pg_trigger WHERE tgname = 'watch'`)).toEqual([['O']]);
+    const watch = `SELECT tgenabled, pg_get_triggerdef(oid) ~ 'multimaster.proxy' FROM pg_trigger WHERE tgname = 'watch'`;
+    expect(await c.rows(watch)).toEqual([['A', 't']]);
     await c.run('DROP EXTENSION pgmm_firing');
   });
 

@@ -1,18 +1,24 @@
+import { plainLiteral } from '../../runtime/sql-text.ts';
 import { GENERATED_TRIGGER } from './generated-columns.ts';
 import { TRIGGER_NAMES } from './triggers.ts';
+
+/** A trigger `t` that fires under session_replication_role = replica, and is not the proxy's check of generated columns. */
+const FIRES_AS_REPLICA = `t.tgenabled IN ('A', 'R') AND t.tgname <> '${GENERATED_TRIGGER}'`;
+/** Such a trigger checks a deferrable key. */
+const CHECKS_KEY = `EXISTS (
+  SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))`;
 
 /**
  * What fires where another node's transaction is replayed (ENABLE ALWAYS and ENABLE REPLICA), and the statement that
  * makes it fire on the origin only. Its work is in the replayed transaction already. What must fire is left out: the
  * checks of deferrable keys and generated columns, and the event triggers that keep identities and sequences in order.
+ * So are the triggers that users make, which get a condition (below).
  */
 export const FIRING_ON_REPLAY = `
 SELECT pg_catalog.format('trigger %I of table %s', t.tgname, c.oid::pg_catalog.regclass) AS what,
   pg_catalog.format('ALTER TABLE %s ENABLE TRIGGER %I', c.oid::pg_catalog.regclass, t.tgname) AS cure
 FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
-WHERE t.tgenabled IN ('A', 'R') AND t.tgname <> '${GENERATED_TRIGGER}' AND c.relpersistence <> 't' AND NOT EXISTS (
-  SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x')
-)
+WHERE ${FIRES_AS_REPLICA} AND t.tgisinternal AND c.relpersistence <> 't' AND NOT ${CHECKS_KEY}
 UNION ALL
 SELECT pg_catalog.format('rule %I of table %s', r.rulename, c.oid::pg_catalog.regclass),
   pg_catalog.format('ALTER TABLE %s ENABLE RULE %I', c.oid::pg_catalog.regclass, r.rulename)
@@ -24,19 +30,89 @@ FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled IN ('A', 'R') AND e.evtnam
 ORDER BY 1`;
 
 /**
- * A client's ENABLE ALWAYS means "here, as ever", and ENABLE REPLICA "never here": so that is what is kept. One that an extension brings about
- * without ALTER TABLE is refused.
+ * False for the rows that the proxy writes itself, all under session_replication_role = replica: in a session that is no
+ * client's, or quietly in one that is. True on a server that is no node, where a dump may take it. Written as PostgreSQL
+ * writes it, so that it is known again.
+ */
+const NOT_REPLAYED = plainLiteral(
+  `((current_setting('session_replication_role'::text) <> 'replica'::text)` +
+    ` OR ((current_setting('multimaster.proxy'::text, true) = 'on'::text)` +
+    ` AND (current_setting('multimaster.quiet'::text, true) IS DISTINCT FROM 'on'::text))` +
+    ` OR (to_regnamespace('multimaster'::text) IS NULL))`,
+);
+
+/**
+ * Whether trigger `t` has that condition, by the bytes of one of its constants as the catalog lists them.
+ * pg_get_triggerdef() could tell as well, but waits for a lock on the table.
+ */
+const HAS_CONDITION = `coalesce(t.tgqual::pg_catalog.text LIKE '% ${Buffer.from('multimaster.quiet').join(' ')} %', false)`;
+
+/** Triggers `t` that can have it. Nothing is replayed into views and foreign tables. */
+const USERS_TRIGGERS = `pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
+  AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't'`;
+
+/** In what pg_get_triggerdef() answers: the condition. Names and constants may hold any words. */
+const CONDITION = plainLiteral(
+  String.raw`^(?:[^"']|"[^"]*"|'[^']*')* FOR EACH (?:ROW|STATEMENT) WHEN \(((?:[^"']|"[^"]*"|'[^']*')*)\) EXECUTE FUNCTION `,
+);
+
+/**
+ * A trigger that is ENABLE ALWAYS or REPLICA fires for clients as on one server, and has a condition that keeps it from
+ * firing once more on replay. Rules and the triggers of foreign keys can't have one: their ENABLE ALWAYS is kept as "here,
+ * as ever", and ENABLE REPLICA as "never here". What an extension brings about without ALTER TABLE is refused.
  */
 export const FIRING_SQL = `
+-- The user's own, without that of the proxy. Null where there is none.
+CREATE OR REPLACE FUNCTION multimaster.trigger_condition(trigger oid, OUT own text, OUT is_kept boolean)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
+SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 1 AS $function$
+  SELECT CASE WHEN whole = ours THEN NULL WHEN is_joined THEN substr(left(whole, -1), length(ours) + 7) ELSE whole END,
+    coalesce(whole = ours OR is_joined, false)
+  FROM (SELECT substring(pg_get_triggerdef(trigger) FROM ${CONDITION}), ${NOT_REPLAYED}) d (whole, ours),
+    starts_with(whole, '(' || ours || ' AND ') is_joined
+$function$;
+
+-- No statement changes the condition of a partition's trigger or of a constraint trigger: it is taken from one that is made for a moment.
+CREATE OR REPLACE FUNCTION multimaster.keep_from_replay(trigger oid, wanted boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres AS $function$
+DECLARE
+  found_one pg_trigger;
+  condition record;
+  model pg_node_tree;
+BEGIN
+  SELECT * INTO condition FROM multimaster.trigger_condition(trigger);
+  IF condition.is_kept = wanted THEN RETURN; END IF;
+  SELECT * INTO found_one FROM pg_trigger t WHERE t.oid = trigger;
+  IF wanted OR condition.own IS NOT NULL THEN
+    PERFORM multimaster.execute_quietly(format(
+      'CREATE TRIGGER "pgmm: model" AFTER UPDATE ON %s FOR EACH %s WHEN (%s) EXECUTE FUNCTION suppress_redundant_updates_trigger()',
+      found_one.tgrelid::regclass, CASE found_one.tgtype & 1 WHEN 1 THEN 'ROW' ELSE 'STATEMENT' END,
+      concat_ws(' AND ', CASE WHEN wanted THEN ${NOT_REPLAYED} END, '(' || condition.own || ')')));
+    SELECT t.tgqual INTO model FROM pg_trigger t WHERE t.tgrelid = found_one.tgrelid AND t.tgname = 'pgmm: model';
+    PERFORM multimaster.execute_quietly(format('DROP TRIGGER "pgmm: model" ON %s', found_one.tgrelid::regclass));
+  END IF;
+  UPDATE pg_trigger t SET tgqual = model WHERE t.oid = trigger;
+  -- So that every session reads the table's triggers anew.
+  UPDATE pg_class c SET relhastriggers = true WHERE c.oid = found_one.tgrelid;
+  PERFORM multimaster.explain_locks('{pg_trigger, pg_class}');
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION multimaster.fix_firing(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   one record;
 BEGIN
+  -- Not pg_partition_tree(), which locks what the statement has left alone.
+  PERFORM multimaster.keep_from_replay(t.oid, ${FIRES_AS_REPLICA}) FROM ${USERS_TRIGGERS}
+  WHERE (${FIRES_AS_REPLICA} OR ${HAS_CONDITION}) AND t.tgrelid = ANY (ARRAY(
+    WITH RECURSIVE family (member) AS (
+      SELECT relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
+    SELECT member FROM family));
   FOR one IN
     SELECT 'TRIGGER' AS kind, t.tgname AS name, t.tgenabled AS mode FROM pg_trigger t
-    WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R') AND t.tgname <> '${GENERATED_TRIGGER}' AND NOT EXISTS (
-      SELECT FROM pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = relation AND k.contype IN ('p', 'u', 'x'))
+    WHERE t.tgrelid = relation AND ${FIRES_AS_REPLICA} AND t.tgisinternal AND NOT ${CHECKS_KEY}
     UNION ALL
     SELECT 'RULE', r.rulename, r.ev_enabled FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R')
   LOOP
@@ -53,10 +129,29 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   found_one text;
 BEGIN
+  PERFORM multimaster.fix_all_firing();
   SELECT f.what INTO found_one FROM (${FIRING_ON_REPLAY}) f LIMIT 1;
   IF NOT FOUND THEN RETURN; END IF;
   RAISE EXCEPTION '% is not supported: % fires on replay', tag, found_one
     USING ERRCODE = '0A000', DETAIL = 'What it does would be done once more on every other node.';
 END
 $function$;
+
+-- Locks only the tables that have something to be fixed: see fixExisting in install.ts.
+CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.keep_from_replay(t.oid, true) FROM ${USERS_TRIGGERS} WHERE ${FIRES_AS_REPLICA} AND NOT ${HAS_CONDITION};
+END
+$function$;
 `;
+
+/** Gives triggers back the conditions that their owners gave them. */
+export const FIRING_UNINSTALL_SQL = `
+DO $do$
+BEGIN
+  -- An earlier version has given none.
+  IF to_regproc('multimaster.keep_from_replay') IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.keep_from_replay(t.oid, false) FROM ${USERS_TRIGGERS} WHERE ${HAS_CONDITION};
+END
+$do$`;
