@@ -38,6 +38,9 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     await Promise.all([at.query('CREATE DATABASE app'), to.query('CREATE DATABASE app')]);
     client = await donor.connect({ database: 'app' });
     await client.query(CONTENTS);
+    await expect(client.query('CREATE INDEX CONCURRENTLY failed ON plain ((1 / v))')).rejects.toThrow(
+      'division by zero',
+    );
     await installCatalog(client, { nodeId: 1, stride: 16 });
     const old = await target.connect({ database: 'app' });
     await old.query('CREATE TABLE old (i int)');
@@ -132,6 +135,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     const ask = async (sql: string) => (await one.query<{ v: unknown }>(sql)).rows.map(({ v }) => v);
     expect(await ask('SELECT sum(twice) AS v FROM plain')).toEqual(['1001000']);
     expect(await ask('SELECT count(*) AS v FROM noticed')).toEqual(['1']);
+    expect(await ask('SELECT indexrelid::regclass::text AS v FROM pg_index WHERE NOT indisready')).toEqual(['failed']);
     expect(await ask('SELECT count AS v FROM stale')).toEqual(['1000']);
     expect(await ask('SELECT length(lo_get(99)) AS v')).toEqual([6000]);
     expect(await ask(`SELECT relkind AS v FROM pg_class WHERE relname = 'stale'`)).toEqual(['m']);

@@ -2,6 +2,7 @@ import type { ServerConnection } from '../../wire/connection.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { CopiedTable, CopyHeader, DatabaseDefinition } from './frames.ts';
 import { grantStatements, type Acl, type CopiedRole, type Membership, type RoleSetting } from './roles.ts';
+import type { SchemaDump } from './schema-dump.ts';
 
 /** Queries that tell what a database holds and a dump of its schema does not say, or says in a form that can't be used. */
 
@@ -63,6 +64,29 @@ export async function readEmptyTables(connection: ServerConnection): Promise<str
      WHERE (c.relkind = 'p' OR c.relkind = 'r' AND c.relpersistence = 'u') AND ${USER_SCHEMA}`,
   );
   return rows.map(({ schema, name }) => `${quote(schema)}.${quote(name)}`);
+}
+
+/**
+ * Indexes whose concurrent build has failed. No dump has them, but a later DROP INDEX or REINDEX names them on every node.
+ * They are made while their tables are empty, and attached when the indexes of partitioned tables are there.
+ */
+export async function invalidIndexes(connection: ServerConnection): Promise<SchemaDump> {
+  const rows = await ask<{ name: string; definition: string; parent: string | null }>(
+    connection,
+    `SELECT i.indexrelid::pg_catalog.regclass AS name, pg_catalog.pg_get_indexdef(i.indexrelid) AS definition,
+       h.inhparent::pg_catalog.regclass AS parent
+     FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+     LEFT JOIN pg_catalog.pg_inherits h ON h.inhrelid = c.oid
+     WHERE NOT i.indisvalid AND c.relkind = 'i' AND ${USER_SCHEMA}`,
+  );
+  const made = rows.map(
+    ({ name, definition }) => `${definition};
+      UPDATE pg_catalog.pg_index SET indisvalid = false, indisready = false WHERE indexrelid = ${literal(name)}::pg_catalog.regclass;`,
+  );
+  const attached = rows.flatMap(({ name, parent }) =>
+    parent === null ? [] : [`ALTER INDEX ${parent} ATTACH PARTITION ${name};`],
+  );
+  return { before: made.join('\n'), after: attached.join('\n') };
 }
 
 /** The proxy's notes of how tables and sequences were defined, which the copy's own node goes by. */

@@ -3,6 +3,7 @@ import { ControlClient } from '../control-client.ts';
 import { APPLICATION_NAME } from '../origins.ts';
 import { UnlikeServer, type CopyPiece, type CopySource } from '../copy-source.ts';
 import {
+  invalidIndexes,
   LARGE_OBJECT_PAGES,
   largeObjects,
   readDatabase,
@@ -108,7 +109,7 @@ export class LogicalCopy implements CopySource {
     const { node, keys, former } = this.#options;
     const names = databases.map(({ name }) => name);
     const dumps: SchemaDump[] = [];
-    for (const { name, snapshot } of databases) dumps.push(await this.#dump(name, snapshot));
+    for (const database of databases) dumps.push(await this.#dump(database));
     const extensions = (await Promise.all(databases.map(({ reader }) => readExtensions(reader)))).flat();
     const globals = await readGlobals(databases[0].reader, names);
     const header = {
@@ -128,9 +129,11 @@ export class LogicalCopy implements CopySource {
     yield encodeFrame({ type: 'end' });
   }
 
-  #dump(database: string, snapshot: string): Promise<SchemaDump> {
+  async #dump({ name: database, snapshot, reader }: CutDatabase): Promise<SchemaDump> {
     const { signal } = this.#stopping;
-    return dumpSchema(this.#tools, this.#options.environment, { database, snapshot, signal });
+    const dump = await dumpSchema(this.#tools, this.#options.environment, { database, snapshot, signal });
+    const invalid = await invalidIndexes(reader);
+    return { before: `${dump.before}\n${invalid.before}`, after: `${dump.after}\n${invalid.after}` };
   }
 
   async *#database(database: CutDatabase, { before }: SchemaDump): AsyncGenerator<Buffer, void> {
