@@ -16,12 +16,18 @@ import { FrontendWriter } from '../wire/frontend.ts';
 /** Under it the WAL says which transactions, committed one by one, are one log entry: a group and its members. */
 export const GROUP_PREFIX = 'pgmm:group';
 
+/**
+ * A prepared transaction's rows are counted by the backend that commits it. That one would keep its counts for up to ten
+ * seconds, whatever the client does: so an ANALYZE that follows a load would have them added to its own once more.
+ */
+const FLUSH_COUNTS = 'pg_catalog.pg_stat_force_next_flush()';
+
 /** Prepared once: parsing them for every commit costs a tenth of all that PostgreSQL does for it. */
 const STATEMENT_TEXTS = {
   begin: 'BEGIN',
-  setup: `SELECT ${SET_POSITION}`,
+  setup: `SELECT ${SET_POSITION}, ${FLUSH_COUNTS}`,
   // Written at once, not with a transaction: so before the COMMIT PREPARED behind it.
-  group: `SELECT ${SET_POSITION}, pg_catalog.pg_logical_emit_message(false, '${GROUP_PREFIX}', $3::pg_catalog.text)`,
+  group: `SELECT ${SET_POSITION}, ${FLUSH_COUNTS}, pg_catalog.pg_logical_emit_message(false, '${GROUP_PREFIX}', $3::pg_catalog.text)`,
   commit: 'COMMIT',
 };
 

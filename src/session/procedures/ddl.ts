@@ -133,7 +133,8 @@ const asServerReads = ({ bytes, encoding }: ClientText): string =>
  * Where a client has switched triggers off (session_replication_role = replica), the event triggers have to see its schema statements all the same.
  */
 const WITH_TRIGGERS = `CASE WHEN pg_catalog.current_setting('session_replication_role') = 'replica' THEN multimaster.switch_triggers('origin') END`;
-const END_SQL = `SELECT multimaster.shared_rows(), pg_catalog.set_config('multimaster.ddl', '', true), pg_catalog.pg_logical_emit_message(true, 'pgmm:end', ''), CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' THEN multimaster.switch_triggers('replica') END`;
+/** Another backend commits: what this one has counted of a dropped table or index would keep its statistics alive. */
+const END_SQL = `SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), pg_catalog.set_config('multimaster.ddl', '', true), pg_catalog.pg_logical_emit_message(true, 'pgmm:end', ''), CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' THEN multimaster.switch_triggers('replica') END`;
 
 /** No event trigger tells of what it makes. */
 const EXPLAIN = /^explain\b/i;
