@@ -1,8 +1,10 @@
 import { PgError } from '../runtime/errors.ts';
 import { quote } from '../runtime/sql-text.ts';
 import type { JobAction } from '../sql/jobs.ts';
+import type { InvalidIndex } from './core/next-step.ts';
 import { changeDatabase, createDatabase, dropDatabase } from './database-actions.ts';
-import type { JobCommand, JobNote } from './job.ts';
+import { invalidateAgain, invalidIndexes, noteInvalid } from './invalid-indexes.ts';
+import { listIn, type JobCommand, type JobNote } from './job.ts';
 import { rewrite } from './rewrite.ts';
 import { createTablespace, dropTablespace } from './tablespace-actions.ts';
 import type { WorkSession } from './work-session.ts';
@@ -15,8 +17,10 @@ export interface Action {
   run(session: WorkSession, command: JobCommand, note: JobNote, again: boolean): Promise<void>;
   /** What is done when every node has run it, where the command `finishes`. May be called again, and after `run` was not. */
   finish?(session: WorkSession, command: JobCommand, note: JobNote): Promise<void>;
-  /** Removes what an attempt has made, done or half done. */
-  undo(session: WorkSession, command: JobCommand, note: JobNote): Promise<void>;
+  /** Removes what an attempt has made, done or half done; but for the indexes named in `kept`. */
+  undo(session: WorkSession, command: JobCommand, note: JobNote, kept: readonly string[]): Promise<void>;
+  /** What an attempt that has just failed would leave behind on one server. */
+  left?(session: WorkSession, note: JobNote): Promise<InvalidIndex[]>;
   /** A table that nobody may change until all nodes have come as far. */
   readonly holds?: (note: JobNote) => string | undefined;
 }
@@ -45,13 +49,6 @@ const textOf = (note: JobNote, key: string): string | undefined => {
   return typeof value === 'string' ? value : undefined;
 };
 
-async function exists(session: WorkSession, relation: string): Promise<boolean> {
-  const [row] = await session.run<{ found: boolean }>('SELECT pg_catalog.to_regclass($1) IS NOT NULL AS found', [
-    relation,
-  ]);
-  return row.found;
-}
-
 async function isValid(session: WorkSession, index: string): Promise<boolean> {
   const rows = await session.run(
     'SELECT FROM pg_catalog.pg_index WHERE indexrelid = pg_catalog.to_regclass($1) AND indisvalid',
@@ -66,7 +63,7 @@ const createIndex: Action = {
     if (table === undefined) return { table: null, index: null };
     const index = `${table.schema}.${quote(job.name ?? '')}`;
     // What is there already is not this job's, whatever comes of it.
-    return { table: full(table), index: (await exists(session, index)) ? null : index };
+    return { table: full(table), index: (await session.has(index)) ? null : index };
   },
   async run(session, { statement }, note, again) {
     const index = textOf(note, 'index');
@@ -76,15 +73,29 @@ const createIndex: Action = {
     }
     await session.runAsClient(statement, session.limits);
   },
-  async undo(session, _command, note) {
-    const index = textOf(note, 'index');
-    if (index !== undefined) await dropIndexNow(session, index);
+  async undo(session, _command, note, kept) {
+    const index = await asCatalogSays(session, textOf(note, 'index'));
+    if (index !== undefined && !kept.includes(index)) await dropIndexNow(session, index);
+  },
+  async left(session, note) {
+    const index = await asCatalogSays(session, textOf(note, 'index'));
+    return (await invalidIndexes(session)).filter(({ name }) => name === index);
   },
   holds: (note) => textOf(note, 'table'),
 };
 
+/** With quotes only where they are needed, so that names can be compared. Undefined where there is no such relation. */
+async function asCatalogSays(session: WorkSession, relation: string | undefined): Promise<string | undefined> {
+  const rows = await session.run<{ name: string }>(
+    `SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
+     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = pg_catalog.to_regclass($1)`,
+    [relation ?? null],
+  );
+  return rows.at(0)?.name;
+}
+
 async function dropIndexNow(session: WorkSession, index: string): Promise<void> {
-  if (await exists(session, index)) await session.run(`DROP INDEX CONCURRENTLY IF EXISTS ${index}`);
+  if (await session.has(index)) await session.run(`DROP INDEX CONCURRENTLY IF EXISTS ${index}`);
 }
 
 const dropIndex: Action = {
@@ -100,7 +111,7 @@ const dropIndex: Action = {
   },
   async run(session, { statement }, note, again) {
     const index = textOf(note, 'index');
-    if (again && index !== undefined && !(await exists(session, index))) return;
+    if (again && index !== undefined && !(await session.has(index))) return;
     await session.runAsClient(statement);
   },
   undo: () => Promise.resolve(),
@@ -121,7 +132,7 @@ const detachPartition: Action = {
         [partition, table],
       );
       const found = place as { pending: boolean } | undefined;
-      if (found === undefined && (await exists(session, partition))) return;
+      if (found === undefined && (await session.has(partition))) return;
       if (found?.pending === true) {
         await session.run(`ALTER TABLE ${table} DETACH PARTITION ${partition} FINALIZE`);
         return;
@@ -139,21 +150,31 @@ SELECT i.indexrelid::pg_catalog.text AS oid, pg_catalog.quote_ident(n.nspname) |
 FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE NOT i.indisvalid AND c.relname ~ '_cc(new|old)[0-9]*$' AND c.relkind = 'i'`;
 
+/** Those of this job. */
+async function leftovers(session: WorkSession, note: JobNote): Promise<string[]> {
+  const rows = await session.run<{ oid: string; name: string }>(LEFTOVERS);
+  return rows.filter(({ oid }) => !listIn(note, 'before').includes(oid)).map(({ name }) => name);
+}
+
 const reindex: Action = {
   async note(session) {
     const rows = await session.run<{ oid: string }>(LEFTOVERS);
-    return { before: rows.map(({ oid }) => oid) };
+    return { before: rows.map(({ oid }) => oid), ...(await noteInvalid(session)) };
   },
   async run(session, command, note, again) {
-    if (again) await reindex.undo(session, command, note);
+    if (again) await reindex.undo(session, command, note, []);
     await session.runAsClient(command.statement, session.limits);
   },
-  async undo(session, _command, note) {
-    const before = Array.isArray(note['before']) ? (note['before'] as readonly string[]) : [];
-    for (const { oid, name } of await session.run<{ oid: string; name: string }>(LEFTOVERS)) {
+  async undo(session, _command, note, kept) {
+    for (const name of await leftovers(session, note)) {
       // Those of a table's TOAST can't be dropped CONCURRENTLY by name before they are known by it: PostgreSQL takes them like others.
-      if (!before.includes(oid)) await session.run(`DROP INDEX CONCURRENTLY IF EXISTS ${name}`);
+      if (!kept.includes(name)) await session.run(`DROP INDEX CONCURRENTLY IF EXISTS ${name}`);
     }
+    await invalidateAgain(session, note);
+  },
+  async left(session, note) {
+    const made = await leftovers(session, note);
+    return (await invalidIndexes(session)).filter(({ name }) => made.includes(name));
   },
 };
 

@@ -1,4 +1,5 @@
 import type { DdlMessages } from '../catalog/ddl-message.ts';
+import { INVALID_INDEXES_SINCE } from '../commit/core/protocol-version.ts';
 import { ControlClient } from '../replication/control-client.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
@@ -136,10 +137,11 @@ export class JobCenter implements ClusterJobs {
     id: Gid,
     job: JobStatement,
     wait: Waiting,
-  ): Pick<JobCommand, 'job' | 'finishes' | 'undoable'> {
-    const { objects, nameOf } = this.#options;
+  ): Pick<JobCommand, 'job' | 'finishes' | 'undoable' | 'keepsInvalid'> {
+    const { objects, nameOf, version } = this.#options;
     const undoable = isUndoable(job);
-    if (job.shared === undefined) return { job, finishes: false, undoable };
+    if (job.shared === undefined)
+      return { job, finishes: false, undoable, keepsInvalid: version() >= INVALID_INDEXES_SINCE };
     const { refusal, finishes } = prepareSharedJob(job, nameOf(database), objects);
     if (refusal !== undefined) wait.finish(refusal);
     return { job: { ...job, shared: { ...job.shared, key: newKey(job.shared.name, id) } }, finishes, undoable };

@@ -13,6 +13,8 @@ export interface JobCommand {
   readonly settings: Readonly<Record<string, string>>;
   readonly finishes: boolean;
   readonly undoable: boolean;
+  /** All nodes know how to keep an index whose build fails. */
+  readonly keepsInvalid?: boolean;
 }
 
 /** A job as this node has it. */
@@ -40,6 +42,11 @@ export interface JobState {
 
 /** What an action must know of before its first attempt, to go on after a crash or to take it back. */
 export type JobNote = Readonly<Record<string, string | boolean | readonly string[] | null>>;
+
+export function listIn(note: JobNote, key: string): readonly string[] {
+  const value = note[key];
+  return typeof value === 'object' && value !== null ? value : [];
+}
 
 export function toFailure({ sqlstate, message, detail, hint, fields, position }: PgError): JobFailure {
   return { sqlstate, message, detail, hint, fields: { ...fields }, position };

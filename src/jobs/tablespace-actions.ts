@@ -33,7 +33,7 @@ export const createTablespace: Action = {
   note: async (session, command) => ({ existed: (await find(session, sharedOf(command).name)) !== undefined }),
   async run(session, command, note, again) {
     const { name } = sharedOf(command);
-    if (again) await createTablespace.undo(session, command, note);
+    if (again) await createTablespace.undo(session, command, note, []);
     const location = session.server.locationOf(name);
     await session.runAsClient(location === undefined ? command.statement : elsewhere(command.statement, location));
   },

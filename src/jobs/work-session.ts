@@ -82,6 +82,11 @@ export class WorkSession implements ConflictVictim {
     }
   }
 
+  /** Whether there is a relation of this name. */
+  async has(relation: string): Promise<boolean> {
+    return (await this.run('SELECT WHERE pg_catalog.to_regclass($1) IS NOT NULL', [relation])).length === 1;
+  }
+
   /** As the client's role, for as long as `limits` let it. */
   async runAsClient<Row extends pg.QueryResultRow>(sql: string, limits: Limits = {}): Promise<Row[]> {
     const { sessionRole, role } = this.#options.command;

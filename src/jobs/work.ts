@@ -3,7 +3,8 @@ import type { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { VictimRegistry } from '../session/ports.ts';
 import { actionOf } from './actions.ts';
-import type { JobFailure, JobGoal } from './core/next-step.ts';
+import type { InvalidIndex, JobFailure, JobGoal } from './core/next-step.ts';
+import { invalidate, leaveInvalid } from './invalid-indexes.ts';
 import { toFailure, type Job, type JobNote } from './job.ts';
 import type { JobTable } from './job-table.ts';
 import type { ServerObjects } from './server-objects.ts';
@@ -32,6 +33,8 @@ const PASSES = /^(?:40P01|55P03|57014|53)/;
 /** The connection, or the whole server, is gone. */
 const isLost = ({ sqlstate }: PgError): boolean => /^(?:08|57P)/.test(sqlstate);
 
+const namesOf = (indexes: readonly InvalidIndex[]): string[] => indexes.map(({ name }) => name);
+
 /** One node's work for one goal of a job, until that is reached. */
 export class Work {
   readonly job: string;
@@ -44,6 +47,8 @@ export class Work {
   #stopped = false;
   /** The last attempt ended as a replay needed what it had locked. */
   #gaveWay = false;
+  /** What the last attempt has left behind. */
+  #left: readonly InvalidIndex[] = [];
 
   constructor(job: Job, options: WorkOptions) {
     this.#options = options;
@@ -75,7 +80,7 @@ export class Work {
       const mustBeDone = job.goal === 'undo' || (!job.command.undoable && PASSES.test(error.sqlstate));
       // Cancelled by `stop`: the loop ends.
       if (!this.#stopped && !mustBeDone && !this.#gaveWay && (error.sqlstate !== '40P01' || deadlocks > DEADLOCKS))
-        return { failure: toFailure(error) };
+        return { failure: { ...toFailure(error), ...(this.#left.length > 0 && { left: this.#left }) } };
       this.#options.log.info({ job: job.number, reason: error.message }, 'a job is tried again');
       await pause(PAUSE);
     }
@@ -90,6 +95,7 @@ export class Work {
   async #attempt(job: Job, again: boolean): Promise<PgError | undefined> {
     const { connect, registry, server, notice } = this.#options;
     const { command } = job;
+    this.#left = [];
     let session: WorkSession;
     try {
       session = await WorkSession.open({ connect, registry, server, command, notice });
@@ -99,8 +105,10 @@ export class Work {
     this.#session = session;
     try {
       if (job.goal !== 'undo') return await this.#do(session, job, again);
-      // Never begun, so nothing is left of it.
-      if (this.#note !== undefined) await actionOf(command).undo(session, command, this.#note);
+      const left = job.outcome?.left ?? [];
+      // Without a note it was never begun here.
+      if (this.#note !== undefined) await actionOf(command).undo(session, command, this.#note, namesOf(left));
+      for (const index of left) await leaveInvalid(session, index);
       return undefined;
     } catch (error) {
       return asPgError(error);
@@ -128,8 +136,13 @@ export class Work {
       if (isLost(failure)) return failure;
       // Somebody else was quicker: what bears the name is theirs.
       if (failure.sqlstate === DUPLICATE) await table.begin(id, (this.#note = { ...this.#note, index: null }));
-      // Whatever comes of it, nothing half made stays.
-      await action.undo(session, command, this.#note);
+      // What failed by its moment is best run again as it is, which a leftover would be in the way of.
+      const keeps = command.keepsInvalid === true && !PASSES.test(failure.sqlstate);
+      const left = (keeps ? await action.left?.(session, this.#note) : undefined) ?? [];
+      await action.undo(session, command, this.#note, namesOf(left));
+      // At once: a unique one might refuse rows that the other nodes take.
+      for (const name of namesOf(left)) await invalidate(session, name);
+      this.#left = left;
       return failure;
     }
   }

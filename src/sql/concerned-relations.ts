@@ -7,6 +7,8 @@ import { intoClause } from './without-rows.ts';
 /** Their names stand behind that of their table. */
 const PARTS = new Set(['RULE', 'TRIGGER', 'POLICY', 'COLUMN', 'TABCONSTRAINT'].map((type) => `OBJECT_${type}`));
 const ROUTINES = new Set(['OBJECT_FUNCTION', 'OBJECT_PROCEDURE', 'OBJECT_ROUTINE']);
+/** The grammar does not call the tables of these by the name of their type. */
+const WRITES = ['InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt'];
 /** Where a statement says of what kind its object is. */
 const KINDS = ['removeType', 'objtype', 'objectType', 'renameType'];
 
@@ -26,7 +28,11 @@ function readRelations({ name, node }: RawStatement): string[] | undefined {
       return [...descendants(node, 'TableLikeClause')].map((like) => ofRelation(child(like, 'relation')));
     case 'CreateFunctionStmt': {
       const parameters = [...descendants(node, 'FunctionParameter')].map((one) => child(one, 'argType'));
-      return [...parameters, child(node, 'returnType')].map(ofRowType);
+      const inBody = [...descendants(node['sql_body'], 'RangeVar')].map(ofRelation);
+      const changed = WRITES.flatMap((type) => [...descendants(node['sql_body'], type)]).map((one) =>
+        child(one, 'relation'),
+      );
+      return [...[...parameters, child(node, 'returnType')].map(ofRowType), ...inBody, ...changed.map(ofRelation)];
     }
     case 'ViewStmt':
     case 'CreateTableAsStmt':
@@ -43,6 +49,7 @@ function changedRelations({ name, node }: RawStatement): string[] {
   const kinds = KINDS.map((key) => text(node, key));
   if (kinds.some((kind) => ROUTINES.has(kind)))
     return [...wrapped, { ObjectWithArgs: child(node, 'func') }].map((one) => ofFunction(namesIn(one).at(-1)));
+  if (name === 'ReindexStmt' && text(node, 'kind') === 'REINDEX_OBJECT_SCHEMA') return [ofSchema(text(node, 'name'))];
   if (name === 'AlterStatsStmt') return [ofStatistics(stringsOf(list(node, 'defnames')))];
   if (kinds.includes('OBJECT_STATISTIC_EXT')) return wrapped.map((one) => ofStatistics(namesIn(one)));
   const vacuumed = list(node, 'rels').map((one) => child(child(one, 'VacuumRelation'), 'relation'));
@@ -61,13 +68,20 @@ function ofRelation(relation: Node): string {
   return `pg_catalog.to_regclass(${plainLiteral(schema === '' ? quote(name) : `${quote(schema)}.${quote(name)}`)})`;
 }
 
+/** One relation stands for all of the session's temporary schema. */
+function ofSchema(name: string): string {
+  if (!/^pg_temp_\d+$/.test(name)) return '';
+  const schema = `pg_catalog.to_regnamespace('${name}')`;
+  return `(SELECT pg_catalog.min(r.oid) FROM pg_catalog.pg_class r WHERE r.relnamespace OPERATOR(pg_catalog.=) ${schema})`;
+}
+
 function ofRowType(type: Node): string {
   const names = stringsOf(list(type, 'names'));
   const isTemporary = names.length === 1 || (names.length === 2 && names[0] === 'pg_temp');
   return isTemporary ? ofRelation({ schemaname: names.at(-2), relname: names.at(-1) }) : '';
 }
 
-/** The temporary table whose row type all functions of a name have. */
+/** The temporary table that all functions of a name go with. */
 function ofFunction(name: string | undefined): string {
   if (name === undefined) return '';
   return `(SELECT pg_catalog.min(t.relation) FROM pg_catalog.pg_proc p LEFT JOIN multimaster.passing_functions() t ON t.function OPERATOR(pg_catalog.=) p.oid

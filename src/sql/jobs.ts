@@ -31,6 +31,8 @@ export type JobAction =
 export interface Sweep {
   readonly over: 'tables' | 'clustered' | 'catalogs';
   readonly schema?: string;
+  /** Where the statement names it, which must be the session's. */
+  readonly database?: string;
 }
 
 export interface JobStatement {
@@ -136,16 +138,20 @@ export function reindexJob(node: Node): JobStatement {
   const each = `REINDEX${written(options, ['concurrently'])} ${relation === undefined ? 'TABLE' : kind}`;
   const base = { action: 'rewrite', tag, each } as const;
   if (relation !== undefined) return { ...base, targets: [relation], inBlocks: true };
-  const schema = kind === 'SCHEMA' ? { schema: text(node, 'name') } : {};
-  return { ...base, sweep: { over: kind === 'SYSTEM' ? 'catalogs' : 'tables', ...schema }, inBlocks: false };
+  const name = text(node, 'name');
+  const place = kind === 'SCHEMA' ? { schema: name } : name === '' ? {} : { database: name };
+  return { ...base, sweep: { over: kind === 'SYSTEM' ? 'catalogs' : 'tables', ...place }, inBlocks: false };
 }
 
-/** CREATE or DROP INDEX; the rest keeps its place. */
+/** CREATE INDEX, DROP INDEX or REINDEX. Where it is no option in parentheses, the rest keeps its place. */
 export function withoutConcurrently(sql: string): string {
-  const word = scan(sql).find((token) => token.text.toLowerCase() === 'concurrently');
-  return word === undefined
-    ? sql
-    : `${sql.slice(0, word.start)}${' '.repeat(word.end - word.start)}${sql.slice(word.end)}`;
+  const tokens = scan(sql);
+  const close = tokens.at(1)?.text === '(' ? tokens.find((token) => token.text === ')') : undefined;
+  const word = tokens.find(({ text, start }) => text.toLowerCase() === 'concurrently' && start > (close?.start ?? 0));
+  const plain =
+    word === undefined ? sql : `${sql.slice(0, word.start)}${' '.repeat(word.end - word.start)}${sql.slice(word.end)}`;
+  // Of two options of one name the last counts.
+  return close === undefined ? plain : `${plain.slice(0, close.start)}, CONCURRENTLY false${plain.slice(close.start)}`;
 }
 
 /** CREATE INDEX CONCURRENTLY ON …, with a name for the index. */

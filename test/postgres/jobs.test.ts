@@ -82,14 +82,107 @@ describe('statements that take no transaction', () => {
     expect(await cluster.rows(DATABASES)).toEqual([]);
   });
 
-  it('leave nothing behind on any node where they fail', async () => {
-    const refusal = await cluster.refusal(2, 'CREATE UNIQUE INDEX CONCURRENTLY job_u ON job_t (a)');
-    expect(refusal?.code).toBe('23505');
+  it('leave an invalid index on every node where rows fail its build, for REINDEX or DROP', async () => {
+    const code = async (node: number, sql: string) => (await cluster.refusal(node, sql))?.code;
+    expect(await code(2, 'CREATE UNIQUE INDEX CONCURRENTLY "job U" ON job_t (a)')).toBe('23505');
+    expect(await code(3, 'REINDEX INDEX CONCURRENTLY "job U"')).toBe('23505');
+    expect((await cluster.rows(INDEXES)).join(' ')).toBe('"job U",f "job U_ccnew",f job_t_pkey,t');
+    await cluster.each('DROP INDEX "job U_ccnew"', 'UPDATE job_t SET a = id', 'REINDEX INDEX CONCURRENTLY "job U"');
+    expect((await cluster.rows(INDEXES)).join(' ')).toBe('"job U",t job_t_pkey,t');
+    await cluster.each('DROP INDEX "job U"', 'UPDATE job_t SET a = id % 10');
+  });
+
+  it('leave it invalid on all nodes where its build fails on one', async () => {
+    const port = new URL(cluster.cluster.node(2).postgresUri).port;
+    await cluster.run(`CREATE FUNCTION not_on_2(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+      AS $$ BEGIN RETURN $1 / (current_setting('port') <> '${port}')::int; END $$`);
+    for (const sql of [
+      'CREATE INDEX CONCURRENTLY job_one ON job_t (not_on_2(a))',
+      'REINDEX INDEX job_one',
+      'REINDEX INDEX CONCURRENTLY job_one',
+    ]) {
+      expect((await cluster.refusal(1, sql))?.code).toBe('22012');
+      expect(
+        await cluster.rows(`SELECT indisvalid, indisready FROM pg_index WHERE indexrelid = 'job_one'::regclass`),
+      ).toEqual([['f', 'f']]);
+      await cluster.expectSame();
+    }
+    await cluster.each('INSERT INTO job_t VALUES (0, 0)', 'DROP INDEX job_one, job_one_ccnew');
+  });
+
+  it('leave nothing behind where they do not get their locks in time', async () => {
+    const holder = await cluster.connect(2);
+    await holder.query('BEGIN; LOCK TABLE job_t IN ROW EXCLUSIVE MODE');
+    await cluster.on(1, `SET lock_timeout = '100ms'`);
+    const refused = cluster.refusal(1, 'CREATE INDEX CONCURRENTLY job_late ON job_t (a)');
+    await waitFor('node 2 takes it back', async () => {
+      const dropping = `SELECT FROM pg_stat_activity WHERE query LIKE 'DROP INDEX CONCURRENTLY%job_late%'`;
+      return (await cluster.on(2, dropping)).rowCount === 1;
+    });
+    await holder.end();
+    expect((await refused)?.code).toBe('55P03');
+    await cluster.on(1, 'RESET lock_timeout');
     expect(await cluster.rows(INDEXES)).toEqual([['job_t_pkey', 't']]);
+  });
+
+  it('reindex schemas and databases as one server does', async () => {
+    const client = await cluster.connect(1);
+    const notices: unknown[] = [];
+    client.on('notice', ({ message }) => notices.push(message));
+    const file = async (index: string) =>
+      (await client.query<{ file: number }>('SELECT pg_relation_filenode($1) AS file', [index])).rows[0].file;
+    const rebuilds = async (sql: string, index: string) => {
+      const before = await file(index);
+      await client.query(sql);
+      expect([before, null]).not.toContain(await file(index));
+    };
+    await client.query('CREATE TABLE job_bare (a int); CREATE TEMP TABLE job_own (a int PRIMARY KEY)');
+    await rebuilds('REINDEX SCHEMA public', 'job_t_pkey');
+    const { rows } = await client.query<{ name: string }>('SELECT pg_my_temp_schema()::regnamespace AS name');
+    // As PostgreSQL ignores CONCURRENTLY for temporary tables, the index keeps its number.
+    const { rows: own } = await client.query<{ oid: number }>(`SELECT 'job_own_pkey'::regclass::oid`);
+    for (const command of ['SCHEMA', 'SCHEMA CONCURRENTLY', '(CONCURRENTLY on) SCHEMA'])
+      await rebuilds(`REINDEX ${command} ${rows[0].name}`, String(own[0].oid));
+    expect(notices).toEqual([]);
+    await expect(client.query('REINDEX DATABASE another')).rejects.toMatchObject({ code: '0A000' });
+    await client.query('CREATE ROLE job_keeper');
+    await client.query('SET ROLE job_keeper');
+    await expect(client.query('REINDEX SCHEMA public')).rejects.toMatchObject({ code: '42501' });
+    if ((await client.query(`SELECT FROM pg_roles WHERE rolname = 'pg_maintain'`)).rowCount === 1) {
+      await cluster.on(1, 'GRANT pg_maintain TO job_keeper');
+      await rebuilds('REINDEX SCHEMA public', 'job_t_pkey');
+    }
+    await client.end();
+  });
+
+  it('find the rows before them counted, and leave no statistics of an index that is gone', async () => {
+    await cluster.on(1, 'CREATE TABLE job_counted (a int PRIMARY KEY)');
+    for (let rows = 1; rows <= 3; rows++) {
+      await cluster.on(1, `INSERT INTO job_counted VALUES (${rows})`);
+      const counted = await cluster.on(1, `SELECT pg_stat_get_live_tuples('job_counted'::regclass)::int AS n`);
+      expect(counted.rows).toEqual([{ n: rows }]);
+    }
+    const database = '(SELECT oid FROM pg_database WHERE datname = current_database())';
+    for (const sql of ['REINDEX INDEX CONCURRENTLY job_counted_pkey', 'DROP TABLE job_counted']) {
+      const [{ old }] = (await cluster.on(1, `SELECT 'job_counted_pkey'::regclass::oid AS old`)).rows;
+      await cluster.on(1, 'SET LOCAL enable_seqscan = off', 'SELECT FROM job_counted WHERE a = 1');
+      await cluster.on(1, sql);
+      const kept = await cluster.on(1, `SELECT WHERE pg_stat_have_stats('relation', ${database}, ${Number(old)})`);
+      expect(kept.rowCount, sql).toBe(0);
+    }
   });
 
   it('are refused in a transaction block, as on one server', async () => {
     const refusal = await cluster.refusal(1, 'SELECT 1', 'CREATE INDEX CONCURRENTLY ON job_t (a)');
     expect(refusal?.code).toBe('25001');
+  });
+
+  it('leave the invalid index on a node that was away, too', async () => {
+    await cluster.cluster.dev('kill', '3', 'proxy');
+    expect((await cluster.refusal(1, 'CREATE UNIQUE INDEX CONCURRENTLY job_away ON job_t (a)'))?.code).toBe('23505');
+    await cluster.on(1, 'ALTER INDEX job_away RENAME TO job_renamed');
+    await cluster.cluster.dev('start', '3');
+    await cluster.cluster.ready();
+    await cluster.expectSame(60_000);
   });
 });

@@ -4,7 +4,7 @@ import type { LogCommand } from './types.ts';
  * What this program can read in a decision log and in its peers' messages. A number stands for all that one release added; docs/upgrade.md names the
  * first commit of each. Whoever adds a kind of entry or message raises it, and says here what needs it.
  */
-export const PROTOCOL_VERSION = 5;
+export const PROTOCOL_VERSION = 6;
 
 /** Since when a transaction's changes may hold schema statements that ran inside functions (replication/transaction-records.ts). */
 export const NESTED_DDL = 2;
@@ -17,6 +17,9 @@ export const HOME_MOVES = 4;
 
 /** Since when clients may prepare transactions themselves (parked.ts). */
 export const PARKED_SINCE = 5;
+
+/** Since when every node keeps the invalid index that a failed job leaves (jobs/invalid-indexes.ts). */
+export const INVALID_INDEXES_SINCE = 6;
 
 /** What everybody could read from the beginning. */
 export const FIRST_VERSION = 1;

@@ -7,10 +7,21 @@ import type { NodeId } from '../../runtime/ids.ts';
  */
 export type JobGoal = 'do' | 'finish' | 'undo';
 
+export interface InvalidIndex {
+  /** Quoted, with its schema. */
+  readonly name: string;
+  /** As pg_get_indexdef() has it. */
+  readonly definition: string;
+  /** Empty for that of the database. */
+  readonly tablespace: string;
+}
+
 /** What the client is told, and which node said so; undefined where all of them did. */
 export interface JobFailure extends ErrorReport {
   readonly node?: NodeId | undefined;
   readonly position?: number | undefined;
+  /** What stays on every node when the job is taken back. */
+  readonly left?: readonly InvalidIndex[];
 }
 
 export interface JobReport {

@@ -12,7 +12,9 @@ const NO_JOBS = refused('this statement cannot be run on every node here', 'Run 
 const READ_ONLY = (tag: string): PgError => new PgError('25006', `cannot execute ${tag} in a read-only transaction`);
 
 const LIMITS = ['lock_timeout', 'statement_timeout'];
-const LIMITS_SQL = `SELECT ${LIMITS.map((name) => `pg_catalog.current_setting('${name}')`).join(', ')}`;
+/** Another backend does the work: what this one has counted of the table must not be added to the statistics afterwards. */
+const LIMITS_SQL = `SELECT ${LIMITS.map((name) => `pg_catalog.current_setting('${name}')`).join(', ')},
+  pg_catalog.pg_stat_force_next_flush()`;
 
 /**
  * A statement that takes no transaction, outside of any: every node runs it, and the client waits until all have. Answers the error, if any. `offset`:
@@ -57,7 +59,7 @@ function* runAlone(
   const sql = context.decode(text.bytes, 0, text.bytes.length);
   const inBlock = action === 'create-index' || action === 'drop-index';
   if (inBlock) context.injectFixed(style, 'BEGIN READ WRITE');
-  const own = context.inject(style, inBlock ? withoutConcurrently(sql) : sql);
+  const own = context.inject(style, inBlock || action === 'reindex' ? withoutConcurrently(sql) : sql);
   const last = inBlock ? context.injectFixed(style, 'COMMIT') : own;
   yield* answered(last);
   return own.failed === undefined ? undefined : failureOf(context, own.failed);
