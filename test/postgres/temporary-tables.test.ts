@@ -405,6 +405,18 @@ describe('temporary tables', () => {
     await other.client.end();
   });
 
+  it('take the functions along whose bodies PostgreSQL has bound to them', async () => {
+    const { run, client } = await session();
+    await run('CREATE TEMP TABLE bound (a int)');
+    await run('CREATE PROCEDURE fill() BEGIN ATOMIC INSERT INTO bound VALUES (1); END');
+    await run('CREATE FUNCTION filled() RETURNS int RETURN (SELECT count(*) FROM bound)');
+    await run('CALL fill()');
+    expect(await run('SELECT filled()')).toEqual([1]);
+    await run('DROP PROCEDURE fill');
+    await client.end();
+    await cluster.expectSame();
+  });
+
   it('have functions beside them, which write to permanent ones and are replaced and dropped', async () => {
     const { run, client } = await session(2);
     const make = (table: string) =>

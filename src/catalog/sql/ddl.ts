@@ -155,11 +155,12 @@ BEGIN
 END
 $function$;
 
--- Functions that take or give the row type of a temporary table. They go with it, whatever their schema, so no other node has them.
+-- Functions that take or give the row type of a temporary table, or name it in a body that PostgreSQL parses at once (BEGIN ATOMIC). They go with it, whatever their schema, so no other node has them.
 CREATE OR REPLACE FUNCTION multimaster.passing_functions() RETURNS TABLE (function oid, relation oid)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT d.objid, t.typrelid FROM pg_depend s JOIN pg_class c ON s.classid = 'pg_class'::regclass AND c.oid = s.objid JOIN pg_type t ON t.oid = c.reltype
-    JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid IN (t.oid, t.typarray) AND d.classid = 'pg_proc'::regclass
+    CROSS JOIN LATERAL (VALUES ('pg_type'::regclass, t.oid), ('pg_type', t.typarray), ('pg_class', c.oid)) used (catalog, object)
+    JOIN pg_depend d ON d.refclassid = used.catalog AND d.refobjid = used.object AND d.classid = 'pg_proc'::regclass
   WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
 $function$;
 
