@@ -16,6 +16,8 @@ export class Transaction {
   savepoints = false;
   /** It has done something that PREPARE TRANSACTION refuses, and that no catalog shows. */
   mustBeHeld = false;
+  /** It has taken an advisory lock both for itself and for the session. */
+  mixesLocks = false;
   /** It holds LISTEN or UNLISTEN; see procedures/listening.ts. */
   listens = false;
   /** The statement that has carried out the ON COMMIT clauses of temporary tables. */

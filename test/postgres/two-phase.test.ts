@@ -43,6 +43,13 @@ const SCRIPTS: Record<string, string[]> = {
     ...['BEGIN', 'CREATE FUNCTION pg_temp.g() RETURNS int RETURN 1', PREPARE, LIST],
   ],
   "the session's advisory lock": ['SELECT pg_advisory_lock(1)', 'BEGIN', PREPARE, COMMIT],
+  'an advisory lock of both kinds': [
+    'BEGIN',
+    'SELECT pg_advisory_lock(3)',
+    'SELECT pg_advisory_xact_lock(3)',
+    PREPARE,
+    LIST,
+  ],
 };
 
 describe.each(['simple', 'extended'])('answers as PostgreSQL does, in the %s protocol', (protocol) => {

@@ -61,7 +61,10 @@ export function* takeLocks(context: Context, locks: LockStatement, asked: Inject
     // NULL: a strict function, which does nothing.
     if (!isTaking(call) || values.includes(null)) continue;
     if (call.transaction) context.advisory.endWithTransaction();
-    if (context.advisory.mixesKinds(values.join(), call.transaction)) context.transaction.mustBeHeld = true;
+    if (context.advisory.mixesKinds(values.join(), call.transaction)) {
+      context.transaction.mixesLocks = true;
+      context.transaction.mustBeHeld = true;
+    }
     const outcome = yield* take(context, { key: values.join(), shared: call.shared }, call, limits);
     if (outcome === 'denied') denied.add(number);
     else if (outcome !== undefined) return { error: errorResponse(outcome) };

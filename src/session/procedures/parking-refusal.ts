@@ -6,6 +6,11 @@ const ADVISORY_LOCKS = refused(
   'cannot PREPARE a transaction that holds advisory locks in a coordinated database',
   'Lock a row instead, or take the advisory lock for the session.',
 );
+/** PostgreSQL's own answer. The hint above would send the client to a lock that it has already. */
+const MIXED_LOCKS = new PgError(
+  '0A000',
+  'cannot PREPARE while holding both session-level and transaction-level locks on the same object',
+);
 const RENAMES = refused(
   'cannot PREPARE a transaction that has renamed a schema, a role or an enum label in a coordinated database',
   'End the transaction with COMMIT.',
@@ -26,5 +31,6 @@ export function parkingRefusal({ transaction, advisory, commits }: Context): PgE
   if (transaction.parkAs === undefined)
     return transaction.renames && (commits.twoPhase?.known().length ?? 0) > 0 ? NAMES_IN_USE : undefined;
   if (transaction.renames) return RENAMES;
-  return advisory.mayEndWithTransaction ? ADVISORY_LOCKS : undefined;
+  if (!advisory.mayEndWithTransaction) return undefined;
+  return transaction.mixesLocks ? MIXED_LOCKS : ADVISORY_LOCKS;
 }
