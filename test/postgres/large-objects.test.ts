@@ -157,6 +157,18 @@ describe('large objects', () => {
     await sameOnAll();
   });
 
+  it('of text are compressed on their way through the WAL, as their pages are', async () => {
+    const position = 'SELECT pg_current_wal_insert_lsn() AS lsn';
+    const [{ lsn }] = (await servers[0].query<{ lsn: string }>(position)).rows;
+    const size = 4_000_000;
+    await nodes[0].query(`SELECT lo_from_bytea(0, convert_to(repeat('some text ', ${size / 10}), 'UTF8'))`);
+    const { rows } = await servers[0].query<{ bytes: string }>(
+      'SELECT pg_current_wal_insert_lsn() - $1::pg_lsn AS bytes',
+      [lsn],
+    );
+    expect(Number(rows[0].bytes)).toBeLessThan(size / 2);
+  });
+
   it('that are new are found wherever there was room for them', async () => {
     // Nothing that can be compressed.
     const bytes = `(SELECT string_agg(sha256(i::text::bytea), '') FROM generate_series(1, 200000) i)`;

@@ -27,7 +27,6 @@ DO $do$
 BEGIN
   IF to_regclass('multimaster.large_object') IS NULL THEN
     CREATE TABLE multimaster.large_object (id uuid PRIMARY KEY, change jsonb NOT NULL, content bytea);
-    ALTER TABLE multimaster.large_object ALTER content SET STORAGE EXTERNAL;
     COMMENT ON TABLE multimaster.large_object IS 'Changes of large objects, for a moment, on their way to the other nodes.';
   END IF;
 END
