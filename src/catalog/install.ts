@@ -19,6 +19,7 @@ import { LOCKED_TYPES_SQL } from './sql/locked-types.ts';
 import { MADE_TABLES_PRIVILEGES_SQL, MADE_TABLES_SQL } from './sql/made-tables.ts';
 import { NAMES_SQL } from './sql/names.ts';
 import { NOTIFICATIONS_SQL, NOTIFICATIONS_UNINSTALL_SQL } from './sql/notifications.ts';
+import { NOTE_OWN_ROLE, OWN_ACCESS_PRIVILEGES_SQL, OWN_ACCESS_SQL } from './sql/own-access.ts';
 import { CLAIM_SQL, OWN_OBJECTS_SQL, RELEASE_SQL } from './sql/own-objects.ts';
 import { CLUSTER_VIEWS_PRIVILEGES_SQL, CLUSTER_VIEWS_SQL } from './sql/cluster-views.ts';
 import { OUTCOME_PRIVILEGES_SQL, OUTCOME_SQL } from './sql/outcome.ts';
@@ -69,7 +70,7 @@ const SQL = [
   ...[SECOND_RUN_SQL, WRITING_FUNCTIONS_SQL],
   ...[ROWS_SQL, MADE_TABLES_SQL, REWRITE_SQL, OUTCOME_SQL, LARGE_OBJECTS_SQL, SHARED_OBJECTS_SQL, OWNERS_SQL],
   ...[REPLAYED_LARGE_OBJECTS_SQL, CLUSTER_VIEWS_SQL, GATE_SQL, KEPT_CURSORS_SQL, USER_EVENT_TRIGGERS_SQL],
-  ...[TWO_PHASE_SQL, LAST_LOOK_SQL],
+  ...[TWO_PHASE_SQL, LAST_LOOK_SQL, OWN_ACCESS_SQL],
   ...[ROW_SIZE_SQL, LOCKED_TYPES_SQL, UNSEEN_CHANGES_SQL, HELD_SQL, WRITTEN_SQL, REFRESH_SQL, MOVE_ALL_SQL, JOBS_SQL],
   ...[NOTIFICATIONS_SQL, TEMPORARY_TABLES_SQL, TEMPORARY_FUNCTIONS_SQL, OWN_OBJECTS_SQL, SESSION_STATE_SQL],
   ...[PRIVILEGES_SQL, MADE_TABLES_PRIVILEGES_SQL, OUTCOME_PRIVILEGES_SQL, UNSEEN_CHANGES_PRIVILEGES_SQL],
@@ -83,7 +84,12 @@ const SQL = [
   ],
   ...[SEQUENCE_BOUNDS_PRIVILEGES_SQL, CLUSTER_VIEWS_PRIVILEGES_SQL, HELD_PRIVILEGES_SQL],
   ...[GATE_PRIVILEGES_SQL, KEPT_CURSORS_PRIVILEGES_SQL, TWO_PHASE_PRIVILEGES_SQL],
-  ...[CATALOG_WRITES_PRIVILEGES_SQL, GENERATED_COLUMNS_PRIVILEGES_SQL, LAST_LOOK_PRIVILEGES_SQL],
+  ...[
+    CATALOG_WRITES_PRIVILEGES_SQL,
+    GENERATED_COLUMNS_PRIVILEGES_SQL,
+    LAST_LOOK_PRIVILEGES_SQL,
+    OWN_ACCESS_PRIVILEGES_SQL,
+  ],
 ].join('\n');
 const FINGERPRINT = createHash('sha256').update(SQL).update(JSON.stringify(EVENT_TRIGGERS)).digest('hex').slice(0, 16);
 
@@ -122,6 +128,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     await refuseFiringOnReplay(client);
     if (installed?.fingerprint !== FINGERPRINT) await client.query(RELEASE_SQL + SQL);
     await noteInstallation(client, options);
+    await client.query(NOTE_OWN_ROLE);
     for (const trigger of EVENT_TRIGGERS) await ensureTrigger(client, trigger);
     await ensurePublication(client);
     await client.query(CLAIM_SQL);

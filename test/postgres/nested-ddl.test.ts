@@ -82,6 +82,17 @@ describe('schema statements inside others', () => {
     await c.expectSame();
   });
 
+  it('but for what would lock the proxies out, wherever it stands', async () => {
+    await c.run('CREATE ROLE boss SUPERUSER');
+    const asBoss = (sql: string) => c.refusal(c.next(), 'SET LOCAL SESSION AUTHORIZATION boss', sql);
+    for (const sql of ['ALTER ROLE postgres RENAME TO other', 'ALTER ROLE postgres NOLOGIN'])
+      for (const text of [sql, `DO $$ BEGIN ${sql}; END $$`])
+        expect([text, (await asBoss(text))?.detail]).toEqual([text, 'The proxy connects as that role.']);
+    await c.on(1, 'CREATE DATABASE closed');
+    expect((await c.refusal(1, 'ALTER DATABASE closed ALLOW_CONNECTIONS false'))?.code).toBe('0A000');
+    await c.each('ALTER DATABASE closed CONNECTION LIMIT 0', 'DROP DATABASE closed', 'DROP ROLE boss');
+  });
+
   it('and with them roles, their settings and what they own, which no event trigger tells of', async () => {
     const roles = `SELECT rolname, rolcanlogin, rolpassword IS NOT NULL, s.setconfig, shobj_description(r.oid, 'pg_authid'),
       has_database_privilege(rolname, 'postgres', 'CREATE'), array(SELECT roleid::regrole FROM pg_auth_members WHERE member = r.oid)

@@ -85,6 +85,7 @@ BEGIN
   PERFORM multimaster.refuse_catalog_writes();
   ${REFUSE_LONG_ROWS}
   ${REFUSE_LOCKED_TYPES}
+  IF ${TOTAL(1260, 1262)} > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.refuse_lockout(); END IF;
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
   -- Once, and behind the roles that may own them.
   IF ${LARGE_OBJECT_ROWS} > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.tell_large_objects(); END IF;
