@@ -588,7 +588,7 @@ export const MUTATIONS: readonly Mutation[] = [
     name: 'takes a member that it has voted for for a copy',
     edits: [[PARTICIPANT, 'if (isOver || isDissolved ||', 'if (isOver ||']],
     because: 'the announcement of a group has to be overtaken by those of its members, and by a vote',
-    noticedBy: 'test/unit/commit',
+    noticedBy: 'test/unit/commit/participant.test.ts',
   },
   {
     name: 'sends groups before all nodes know them',
