@@ -3,7 +3,6 @@ import { mayNameByOid, mentionsLocks, releasesWhatItTakes, wordsOf, type HiddenL
 import type { SessionDependence } from '../sql/names.ts';
 import { RememberedAnswers } from './remembered-answers.ts';
 import { DEFERS_TRIGGERS } from './sql/last-look.ts';
-import { SESSION_DEPENDENCE } from './sql/session-state.ts';
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
 
 /**
@@ -124,19 +123,10 @@ export async function loadSafety(client: ClientBase, known = new RememberedAnswe
     taintedRelations: await namesOf(client, tainted, 'relation'),
     hiddenAdvisory: await loadHiddenAdvisory(client, known, calls),
     hidesLocks: (await known.ask<{ hides: boolean }>(HIDES_LOCKS, 'functions', 'callers'))[0].hides,
-    dependsOnSession: await loadSessionDependence(client),
+    dependsOnSession: await known.sessionDependence(),
     defersTriggers:
       (await client.query({ name: 'defers triggers', text: `SELECT WHERE ${DEFERS_TRIGGERS}` })).rowCount === 1,
   };
-}
-
-async function loadSessionDependence(client: ClientBase): Promise<SessionDependence | undefined> {
-  const { rows } = await client.query<{ names: string[] | null; of_user: boolean }>({
-    name: 'session dependence',
-    text: SESSION_DEPENDENCE,
-  });
-  const [{ names, of_user: ofUser }] = rows;
-  return names === null ? undefined : { names, ofUser };
 }
 
 const LOCKING_FUNCTIONS = `

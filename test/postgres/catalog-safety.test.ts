@@ -141,6 +141,12 @@ describe.each(servers)('function safety on $name', ({ bin }) => {
       'CREATE TABLE guarded (x int); CREATE POLICY p ON guarded USING (wild(x) > 0)',
       'CREATE OPERATOR ##- (FUNCTION = wild2, LEFTARG = int, RIGHTARG = int)',
       'DROP FUNCTION "Quoted"',
+      `ALTER TABLE guarded ADD CONSTRAINT b CHECK (x::text <> current_setting('app.b'))`,
+      `ALTER TABLE guarded ADD CONSTRAINT a CHECK (x::text <> current_setting('app.a'))`,
+      'ALTER TABLE guarded ADD CHECK (x::text <> current_user)',
+      'ALTER TABLE guarded DROP CONSTRAINT b',
+      `CREATE FUNCTION asks() RETURNS text LANGUAGE sql IMMUTABLE AS $$SELECT current_setting('app.c')$$`,
+      'DROP TABLE guarded',
     ]) {
       await client.query(change);
       const now = await loadSafety(client, known);

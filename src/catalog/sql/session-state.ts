@@ -28,28 +28,34 @@ const TEXT_DEPENDS = (tree: string): string => `EXISTS (
     WHERE t.typtype <> 'e' AND (t.oid = 'pg_catalog.bytea'::pg_catalog.regtype OR o.provolatile <> 'i' OR i.provolatile <> 'i' AND t.typtype <> 'd')
   )`;
 
+/** Differs between the rows of catalogs, and between the versions of one. */
+const version = (row: string): string =>
+  `pg_catalog.hashtidextended(${row}.ctid, (${row}.tableoid::pg_catalog.int8 << 32) | ${row}.xmin::pg_catalog.text::pg_catalog.int8)`;
+
+/** What is computed with rows. Only `content` takes time to read. */
+export const EXPRESSIONS = `
+  SELECT ${version('k')} AS version, k.conbin::pg_catalog.text AS content, false AS is_generated FROM pg_catalog.pg_constraint k
+    WHERE k.contype = 'c' AND k.oid >= ${FIRST_OF_USERS} AND k.connamespace <> ALL (SELECT n.oid FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster')
+  UNION ALL
+  SELECT ${version('d')}, d.adbin::pg_catalog.text, true FROM pg_catalog.pg_attrdef d
+    WHERE (SELECT a.attgenerated <> '' FROM pg_catalog.pg_attribute a WHERE a.attrelid = d.adrelid AND a.attnum = d.adnum)
+  UNION ALL
+  SELECT ${version('i')}, pg_catalog.concat(i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text), false FROM pg_catalog.pg_index i
+    WHERE i.indexrelid >= ${FIRST_OF_USERS} AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)
+  UNION ALL
+  SELECT ${version('p')}, p.partexprs::pg_catalog.text, false FROM pg_catalog.pg_partitioned_table p WHERE p.partexprs IS NOT NULL`;
+
 /**
  * Whether something that is computed with a row (a CHECK, a generated column, an expression or predicate of an index or a partition key, a domain's constraint) may depend on the
  * session that writes it: `names` is null where nothing does, and else has the settings that are asked for by name; `of_user`: current_user or a relative of it is.
  *
  * Functions in C that are declared immutable are taken at their word: those of extensions such as citext and PostGIS are everywhere. Others can call what they find by
  * search_path, or turn values into text. pg_settings does not list the settings of applications, so their names are read from the constants in
- * trees, which stand there byte by byte behind the four of their length, and from the text of functions.
+ * trees, which stand there byte by byte behind the four of their length, and from the text of functions. `only`: a condition on `e`, one of EXPRESSIONS.
  */
-export const SESSION_DEPENDENCE = `
-WITH generated (content) AS MATERIALIZED (
-  SELECT d.adbin::pg_catalog.text FROM pg_catalog.pg_attrdef d
-    JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum WHERE a.attgenerated <> ''
-), expression (content) AS MATERIALIZED (
-  SELECT k.conbin::pg_catalog.text FROM pg_catalog.pg_constraint k
-    WHERE k.contype = 'c' AND k.oid >= ${FIRST_OF_USERS} AND k.connamespace <> ALL (SELECT n.oid FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster')
-  UNION ALL
-  SELECT g.content FROM generated g
-  UNION ALL
-  SELECT pg_catalog.concat(i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text) FROM pg_catalog.pg_index i
-    WHERE i.indexrelid >= ${FIRST_OF_USERS} AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)
-  UNION ALL
-  SELECT p.partexprs::pg_catalog.text FROM pg_catalog.pg_partitioned_table p WHERE p.partexprs IS NOT NULL
+export const sessionDependence = (only = 'true'): string => `
+WITH expression (content, is_generated) AS MATERIALIZED (
+  SELECT e.content, e.is_generated FROM (${EXPRESSIONS}) e WHERE ${only}
 ), dependent (content) AS MATERIALIZED (
   SELECT e.content FROM expression e WHERE e.content ~ '${VALUE_OF_SESSION}'
     OR e.content ~ '\\{COERCEVIAIO |:(funcid|opfuncid) (${TEXT_OF_ANY.replace(', ', '|')}) ' AND ${TEXT_DEPENDS('e.content')} OR EXISTS (
@@ -59,11 +65,12 @@ WITH generated (content) AS MATERIALIZED (
   )
   UNION ALL
   -- Their checksums are told with the session, whatever the function's language.
-  SELECT g.content FROM generated g WHERE ${callsUserFunction('g.content')}
+  SELECT g.content FROM expression g WHERE CASE WHEN g.is_generated THEN ${callsUserFunction('g.content')} END
 ), body (content, tree) AS MATERIALIZED (
   SELECT p.prosrc, p.prosqlbody::pg_catalog.text FROM pg_catalog.pg_proc p
     JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language l ON l.oid = p.prolang
     WHERE p.oid >= ${FIRST_OF_USERS} AND n.nspname NOT IN ('multimaster', 'information_schema') AND l.lanname NOT IN ('c', 'internal')
+      AND (n.nspname, p.proname) <> ('pg_catalog', 'pg_notify')
       AND EXISTS (SELECT FROM dependent)
 ), tree (content) AS (
   SELECT content FROM dependent UNION ALL SELECT b.tree FROM body b WHERE b.tree IS NOT NULL
@@ -97,7 +104,12 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
   IF names IS NULL THEN
-    SELECT d.names, d.of_user INTO names, of_user FROM (${SESSION_DEPENDENCE}) d;
+    -- In a migration the schema is always new, and most transactions write no rows.
+    IF NOT EXISTS (
+      SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation >= ${FIRST_OF_USERS}
+        AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = l.relation AND c.relnamespace = 'multimaster'::regnamespace OFFSET 0)
+    ) THEN RETURN NULL; END IF;
+    SELECT d.names, d.of_user INTO names, of_user FROM (${sessionDependence()}) d;
     IF names IS NULL THEN RETURN NULL; END IF;
   END IF;
   PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(set_config('${SESSION_TOLD}', json_build_object(

@@ -1,5 +1,4 @@
 import { expect, it } from 'vitest';
-import { SESSION_DEPENDENCE } from '../../../src/catalog/sql/session-state.ts';
 import type { ControlClient } from '../../../src/replication/control-client.ts';
 import { KnownSchema } from '../../../src/replication/known-schema.ts';
 import { lsn } from '../../../src/runtime/ids.ts';
@@ -9,8 +8,9 @@ it('looks at the schema once for all that changed during the look before', async
   let looks = 0;
   const query = (asked: string | { text: string }) => {
     const sql = typeof asked === 'string' ? asked : asked.text;
-    if (sql === SESSION_DEPENDENCE) looks += 1;
-    return Promise.resolve({ rows: /AS hides|AS names|AS callers/.test(sql) ? [{ hides: false, names: null }] : [] });
+    if (sql.includes('AS callers')) looks += 1;
+    const row = { hides: false, names: null, versions: [], functions: '' };
+    return Promise.resolve({ rows: /AS (hides|names|callers|versions)/.test(sql) ? [row] : [] });
   };
   const schema = new KnownSchema({
     control: { query } as unknown as ControlClient,
