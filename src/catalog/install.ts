@@ -41,6 +41,7 @@ import { SHARED_OBJECTS_PRIVILEGES_SQL, SHARED_OBJECTS_SQL } from './sql/shared-
 import { SECOND_RUN_SQL } from './sql/second-run.ts';
 import { SUBSCRIPTIONS_SQL } from './sql/subscriptions.ts';
 import { TWO_PHASE_PRIVILEGES_SQL, TWO_PHASE_SQL, TWO_PHASE_UNINSTALL_SQL } from './sql/two-phase.ts';
+import { UNCOMPILED_SQL } from './sql/uncompiled.ts';
 import { UNINSTALL_SQL } from './sql/uninstall.ts';
 import { SESSION_STATE_PRIVILEGES_SQL, SESSION_STATE_SQL } from './sql/session-state.ts';
 import { UNREADABLE_TYPES_SQL } from './sql/unreadable-types.ts';
@@ -90,6 +91,7 @@ const SQL = [
     LAST_LOOK_PRIVILEGES_SQL,
     OWN_ACCESS_PRIVILEGES_SQL,
   ],
+  UNCOMPILED_SQL,
 ].join('\n');
 const FINGERPRINT = createHash('sha256').update(SQL).update(JSON.stringify(EVENT_TRIGGERS)).digest('hex').slice(0, 16);
 

@@ -486,6 +486,21 @@ describe.each(servers)('the catalog on $name', ({ bin }) => {
     expect(await column('SELECT pubname FROM pg_publication')).toEqual([]);
   });
 
+  it('has none of its queries of the catalogs compiled', async ({ skip }) => {
+    const [canCompile] = await column('SELECT pg_jit_available()');
+    if (canCompile !== true) skip();
+    const plans: string[] = [];
+    const note = ({ message = '' }: { message?: string | undefined }): void => void plans.push(message);
+    client.on('notice', note);
+    await client.query(`LOAD 'auto_explain'; BEGIN; SET LOCAL jit_above_cost = 1; SET LOCAL track_counts = off;
+      SET LOCAL auto_explain.log_min_duration = 0; SET LOCAL auto_explain.log_nested_statements = on;
+      SET LOCAL auto_explain.log_level = notice; SELECT multimaster.refuse_catalog_writes(); ROLLBACK`);
+    client.off('notice', note);
+    const ofLocks = plans.filter((plan) => plan.includes('pg_lock_status'));
+    expect(ofLocks).not.toEqual([]);
+    expect(ofLocks.filter((plan) => plan.includes('JIT:'))).toEqual([]);
+  });
+
   it('takes in triggers that are ENABLE ALWAYS, and gives them back as they were', async () => {
     await uninstallCatalog(client);
     await client.query(`CREATE TABLE audited (a int);
