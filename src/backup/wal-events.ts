@@ -2,7 +2,7 @@ import type { DdlStatement } from '../catalog/ddl-message.ts';
 import { HELD_PREFIX } from '../catalog/held-message.ts';
 import { verified } from '../catalog/signature.ts';
 import { readNames } from '../commit/gid.ts';
-import { DDL_PREFIX } from '../replication/apply/transaction-replay.ts';
+import { DDL_PREFIX } from '../catalog/ddl-message.ts';
 import { GROUP_PREFIX } from '../replication/commit-connection.ts';
 import { readWalRecord } from '../replication/row-locks/wal-record.ts';
 import { lsn, type Lsn } from '../runtime/ids.ts';

@@ -1,8 +1,8 @@
+import { DDL_PREFIX } from '../catalog/ddl-message.ts';
 import { decodeHeld, HELD_PREFIX, STREAM_FROM } from '../catalog/held-message.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../runtime/ids.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { ConnectionOptions } from '../wire/connection.ts';
-import { DDL_PREFIX } from './apply/transaction-replay.ts';
 import { isApplyOrigin } from './origins.ts';
 import {
   hasPrefix,
@@ -36,6 +36,8 @@ export interface DecoderHandlers {
   nestedDdl(gid: Gid): void;
   /** It changes some. */
   largeObjects(gid: Gid): void;
+  /** It may make a trigger fire under session_replication_role = replica. */
+  firing(gid: Gid): void;
   /** It notifies listeners, when it is committed. */
   notifies(gid: Gid, messages: readonly Buffer[]): void;
   /** All of it was handed over. `end`: the position behind its last record. `held`: it is not prepared, but still in progress (docs/held.md). */
@@ -356,7 +358,8 @@ export class Decoder {
     this.#stranger = undefined;
   }
 
-  #tell(gid: Gid, { notifications, changesLargeObjects }: TransactionRecords): void {
+  #tell(gid: Gid, { notifications, changesLargeObjects, changesFiring }: TransactionRecords): void {
+    if (changesFiring) this.#options.handlers.firing(gid);
     if (changesLargeObjects) this.#options.handlers.largeObjects(gid);
     if (notifications.length > 0) this.#options.handlers.notifies(gid, notifications);
   }

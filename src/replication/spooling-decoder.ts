@@ -1,5 +1,5 @@
 import { PUBLICATION } from '../catalog/install.ts';
-import { LARGE_OBJECTS, NESTED_DDL } from '../commit/core/protocol-version.ts';
+import { FIRING_SINCE, LARGE_OBJECTS, NESTED_DDL } from '../commit/core/protocol-version.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
@@ -80,6 +80,9 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
       largeObjects: (gid) => {
         if (protocolVersion() < LARGE_OBJECTS) spool.fail(gid, LARGE_OBJECTS_NOT_READ_BY_ALL);
       },
+      firing: (gid) => {
+        if (protocolVersion() < FIRING_SINCE) spool.fail(gid, FIRING_NOT_KEPT_BY_ALL);
+      },
       notifies: (gid, messages) => {
         for (const message of messages) notifications.add(gid, message);
       },
@@ -104,5 +107,11 @@ const NOT_READ_BY_ALL = new PgError(
 const LARGE_OBJECTS_NOT_READ_BY_ALL = new PgError(
   '0A000',
   'changes of large objects are not supported while nodes are being upgraded',
+  { hint: 'Upgrade pgmm on all nodes first.' },
+);
+
+const FIRING_NOT_KEPT_BY_ALL = new PgError(
+  '0A000',
+  'ENABLE ALWAYS TRIGGER and ENABLE REPLICA TRIGGER are not supported while nodes are being upgraded',
   { hint: 'Upgrade pgmm on all nodes first.' },
 );

@@ -1,3 +1,4 @@
+import { DDL_PREFIX } from '../catalog/ddl-message.ts';
 import { HELD_PREFIX } from '../catalog/held-message.ts';
 import { NOTIFY_PREFIX } from '../catalog/sql/notifications.ts';
 import {
@@ -38,6 +39,9 @@ function isOwn(schema: string, name: string): boolean {
   return !told.startsWith(SENT_ROWS) && told !== SENT_STATEMENTS;
 }
 
+/** In a schema statement as JSON has it, where a line break is an escape. */
+const FIRES_AS_REPLICA = /enable(\s|\\[nrt])+(always|replica)(\s|\\[nrt])+trigger/i;
+
 /** Records are gathered up to this many bytes before they are handed over. */
 const CHUNK = 64 * 1024;
 /** What is set aside for a transaction at first. */
@@ -64,6 +68,7 @@ export class TransactionRecords {
   #lastNeeded: number | undefined;
   #notifications: Buffer[] = [];
   #changesLargeObjects = false;
+  #changesFiring = false;
   /** Handed over as a part of it, and then another one is begun: one allocation for many records. */
   #gathered = Buffer.alloc(0);
   #length = 0;
@@ -87,6 +92,7 @@ export class TransactionRecords {
     this.#lastNeeded = undefined;
     this.#notifications = [];
     this.#changesLargeObjects = false;
+    this.#changesFiring = false;
     this.#handed = 0;
   }
 
@@ -123,6 +129,11 @@ export class TransactionRecords {
     return this.#changesLargeObjects;
   }
 
+  /** By the text of its schema statements; until the next one begins. */
+  get changesFiring(): boolean {
+    return this.#changesFiring;
+  }
+
   /** Hands over the rest. Answers the names of the tables that were changed. */
   end(): ReadonlySet<string> {
     this.#flush();
@@ -147,10 +158,15 @@ export class TransactionRecords {
         return this.#record(bytes, at, end);
       case Message.message:
         if (hasPrefix(bytes, at, HELD_PREFIX)) return;
+        if (hasPrefix(bytes, at, DDL_PREFIX)) this.#noteStatement(bytes.subarray(at, end));
         this.#noteNotification(bytes, at, end);
         return this.#record(bytes, at, end);
       default:
     }
+  }
+
+  #noteStatement(told: Buffer): void {
+    this.#changesFiring ||= FIRES_AS_REPLICA.test(told.toString('latin1'));
   }
 
   #noteNotification(bytes: Buffer, at: number, end: number): void {
@@ -176,6 +192,7 @@ export class TransactionRecords {
     const body = readRowChange(insert).row?.at(1);
     if (!Buffer.isBuffer(body)) throw new Error('a schema statement came without its text');
     this.#onStatement();
+    this.#noteStatement(body);
     const record = Buffer.concat([Buffer.from([STATEMENT_RECORD]), body]);
     this.#record(record, 0, record.length);
   }

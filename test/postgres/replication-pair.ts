@@ -153,6 +153,7 @@ export class ReplicationPair {
         ddl: (gid) => this.ddl.push(gid),
         nestedDdl: (gid) => this.ddl.push(gid),
         largeObjects: () => undefined,
+        firing: () => undefined,
         notifies: () => undefined,
         prepared: (gid) => this.#onPrepared(gid, spool.complete(gid)),
         bypass: (_xid, relations) => this.bypasses.push([...relations].sort()),

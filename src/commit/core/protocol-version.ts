@@ -21,6 +21,9 @@ export const PARKED_SINCE = 5;
 /** Since when every node keeps the invalid index that a failed job leaves (jobs/invalid-indexes.ts). */
 export const INVALID_INDEXES_SINCE = 6;
 
+/** Since when every node keeps a trigger that is ENABLE ALWAYS or REPLICA from firing on replay (catalog/sql/firing.ts). */
+export const FIRING_SINCE = 6;
+
 /** What everybody could read from the beginning. */
 export const FIRST_VERSION = 1;
 

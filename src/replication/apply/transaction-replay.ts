@@ -1,4 +1,4 @@
-import { statedOrdinal } from '../../catalog/ddl-message.ts';
+import { DDL_PREFIX, statedOrdinal } from '../../catalog/ddl-message.ts';
 import { GENERATED_PREFIX } from '../../catalog/sql/generated-columns.ts';
 import { NOTIFY_PREFIX } from '../../catalog/sql/notifications.ts';
 import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/writing-functions.ts';
@@ -31,7 +31,6 @@ import { truncate } from './truncate.ts';
 import type { WaivedChecks } from './waived-checks.ts';
 
 export const GID_PREFIX = 'pgmm:gid';
-export const DDL_PREFIX = 'pgmm:ddl';
 /** What the transaction has taken of sequences; see catalog/sequence-message.ts. */
 export const SEQUENCES_PREFIX = 'pgmm:sequences';
 /** Behind a schema statement and all that it did. Needs no signature: it takes nothing but an end. */
