@@ -60,7 +60,7 @@ it('leaves nothing where the server crashes before the rest is decoded', async (
   expect(outcome).toBeInstanceOf(Error);
   await c.on(2, `INSERT INTO t VALUES (300001, 'free')`);
   const isReady = async (): Promise<boolean> => (await fetch(new URL('/readyz', c.cluster.node(1).metrics))).ok;
-  await waitFor('node 1 takes writes again', isReady, { timeout: 60_000 });
+  await waitFor('node 1 takes writes again', isReady, { timeoutMs: 60_000 });
   await c.expectSame();
   expect((await c.on(3, 'SELECT FROM t WHERE id > 300000')).rowCount).toBe(1);
 });
