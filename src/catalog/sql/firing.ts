@@ -45,7 +45,7 @@ const NOT_REPLAYED = plainLiteral(
  * Whether trigger `t` has that condition, by the bytes of one of its constants as the catalog lists them.
  * pg_get_triggerdef() could tell as well, but waits for a lock on the table.
  */
-const HAS_CONDITION = `coalesce(t.tgqual::pg_catalog.text LIKE '% ${Buffer.from('multimaster.quiet').join(' ')} %', false)`;
+export const HAS_CONDITION = `coalesce(t.tgqual::pg_catalog.text LIKE '% ${Buffer.from('multimaster.quiet').join(' ')} %', false)`;
 
 /** Triggers `t` that can have it. Nothing is replayed into views and foreign tables. */
 const USERS_TRIGGERS = `pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid

@@ -1,3 +1,4 @@
+import { HAS_CONDITION } from '../../catalog/sql/firing.ts';
 import { GENERATED_TRIGGER } from '../../catalog/sql/generated-columns.ts';
 import { MAY_NOT_HOLD } from '../../catalog/sql/waived-checks.ts';
 import { checksOf, computedWith, writerAmong } from '../../catalog/sql/writing-functions.ts';
@@ -181,7 +182,8 @@ SELECT pg_catalog.json_build_object(
   'isView', c.relkind = 'm',
   'isPartitioned', c.relkind = 'p',
   'hasTriggers', EXISTS (
-    SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R')),
+    SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R')
+      AND NOT ${HAS_CONDITION}),
   'hasChecksums', EXISTS (
     SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = '${GENERATED_TRIGGER}'),
   'callsFunctions', ${CALLS_FUNCTIONS}
