@@ -3,6 +3,10 @@ export const MAY_NOT_HOLD = `(NOT k.convalidated OR k.conbin::pg_catalog.text ~ 
   SELECT FROM pg_catalog.regexp_matches(k.conbin::pg_catalog.text, ':(?:op)?funcid ([0-9]+)', 'g') m
   JOIN pg_catalog.pg_proc p ON p.oid = m[1]::pg_catalog.oid WHERE p.provolatile <> 'i' OR p.oid >= 16384))`;
 
+/** Column `a` is NOT NULL … NOT VALID, as it can be from PostgreSQL 18 on. */
+const MAY_BE_NULL = `a.attrelid = relation AND EXISTS (
+    SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'n' AND NOT k.convalidated AND k.conkey[1] = a.attnum)`;
+
 const IS_STAND_IN = `k.conrelid = relation AND starts_with(k.conname::text, chr(1) || 'pgmm ')`;
 
 /**
@@ -34,6 +38,9 @@ BEGIN
     INSERT INTO pg_constraint VALUES (one.*);
   END LOOP;
   UPDATE pg_constraint k SET contype = 'c' WHERE ${IS_STAND_IN};
+  -- Such nulls come only with all rows of a table that was rewritten, under a lock that keeps other replays out anyway.
+  UPDATE pg_attribute a SET attnotnull = false WHERE ${MAY_BE_NULL} AND EXISTS (
+    SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = waive_checks.relation AND l.mode = 'AccessExclusiveLock');
 END
 $function$;
 
@@ -42,6 +49,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   UPDATE pg_constraint k SET contype = 'f' WHERE ${IS_STAND_IN};
   DELETE FROM pg_constraint k WHERE ${IS_STAND_IN};
+  UPDATE pg_attribute a SET attnotnull = true WHERE NOT a.attnotnull AND ${MAY_BE_NULL};
 END
 $function$;
 

@@ -3,8 +3,9 @@ import type { StatementPipeline } from './pipeline.ts';
 import { tableName } from './statements.ts';
 
 export const CHECK_VIOLATION = '23514';
+const NOT_NULL_VIOLATION = '23502';
 
-/** The tables whose CHECK constraints one transaction's replay has failed at; see catalog/sql/waived-checks.ts. */
+/** The tables whose CHECK or NOT NULL constraints one transaction's replay has failed at; see catalog/sql/waived-checks.ts. */
 export class WaivedChecks {
   readonly #pipeline: StatementPipeline;
   /** By their names as SQL. */
@@ -68,7 +69,7 @@ const violatesDomain = ({ sqlstate, fields }: PgError): boolean => sqlstate === 
 
 function violatedTable({ sqlstate, fields }: PgError): string | undefined {
   const { s: schema, t: name } = fields as Partial<Record<string, string>>;
-  return sqlstate === CHECK_VIOLATION && schema !== undefined && name !== undefined
+  return [CHECK_VIOLATION, NOT_NULL_VIOLATION].includes(sqlstate) && schema !== undefined && name !== undefined
     ? tableName({ schema, name })
     : undefined;
 }
