@@ -14,7 +14,7 @@ import type { Procedure, SessionHooks } from './context.ts';
 import { COPY_FAIL } from './injected.ts';
 import { Dispatcher } from './dispatch.ts';
 import { duplicateUnderLock } from './advisory/unforeseen.ts';
-import { insteadError } from './instead-error.ts';
+import { insteadError, withoutOwnBlock } from './instead-error.ts';
 import { isStatement } from './look-ahead.ts';
 import { ClientOutbox } from './client-outbox.ts';
 import type { Outbox } from './outbox.ts';
@@ -407,6 +407,8 @@ export class Engine implements ConflictVictim {
     if (conflict !== undefined) return errorResponse(conflict);
     if (sqlstate === '25006' && segment instanceof PassSegment && segment.implicit)
       return this.#wroteAfterAll(segment, message);
+    if (sqlstate === '25001' && segment instanceof ClientSegment && segment.after !== undefined)
+      return withoutOwnBlock(message);
     if (segment instanceof ClientSegment && segment.instead !== undefined)
       return insteadError(message, segment.instead, segment.offset);
     if (segment instanceof ClientSegment && segment.offset > 0) return shiftPosition(message, segment.offset);

@@ -32,3 +32,13 @@ function clientsPart(stack: string): string | null {
   const inside = INSIDE.exec(stack)?.index ?? stack.length;
   return inside === 0 ? null : stack.slice(0, inside).trimEnd();
 }
+
+/** A function has run what takes no transaction. The block that PostgreSQL blames is the session's, unknown to the client. */
+export function withoutOwnBlock(message: Buffer): Buffer {
+  if (readErrorFields(message)['W'] === undefined) return message;
+  return editError(message, (code, value) =>
+    code === 'M'
+      ? value.replace(/cannot run inside a transaction block$/, 'cannot be executed from a function')
+      : undefined,
+  );
+}
