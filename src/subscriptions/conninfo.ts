@@ -31,6 +31,12 @@ export function readConninfo(conninfo: string, applicationName: string): Connect
   return (host.startsWith('/') ? [false] : tlsChoices(parameters, host)).map((ssl) => ({ ...server, ssl }));
 }
 
+/** The port of a connection string, where it is no number that libpq takes. */
+export function invalidPort(conninfo: string): string | undefined {
+  const ports = (parse(conninfo)['port'] ?? '').split(',').filter((port) => port !== '');
+  return ports.find((port) => !/^\d+$/.test(port) || Number(port) < 1 || Number(port) > 65_535);
+}
+
 function parse(conninfo: string): Parameters {
   const uri: readonly (string | undefined)[] | null = URI.exec(conninfo);
   if (uri === null) {

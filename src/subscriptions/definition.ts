@@ -12,6 +12,8 @@ export interface Definition {
   readonly disablesOnError: boolean;
   readonly origin: string;
   readonly isOfSuperuser: boolean;
+  /** Of this node's PostgreSQL. */
+  readonly serverVersion: number;
   /** Stays when it is renamed; null where it has never been started. */
   readonly key: string | null;
   readonly enabled: boolean;
@@ -21,6 +23,12 @@ export interface Definition {
 
 export const definitionSql = (name: string): string =>
   `SELECT multimaster.subscription_definition(${plainLiteral(name)}) AS definition`;
+
+/** In the words of this node's PostgreSQL. */
+export function cannotConnect({ name, serverVersion }: Definition, reason: string): PgError {
+  const subject = serverVersion >= 180_000 ? `subscription "${name}" ` : '';
+  return new PgError('08006', `${subject}could not connect to the publisher: ${reason}`);
+}
 
 /** The proxy connects, reads files and writes rows for it with a superuser's rights. */
 export function requireSuperuser({ name, isOfSuperuser }: Definition): void {

@@ -1,12 +1,11 @@
 import { tableName } from '../replication/apply/statements.ts';
 import { connectForText } from '../replication/text-settings.ts';
-import { PgError } from '../runtime/errors.ts';
 import { parseLsn, type Lsn } from '../runtime/ids.ts';
 import type { KeepaliveSettings } from '../runtime/sockets.ts';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
 import type { ServerConnection } from '../wire/connection.ts';
-import { readConninfo } from './conninfo.ts';
-import { requireSuperuser, type Definition } from './definition.ts';
+import { invalidPort, readConninfo } from './conninfo.ts';
+import { cannotConnect, requireSuperuser, type Definition } from './definition.ts';
 
 export interface PublishedTable {
   /** Quoted, with its schema. */
@@ -51,6 +50,8 @@ export class Publisher {
     signal: AbortSignal,
   ): Promise<Publisher> {
     requireSuperuser(definition);
+    const port = invalidPort(definition.conninfo);
+    if (port !== undefined) throw cannotConnect(definition, `invalid port number: "${port}"`);
     const failures = new Set<string>();
     for (const way of readConninfo(definition.conninfo, definition.name)) {
       const connection = await connectForText({ ...way, replication: true, ...(keepalive && { keepalive }) }).catch(
@@ -58,7 +59,7 @@ export class Publisher {
       );
       if (connection !== undefined) return new Publisher(until(signal, connection), definition);
     }
-    throw new PgError('08006', `could not connect to the publisher: ${[...failures].join('; ')}`);
+    throw cannotConnect(definition, [...failures].join('; '));
   }
 
   async tables(): Promise<PublishedTable[]> {
