@@ -476,7 +476,8 @@ function needsAttention(context: Context, { kind }: Prepared): boolean {
       return false;
     case 'write':
       if (kind.copyIn || kind.instead !== undefined || kind.temporary !== undefined) return true;
-      if (kind.asksReadOnly === true || context.classifier.firesAdvisoryLocks) return true;
+      if (kind.asksReadOnly === true || kind.prelude !== undefined || context.classifier.firesAdvisoryLocks)
+        return true;
       return kind.certain && context.commits.refusal() !== undefined;
     default:
       return true;

@@ -16,7 +16,13 @@ const IN_BODY = new RegExp(
 );
 /** As the parser's tree has them: a parameter, what may be the number of a user's object, another write. */
 const NOT_REPLAYABLE = /"ParamRef"|"[ifs]val":"?\d{5,}\b|"(Insert|Update|Delete|Merge)Stmt"/;
-const STATISTICS = /^rel(tuples|pages|all(visible|frozen))$/;
+/** The columns of pg_class that ANALYZE sets, on each node by itself. */
+export const STATISTICS: readonly string[] = ['reltuples', 'relpages', 'relallvisible', 'relallfrozen'];
+/** It may set them in pg_class, also through a view, and then does so on its own node only. */
+const SETS_STATISTICS: StatementKind = {
+  ...{ type: 'write', certain: true, copyIn: false },
+  prelude: `SELECT multimaster.explain_locks('{pg_catalog.pg_class}')`,
+};
 
 const REFUSED = unsupported(
   'this change of a system catalog cannot be repeated on the other nodes',
@@ -30,12 +36,19 @@ const REFUSED = unsupported(
  */
 export function classifyWrite(node: Node): StatementKind {
   const [schema, name] = ['schemaname', 'relname'].map((key) => text(child(node, 'relation'), key));
-  if (!CATALOGS.includes(name) || !['', 'pg_catalog'].includes(schema)) return WRITE;
-  const columns = list(node, 'targetList').map((target) => text(child(target, 'ResTarget'), 'name'));
+  const setsStatistics = setsOnlyStatistics(node);
+  if (!CATALOGS.includes(name) || !['', 'pg_catalog'].includes(schema)) return setsStatistics ? SETS_STATISTICS : WRITE;
   // A large number of rows or pages is not the number of an object.
-  const setsStatistics = columns.length > 0 && columns.every((column) => STATISTICS.test(column));
   const judged = setsStatistics && !JSON.stringify(node).includes('"ParamRef"') ? { ...node, targetList: [] } : node;
-  return NOT_REPLAYABLE.test(JSON.stringify(judged)) ? REFUSED : DDL;
+  if (!NOT_REPLAYABLE.test(JSON.stringify(judged))) return DDL;
+  return setsStatistics ? SETS_STATISTICS : REFUSED;
+}
+
+function setsOnlyStatistics(node: Node): boolean {
+  const clauses = list(node, 'mergeWhenClauses').map((clause) => child(clause, 'MergeWhenClause'));
+  if (clauses.some((clause) => text(clause, 'commandType') !== 'CMD_UPDATE')) return false;
+  const targets = [node, ...clauses].flatMap((one) => list(one, 'targetList'));
+  return targets.length > 0 && targets.every((one) => STATISTICS.includes(text(child(one, 'ResTarget'), 'name')));
 }
 
 export const classifyDo = (node: Node): StatementKind =>

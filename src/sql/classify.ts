@@ -2,6 +2,7 @@ import { classifyLocks } from './advisory.ts';
 import type { HiddenLocks } from './advisory.ts';
 import { classifyDo, classifyWrite } from './catalog-writes.ts';
 import { DDL_RULES, fillTable, TEMPORARY } from './ddl.ts';
+import { withEnabledSubscriptions } from './enabled-subscriptions.ts';
 import type { StatementKind } from './kinds.ts';
 import { clusterJob, reindexJob, vacuumJob } from './jobs.ts';
 import { asJob, COPY_IN, LOCAL, MAYBE, OF_SESSION, READ, TRUNCATE, WRITE, mayCall, unsupported } from './kinds.ts';
@@ -128,6 +129,8 @@ function classifyStatement(
   const { name, node } = statement;
   const kind = byRule(name, node);
   if (kind === TEMPORARY) return temporaryRelation(textOf(statement, sql, charset)) ?? kind;
+  const ofSubscriptions = withEnabledSubscriptions(statement, () => textOf(statement, sql, charset));
+  if (ofSubscriptions !== undefined) return ofSubscriptions;
   const instead = withoutNotify(statement, () => textOf(statement, sql, charset));
   if (kind.type === 'ddl' && namesTemporarySchema(node))
     return temporaryFunction(instead?.sql ?? textOf(statement, sql, charset)) ?? OF_SESSION;

@@ -36,8 +36,8 @@ export interface Sweep {
 }
 
 export interface JobStatement {
-  /** A statement about a subscription reaches no queue: its client's node does it for all. */
-  readonly action: JobAction | 'subscription';
+  /** Two reach no queue: a statement about a subscription, which its client's node does for all, and VACUUM (PARALLEL). */
+  readonly action: JobAction | 'subscription' | 'parallel-vacuum';
   /** Of CommandComplete. */
   readonly tag: string;
   /** What it names, quoted and with its schema where it has one: the table, or the index of DROP INDEX; of DETACH the parent. */
@@ -53,6 +53,8 @@ export interface JobStatement {
   readonly subscription?: SubscriptionStatement;
   /** In a transaction block PostgreSQL runs it like any other schema statement. */
   readonly inBlocks: boolean;
+  /** What the session runs before it there. */
+  readonly prelude?: string;
 }
 
 const qualified = (relation: Node): string =>
@@ -105,10 +107,11 @@ function written(options: readonly Node[], without: readonly string[] = []): str
   return parts.length === 0 ? '' : ` (${parts.join(', ')})`;
 }
 
-/** Undefined for VACUUM without FULL, and for ANALYZE: both concern one server only. */
+/** Undefined for ANALYZE, and for VACUUM without FULL: both concern one server only. But see `parallel-vacuum.ts`. */
 export function vacuumJob(node: Node): JobStatement | undefined {
   const options = list(node, 'options');
-  if (!flag(node, 'is_vacuumcmd') || !isOn(options, 'full')) return undefined;
+  const isFull = isOn(options, 'full');
+  if (!flag(node, 'is_vacuumcmd') || !(isFull || isOn(options, 'parallel'))) return undefined;
   const each = `VACUUM${written(options)}`;
   const targets = list(node, 'rels').map((wrapped) => {
     const relation = child(wrapped, 'VacuumRelation');
@@ -116,6 +119,7 @@ export function vacuumJob(node: Node): JobStatement | undefined {
     return `${qualified(child(relation, 'relation'))}${columns.length === 0 ? '' : ` (${columns.join(', ')})`}`;
   });
   const base = { action: 'rewrite', tag: 'VACUUM', each, inBlocks: false } as const;
+  if (!isFull) return targets.length === 0 ? undefined : { ...base, action: 'parallel-vacuum', targets };
   return targets.length === 0 ? { ...base, sweep: { over: 'tables' } } : { ...base, targets };
 }
 

@@ -26,10 +26,10 @@ export interface LockStatement {
 /** SQLSTATE of a notice by which what runs in the place of a statement says another tag. The client does not get it. */
 export const TAG_NOTICE = '00M01';
 
-/** What the server is given in the place of a statement, and the tag that the client expects. */
+/** What the server is given in the place of a statement, and the tag that the client expects, if it is another. */
 export interface Instead {
   readonly sql: string;
-  readonly tag: string;
+  readonly tag?: string;
   /** A text of the client's that stands at the end of what that runs, in characters: errors are about this. */
   readonly own?: { readonly before: number; readonly length: number };
 }
@@ -63,6 +63,8 @@ export type StatementKind =
       readonly listens?: true;
       /** It asks for default_transaction_read_only, of which the server has another value than the client. */
       readonly asksReadOnly?: true;
+      /** What the session runs before it, in the same transaction. */
+      readonly prelude?: string;
       /** A CALL or DO that may end transactions itself. */
       readonly mayCommit?: true;
     }
@@ -175,6 +177,7 @@ export const isPlainWrite = (kind: StatementKind): kind is Write =>
   !locksTables(kind) &&
   kind.instead === undefined &&
   kind.temporary === undefined &&
+  kind.prelude === undefined &&
   kind.asksReadOnly === undefined;
 
 export const insteadOf = (kind: StatementKind): Instead | undefined => ('instead' in kind ? kind.instead : undefined);

@@ -1,4 +1,5 @@
-import { CATALOGS } from './catalog-writes.ts';
+import { CATALOGS, STATISTICS } from './catalog-writes.ts';
+import { SUBENABLED } from './enabled-subscriptions.ts';
 import { hashName } from './names.ts';
 import type { NameHashes } from './names.ts';
 
@@ -38,9 +39,10 @@ const ANALYZE = hashes('analyze', 'analyse', 'execute');
 const HIDDEN_SETTINGS = hashes('default_transaction_read_only', 'transaction_read_only');
 /** As current_setting() and pg_settings are asked for it. */
 const READ_ONLY_CONSTANT = Buffer.from(`'default_transaction_read_only'`);
-/** A catalog behind one of the other words may be what the statement writes to. */
-const CATALOG = hashes('pg_catalog', ...CATALOGS);
-const BEFORE_TABLE = hashes('update', 'into', 'from', 'only');
+/** A catalog or its column behind one of the other words may be what the statement writes to. */
+const CATALOG = hashes('pg_catalog', ...CATALOGS, ...STATISTICS);
+const BEFORE_TABLE = hashes('update', 'into', 'from', 'only', 'set');
+const ENABLED = hashName(SUBENABLED);
 const INTO = hashName('into');
 const FOR = hashName('for');
 const KEY = hashName('key');
@@ -96,7 +98,11 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
         if (hash === SHARE || (hash === UPDATE && (name === FOR || name === KEY))) locking = true;
       } else if (hash === INTO) {
         if (first !== INSERT && first !== MERGE) return 'parse';
-      } else if ((first === EXPLAIN && ANALYZE.has(hash)) || (first === SHOW && HIDDEN_SETTINGS.has(hash))) {
+      } else if (
+        hash === ENABLED ||
+        (first === EXPLAIN && ANALYZE.has(hash)) ||
+        (first === SHOW && HIDDEN_SETTINGS.has(hash))
+      ) {
         return 'parse';
       }
       if (names.tainted.has(hash) || (afterDot && names.volatile.has(hash))) {

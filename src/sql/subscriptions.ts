@@ -36,8 +36,10 @@ export function alterSubscription(node: Node): StatementKind {
   const [name, kind, options] = [text(node, 'subname'), text(node, 'kind'), optionsOf(node)];
   const alter = `ALTER SUBSCRIPTION ${quote(name)}`;
   const copiesData = isOn(options, 'copy_data');
-  if (kind === 'ALTER_SUBSCRIPTION_ENABLED')
-    return isOn(options, 'enabled') ? job('ALTER', { verb: 'enable', name, sql: `${alter} ENABLE` }) : DDL;
+  if (kind === 'ALTER_SUBSCRIPTION_ENABLED') {
+    const prelude = `SELECT multimaster.take_subscription_everywhere(${plainLiteral(name)})`;
+    return isOn(options, 'enabled') ? job('ALTER', { verb: 'enable', name, sql: `${alter} ENABLE` }, prelude) : DDL;
+  }
   if (kind === 'ALTER_SUBSCRIPTION_REFRESH') {
     const wrong = options.find(([option, value]) => option !== 'copy_data' || !BOOLEAN.test(value));
     if (wrong === undefined) return job('ALTER', { verb: 'refresh', name, sql: `${alter} ENABLE`, copiesData });
@@ -57,8 +59,14 @@ export function dropSubscription(node: Node): StatementKind {
 }
 
 /** In a block PostgreSQL refuses what needs the publisher, and catalog/sql/subscriptions.ts what would start a worker. */
-const job = (command: string, subscription: SubscriptionStatement): StatementKind =>
-  asJob({ action: 'subscription', tag: `${command} SUBSCRIPTION`, subscription, inBlocks: true });
+const job = (command: string, subscription: SubscriptionStatement, prelude?: string): StatementKind =>
+  asJob({
+    action: 'subscription',
+    tag: `${command} SUBSCRIPTION`,
+    subscription,
+    inBlocks: true,
+    ...(prelude !== undefined && { prelude }),
+  });
 
 const strings = (node: Node, key: string): string[] => list(node, key).map((one) => text(child(one, 'String'), 'sval'));
 

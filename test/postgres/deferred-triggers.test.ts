@@ -47,6 +47,15 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
     expect(await c.rows('TABLE child')).toEqual([['1']]);
   });
 
+  it('fails a batch at its Sync, behind the completion of its statement', async () => {
+    const client = await c.connect(1);
+    const heard: string[] = [];
+    for (const name of ['commandComplete', 'errorMessage']) client.connection.on(name, () => heard.push(name));
+    await expect(client.query('INSERT INTO child VALUES ($1)', [404])).rejects.toMatchObject({ code: '23503' });
+    await client.end();
+    expect(heard).toEqual(['commandComplete', 'errorMessage']);
+  });
+
   it('makes no SERIALIZABLE transactions conflict that have nothing in common', async () => {
     const clients = [c.client(1), await c.connect(1)];
     for (const [i, client] of clients.entries())

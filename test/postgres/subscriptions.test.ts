@@ -76,6 +76,9 @@ describe('a cluster that subscribes to an ordinary server', () => {
     expect(await code(`${create} other`)).toBe('42P01');
     expect(await code(`${create} "it's" WITH (copy_data = maybe)`)).toBe('42601');
     expect(await code(`${create.replace('user=postgres', 'user=nobody')} "it's"`)).toBe('08006');
+    expect((await c.refusal(2, `CREATE SUBSCRIPTION s CONNECTION 'port=-1' PUBLICATION p`))?.message).toMatch(
+      /could not connect to the publisher: invalid port number: "-1"$/,
+    );
     expect(await code('SELECT 1', `${create} "it's"`)).toBe('25001');
     expect(await code(`DO $$ BEGIN ${create} p WITH (connect = false); ALTER SUBSCRIPTION s ENABLE; END $$`)).toBe(
       '0A000',
@@ -159,6 +162,26 @@ describe('a cluster that subscribes to an ordinary server', () => {
     await c.on(3, 'DROP SUBSCRIPTION moved');
     await c.on(3, 'DROP SUBSCRIPTION IF EXISTS moved');
     expect([await slots(), await enabled()]).toEqual([[], []]);
+    await c.expectSame();
+  });
+
+  it('starts one in a transaction block, and pg_subscription says so', async () => {
+    await publisher.query('CREATE TABLE late (n int); CREATE PUBLICATION late FOR TABLE late');
+    await publisher.query(`SELECT pg_create_logical_replication_slot('late', 'pgoutput')`);
+    await c.run('CREATE TABLE late (n int)');
+    await c.run(`CREATE SUBSCRIPTION late CONNECTION '${conninfo}' PUBLICATION late WITH (connect = false)`);
+    const shown = 'SELECT subname, s.subenabled FROM pg_subscription s';
+    await c.client(2).query('BEGIN; ALTER SUBSCRIPTION late ENABLE; ROLLBACK');
+    expect((await c.client(2).query(shown)).rows).toEqual([{ subname: 'late', subenabled: false }]);
+    await c.on(2, 'SELECT 1', 'ALTER SUBSCRIPTION late ENABLE');
+    await expect.poll(enabled, PATIENCE).toEqual(['(late,t)']);
+    expect((await c.client(3).query(`${shown} WHERE subenabled`)).rows).toEqual([
+      { subname: 'late', subenabled: true },
+    ]);
+    await c.on(3, 'ALTER SUBSCRIPTION late REFRESH PUBLICATION WITH (copy_data = false)');
+    await publisher.query('INSERT INTO late VALUES (1)');
+    await expectArrived('late');
+    await c.on(3, 'DROP SUBSCRIPTION late');
     await c.expectSame();
   });
 });

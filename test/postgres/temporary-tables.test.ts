@@ -39,6 +39,21 @@ describe('temporary tables', () => {
     await client.end();
   });
 
+  it('are vacuumed without workers, with the warning of PostgreSQL', async () => {
+    const { run, client } = await session();
+    await client.query('CREATE TEMP TABLE swept (a int PRIMARY KEY, b int UNIQUE); INSERT INTO swept VALUES (1, 1)');
+    const notices: unknown[] = [];
+    client.on('notice', ({ message }) => notices.push(message));
+    expect((await client.query('VACUUM (PARALLEL 2) kept')).command).toBe('VACUUM');
+    await client.query(extended('VACUUM (PARALLEL 2, ANALYZE) kept, swept (a)'));
+    expect(notices).toEqual([expect.stringMatching(/^disabling parallel option of vacuum on "swept"/)]);
+    expect(await run(`SELECT attname FROM pg_stats WHERE tablename = 'swept'`)).toEqual(['a']);
+    await expect(run('VACUUM (PARALLEL 2) nowhere')).rejects.toMatchObject(MISSING);
+    await run(`CREATE FUNCTION sweep() RETURNS void LANGUAGE sql AS 'VACUUM kept'`);
+    await expect(run('SELECT sweep()')).rejects.toThrow('VACUUM cannot be executed from a function');
+    await client.end();
+  });
+
   it('take a serial or an identity column later', async () => {
     const { run, client } = await session();
     await run('CREATE TEMP TABLE numbered AS SELECT generate_series(41, 42) AS a');

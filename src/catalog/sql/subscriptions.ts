@@ -31,12 +31,21 @@ SELECT k.name, k.enabled,
     SELECT FROM multimaster.subscription_progress p WHERE p.key = k.key AND p.part = t.value) ORDER BY 1) AS tables_to_copy
 FROM multimaster.subscription k JOIN pg_subscription s ON s.subname = k.name AND ${HERE};
 
+-- In the place of pg_subscription.subenabled (sql/enabled-subscriptions.ts).
+CREATE OR REPLACE FUNCTION multimaster.is_enabled(subscription oid, subenabled boolean) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT is_enabled.subenabled OR EXISTS (
+    SELECT FROM multimaster.subscription k JOIN pg_subscription s ON s.subname = k.name AND ${HERE}
+    WHERE s.oid = is_enabled.subscription AND k.enabled)
+$function$;
+
 -- See subscriptions/definition.ts. Null where there is none of this name.
 CREATE OR REPLACE FUNCTION multimaster.subscription_definition(wanted text) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT jsonb_build_object('name', s.subname, 'conninfo', s.subconninfo, 'slot', s.subslotname,
     'publications', s.subpublications, 'skip', s.subskiplsn, 'disablesOnError', s.subdisableonerr,
     'origin', coalesce(to_jsonb(s) ->> 'suborigin', 'any'), 'isOfSuperuser', r.rolsuper,
+    'serverVersion', current_setting('server_version_num')::int,
     'key', k.key, 'enabled', coalesce(k.enabled, false), 'tables', coalesce(k.tables, '{}'))
   FROM pg_subscription s JOIN pg_roles r ON r.oid = s.subowner LEFT JOIN multimaster.subscription k ON k.name = s.subname
   WHERE s.subname = wanted AND ${HERE}
@@ -53,6 +62,17 @@ BEGIN
   UPDATE multimaster.subscription k
   SET tables = (SELECT coalesce(jsonb_object_agg(t.key, coalesce(k.tables -> t.key, t.value)), '{}') FROM jsonb_each(published) t)
   WHERE k.name = taken AND published IS NOT NULL;
+END
+$function$;
+
+-- Before a client's ENABLE in a transaction block. Where the client may not enable it, PostgreSQL refuses that next.
+CREATE OR REPLACE FUNCTION multimaster.take_subscription_everywhere(taken name) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.run_for_origin(format('SELECT multimaster.take_subscription(%L, %L, NULL)', taken, gen_random_uuid()))
+  FROM pg_subscription s JOIN pg_roles r ON r.oid = s.subowner
+  WHERE s.subname = taken AND ${HERE} AND r.rolsuper AND NOT EXISTS (SELECT FROM multimaster.subscription k WHERE k.name = taken)
+    AND pg_has_role(CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END, r.oid, 'USAGE');
 END
 $function$;
 
@@ -93,4 +113,9 @@ BEGIN
   END IF;
 END
 $function$;
+`;
+
+/** After PRIVILEGES_SQL. */
+export const SUBSCRIPTIONS_PRIVILEGES_SQL = `
+GRANT EXECUTE ON FUNCTION multimaster.take_subscription_everywhere(name), multimaster.is_enabled(oid, boolean) TO PUBLIC;
 `;

@@ -272,6 +272,20 @@ BEGIN
 END
 $function$;
 
+-- For session/procedures/parallel-vacuum.ts. Workers are of use from the second index on.
+CREATE OR REPLACE FUNCTION multimaster.vacuums_without_workers(relation regclass) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  found_name name := (SELECT c.relname FROM pg_class c
+    WHERE c.oid = relation AND c.relnamespace = pg_my_temp_schema() AND c.relpersistence = 'u'
+      AND (SELECT count(*) FROM pg_index i WHERE i.indrelid = c.oid) > 1);
+BEGIN
+  IF found_name IS NULL THEN RETURN false; END IF;
+  RAISE WARNING 'disabling parallel option of vacuum on "%" --- cannot vacuum temporary tables in parallel', found_name;
+  RETURN true;
+END
+$function$;
+
 -- Those in a list that are there.
 CREATE OR REPLACE FUNCTION multimaster.temporary_tables(list text) RETURNS SETOF regclass
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -283,7 +297,7 @@ $function$;
 /** Behind those of everything else. */
 export const TEMPORARY_TABLES_PRIVILEGES_SQL = `
 GRANT EXECUTE ON FUNCTION multimaster.open_temporary_schema(), multimaster.enter_temporary_schema(), multimaster.leave_temporary_schema(),
-  multimaster.has_other_kind(regclass[]), multimaster.note_filled(boolean, bigint),
+  multimaster.has_other_kind(regclass[]), multimaster.note_filled(boolean, bigint), multimaster.vacuums_without_workers(regclass),
   multimaster.create_temporary_table(text, text, text, text, text), multimaster.create_temporary_sequence(text, text, text),
   multimaster.create_temporary_view(text, text, text, text), multimaster.has_own_temporary(), multimaster.has_temporary_parent(), multimaster.open_view_workshop(text, boolean),
   multimaster.close_view_workshop(text), multimaster.refuse_mixed(oid), multimaster.end_temporary_tables(), multimaster.changes_only_temporary() TO PUBLIC;

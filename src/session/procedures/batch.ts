@@ -1,7 +1,7 @@
 import type { JobStatement } from '../../sql/jobs.ts';
 import { insteadOf, isSetting, locksTables, mayCommit, needsTransaction } from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
-import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
+import { errorResponse, noticeResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
 import { answered, atHome, needsHome, refused, settled, uncancelled } from '../context.ts';
@@ -297,6 +297,8 @@ export class Batch {
     }
     if (asked !== undefined) {
       const error = yield* commitTransaction(context, 'extended', asked);
+      // PostgreSQL has completed the statements when a deferred constraint fails at the Sync.
+      if (error !== undefined && isViolation(error)) this.#sender.releaseHeld();
       if (error !== undefined) this.#sender.held = [error];
     }
     this.#sender.releaseHeld();
@@ -342,7 +344,7 @@ export class Batch {
   /** Where anything stands in the same transaction, PostgreSQL has an error of its own for most of them. */
   *#job(prepared: Prepared, job: JobStatement, forward: Forward): Procedure {
     if (this.#block.state === 'none') yield* this.#block.job(job, textOf(prepared), 0);
-    else if (job.inBlocks) yield* this.#block.ddl(textOf(prepared), forward);
+    else if (job.inBlocks) yield* this.#block.ddl(textOf(prepared), forward, job.prelude);
     else forward();
   }
 
@@ -386,6 +388,7 @@ export class Batch {
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     if (locksTables(kind)) this.#context.stand();
     noteOfSession(this.#context, kind);
+    if (kind.prelude !== undefined && !(yield* this.#block.prelude(kind.prelude))) return;
     if (kind.instead !== undefined) yield* this.#alone(forward);
     else if (kind.asksReadOnly === true) yield* this.#block.withClientsDefault(this.#alone(forward));
     else if (kind.copyIn) yield* this.#copyIn(forward);
@@ -448,6 +451,9 @@ export class Batch {
     if (this.#context.link.status === 'I') this.#block.state = 'none';
   }
 }
+
+/** Of the client's own constraints or triggers. After other errors no completion is told, which a client might believe. */
+const isViolation = (error: Buffer): boolean => /^(23|P0)/.test(readSqlState(error));
 
 /** Other nodes are told it. */
 function textOf({ kind, text }: Prepared): ClientText {

@@ -174,10 +174,10 @@ export class Block {
   }
 
   /** A schema statement, which the other nodes are told. */
-  *ddl(text: ClientText, forward: Forward): Procedure {
+  *ddl(text: ClientText, forward: Forward, prelude?: string): Procedure {
     const context = this.#context;
     const protocol = this.#protocol;
-    if (!(yield* protocol.cut())) return;
+    if (!(yield* this.prelude(prelude)) || !(yield* protocol.cut())) return;
     if (context.link.status === 'E') {
       forward();
       return;
@@ -248,12 +248,25 @@ export class Block {
     if (yield* this.#protocol.cut()) yield* this.#setDefault('on');
   }
 
-  *#setDefault(value: 'on' | 'off'): Procedure<boolean> {
-    const set = this.#context.injectFixed(this.#protocol.style, `SET LOCAL default_transaction_read_only = ${value}`);
-    yield* answered(set);
-    if (set.failed === undefined) return true;
+  #setDefault(value: 'on' | 'off'): Procedure<boolean> {
+    const sql = `SET LOCAL default_transaction_read_only = ${value}`;
+    return this.#succeeds(this.#context.injectFixed(this.#protocol.style, sql));
+  }
+
+  /** Runs what a statement needs before it, if anything. False where the statement is not to follow. */
+  *prelude(sql: string | undefined): Procedure<boolean> {
+    if (sql === undefined) return true;
+    if (!(yield* this.#protocol.cut())) return false;
+    if (this.#context.link.status === 'E') return true;
+    this.#protocol.release();
+    return yield* this.#succeeds(this.#context.inject(this.#protocol.style, sql));
+  }
+
+  *#succeeds(own: InjectedSegment): Procedure<boolean> {
+    yield* answered(own);
+    if (own.failed === undefined) return true;
     this.#protocol.discard();
-    this.#protocol.fail(failureOf(this.#context, set.failed));
+    this.#protocol.fail(failureOf(this.#context, own.failed));
     return false;
   }
 

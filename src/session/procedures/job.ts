@@ -6,6 +6,7 @@ import type { ClientText, Context, Procedure } from '../context.ts';
 import type { Style } from '../injected.ts';
 import { failureOf } from './commit.ts';
 import { describeDdl } from './ddl.ts';
+import { vacuumInParallel } from './parallel-vacuum.ts';
 import { concernsTemporary } from './temporary.ts';
 
 const NO_JOBS = refused('this statement cannot be run on every node here', 'Run it in a cluster.');
@@ -27,6 +28,8 @@ export function* runJob(
 ): Procedure<Buffer | undefined> {
   const { job, text, offset } = statement;
   yield* settled(context);
+  if (job.action === 'parallel-vacuum')
+    return yield* vacuumInParallel(context, style, job, context.decode(text.bytes, 0, text.bytes.length));
   if (yield* concernsTemporary(context, style, text)) return yield* runAlone(context, style, job, text);
   if (context.ddl.jobs === undefined) return errorResponse(NO_JOBS);
   if (context.link.clientReadOnly) return errorResponse(READ_ONLY(job.tag));

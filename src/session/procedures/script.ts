@@ -235,6 +235,7 @@ export class Script {
     else if (maySkipChecks(this.#sql(part))) tellSkippedChecks(this.#context, 'simple');
     this.#context.mayLock(part.locks, part.onlySets);
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
+    if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
     const segment = this.#segment(part);
     if (part.kind.type === 'write') noteOfSession(this.#context, part.kind);
     const run = this.#send(segment, this.#sqlToRun(part));
@@ -312,18 +313,18 @@ export class Script {
     if (!this.#failed || this.#block.state === 'none') this.#block.state = 'explicit';
   }
 
-  *#ddl(part: Part): Procedure {
+  *#ddl(part: Part, prelude?: string): Procedure {
     this.#ensureBlock();
     this.#context.mayLock(part.locks);
     const sql = this.#sqlToRun(part);
-    yield* this.#block.ddl(this.#context.clientText(sql), () => this.#forward(this.#segment(part), sql));
+    yield* this.#block.ddl(this.#context.clientText(sql), () => this.#forward(this.#segment(part), sql), prelude);
   }
 
   /** In a block, and beside other statements in one Query, PostgreSQL has an error of its own for most of them. */
   *#job(part: Part, job: JobStatement): Procedure {
     const context = this.#context;
     if (this.#block.state !== 'none' || this.#parts.length > 1)
-      return yield* job.inBlocks ? this.#ddl(part) : this.#plain(part);
+      return yield* job.inBlocks ? this.#ddl(part, job.prelude) : this.#plain(part);
     yield* this.#block.job(job, context.clientText(this.#sql(part)), this.#before(part));
   }
 
