@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import type { ClientBase } from 'pg';
 import type { NodeId } from '../runtime/ids.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
+import { AS_OWNER_SQL } from './sql/as-owner.ts';
 import { CATALOG_WRITES_PRIVILEGES_SQL, CATALOG_WRITES_SQL } from './sql/catalog-writes.ts';
 import { DDL_SQL } from './sql/ddl.ts';
 import { FIRING_SQL, FIRING_UNINSTALL_SQL } from './sql/firing.ts';
@@ -39,7 +40,7 @@ import { TEMPORARY_TABLES_PRIVILEGES_SQL, TEMPORARY_TABLES_SQL } from './sql/tem
 import { EVENT_TRIGGERS } from './sql/triggers.ts';
 import { SHARED_OBJECTS_PRIVILEGES_SQL, SHARED_OBJECTS_SQL } from './sql/shared-objects.ts';
 import { SECOND_RUN_SQL } from './sql/second-run.ts';
-import { SUBSCRIPTIONS_SQL } from './sql/subscriptions.ts';
+import { SUBSCRIPTIONS_PRIVILEGES_SQL, SUBSCRIPTIONS_SQL } from './sql/subscriptions.ts';
 import { TWO_PHASE_PRIVILEGES_SQL, TWO_PHASE_SQL, TWO_PHASE_UNINSTALL_SQL } from './sql/two-phase.ts';
 import { UNCOMPILED_SQL } from './sql/uncompiled.ts';
 import { UNINSTALL_SQL } from './sql/uninstall.ts';
@@ -68,7 +69,7 @@ const SQL = [
   // What the event triggers call that fire always comes before them: those of an earlier installation fire meanwhile.
   ...[CATALOG_WRITES_SQL, GENERATED_COLUMNS_SQL],
   ...[FIRING_SQL, NAMES_SQL, UNREADABLE_TYPES_SQL, DDL_SQL, IMPORTED_TABLES_SQL, SUBSCRIPTIONS_SQL, WAIVED_CHECKS_SQL],
-  ...[SECOND_RUN_SQL, WRITING_FUNCTIONS_SQL],
+  ...[SECOND_RUN_SQL, WRITING_FUNCTIONS_SQL, AS_OWNER_SQL],
   ...[ROWS_SQL, MADE_TABLES_SQL, REWRITE_SQL, OUTCOME_SQL, LARGE_OBJECTS_SQL, SHARED_OBJECTS_SQL, OWNERS_SQL],
   ...[REPLAYED_LARGE_OBJECTS_SQL, CLUSTER_VIEWS_SQL, GATE_SQL, KEPT_CURSORS_SQL, USER_EVENT_TRIGGERS_SQL],
   ...[TWO_PHASE_SQL, LAST_LOOK_SQL, OWN_ACCESS_SQL],
@@ -84,7 +85,7 @@ const SQL = [
     SESSION_STATE_PRIVILEGES_SQL,
   ],
   ...[SEQUENCE_BOUNDS_PRIVILEGES_SQL, CLUSTER_VIEWS_PRIVILEGES_SQL, HELD_PRIVILEGES_SQL],
-  ...[GATE_PRIVILEGES_SQL, KEPT_CURSORS_PRIVILEGES_SQL, TWO_PHASE_PRIVILEGES_SQL],
+  ...[GATE_PRIVILEGES_SQL, KEPT_CURSORS_PRIVILEGES_SQL, TWO_PHASE_PRIVILEGES_SQL, SUBSCRIPTIONS_PRIVILEGES_SQL],
   ...[
     CATALOG_WRITES_PRIVILEGES_SQL,
     GENERATED_COLUMNS_PRIVILEGES_SQL,

@@ -86,6 +86,37 @@ describe('rows that schema statements make', () => {
     await c.expectSame();
   });
 
+  it(`are read out of a materialized view with its owner's rights, whoever refreshes it`, async () => {
+    await c.run(`CREATE ROLE viewer; CREATE SCHEMA viewed AUTHORIZATION viewer; SET LOCAL ROLE viewer;
+      CREATE FUNCTION viewed.tell_role() RETURNS boolean IMMUTABLE LANGUAGE plpgsql
+        AS $$ BEGIN RAISE NOTICE '%', current_user; RETURN true; END $$;
+      CREATE MATERIALIZED VIEW viewed.answers AS SELECT random() AS answer;
+      CREATE UNIQUE INDEX ON viewed.answers (answer) WHERE viewed.tell_role();
+      REVOKE INSERT, DELETE ON viewed.answers FROM viewer`);
+    for (const how of ['', 'CONCURRENTLY']) {
+      const client = await c.connect(1);
+      const roles = new Set<unknown>();
+      client.on('notice', ({ message }) => roles.add(message));
+      await client.query(`REFRESH MATERIALIZED VIEW ${how} viewed.answers`);
+      await client.end();
+      expect([how, ...roles]).toEqual([how, 'viewer']);
+    }
+    expect(await c.rows('TABLE viewed.answers')).toHaveLength(1);
+    expect(await c.rows(`SELECT has_table_privilege('viewer', 'viewed.answers', 'INSERT')`)).toEqual([['f']]);
+  });
+
+  it('may be null in a column that is NOT NULL NOT VALID, where they are rewritten', async (test) => {
+    const [[version]] = await c.rows('SHOW server_version_num');
+    if (Number(version) < 180_000) test.skip();
+    await c.each(
+      'CREATE TABLE lax AS SELECT NULL::int AS a',
+      'ALTER TABLE lax ADD NOT NULL a NOT VALID',
+      'ALTER TABLE lax ADD r float DEFAULT random()',
+    );
+    expect(await c.rows('TABLE lax')).toEqual([[null, expect.any(String)]]);
+    for (const node of [1, 2, 3]) expect((await c.refusal(node, 'INSERT INTO lax VALUES (NULL)'))?.code).toBe('23502');
+  });
+
   it('are the same everywhere where ALTER TABLE computes them', async () => {
     await c.each(
       'CREATE TABLE parent (id int PRIMARY KEY)',
@@ -194,6 +225,25 @@ describe('rows that schema statements make', () => {
     const comment = `COMMENT ON VIEW labels IS 'kept'`;
     await c.run(comment, 'SAVEPOINT s', comment, 'ROLLBACK TO s');
     await c.run(`UPDATE pg_class SET reltuples = 1000000 WHERE relname = 'labels'`);
+    await c.expectSame();
+  });
+
+  it(`are each node's own where they are statistics, set with a parameter or through a view`, async () => {
+    await c.run('CREATE TABLE estimated (); CREATE VIEW classes AS SELECT oid, relname, reltuples FROM pg_class');
+    const client = c.client(1);
+    const estimate = async (): Promise<unknown> =>
+      (await client.query<{ n: unknown }>(`SELECT reltuples::int::text AS n FROM classes WHERE relname = 'estimated'`))
+        .rows[0].n;
+    await client.query('UPDATE pg_class SET reltuples = $1 WHERE relname = $2', [7, 'estimated']);
+    expect(await estimate()).toBe('7');
+    await client.query(`UPDATE classes SET reltuples = 8 WHERE relname = 'estimated'`);
+    expect(await estimate()).toBe('8');
+    const merge = `MERGE INTO pg_class USING (SELECT $1::name) s (name) ON relname = name WHEN MATCHED THEN`;
+    await client.query(`${merge} UPDATE SET reltuples = 9`, ['estimated']);
+    expect(await estimate()).toBe('9');
+    await expect(client.query(`${merge} DELETE`, ['estimated'])).rejects.toMatchObject({ code: '0A000' });
+    const rename = `UPDATE classes SET reltuples = 1, relname = 'other' WHERE relname = 'estimated'`;
+    expect((await c.refusal(1, rename))?.code).toBe('0A000');
     await c.expectSame();
   });
 

@@ -3,10 +3,12 @@
  * nothing else, which readers don't wait for on any node: on the others they arrive as rows (apply/filled-views.ts).
  */
 export const REFRESH_SQL = `
+-- PostgreSQL folds a predicate without columns away.
 CREATE OR REPLACE FUNCTION multimaster.tells_rows_apart(view regclass) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (
-    SELECT FROM pg_index i WHERE i.indrelid = view AND i.indisunique AND i.indimmediate AND i.indisvalid AND i.indpred IS NULL AND i.indexprs IS NULL
+    SELECT FROM pg_index i WHERE i.indrelid = view AND i.indisunique AND i.indimmediate AND i.indisvalid AND i.indexprs IS NULL
+      AND coalesce(i.indpred::text, '') !~ '[{]VAR '
   )
 $function$;
 
@@ -40,37 +42,38 @@ BEGIN
     RAISE EXCEPTION 'cannot refresh materialized view "%" concurrently', view USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Create a unique index with no WHERE clause on one or more columns of the materialized view.';
   END IF;
-  -- One at a time. Within this transaction it is a table, whose rows can be changed.
+  -- One at a time. Within this transaction it is a table, whose rows its owner can change.
   definition := pg_get_viewdef(view);
   PERFORM multimaster.explain_locks('{pg_class}');
-  UPDATE pg_class SET relkind = 'r', relhasrules = false, relreplident = 'f' WHERE oid = view;
+  UPDATE pg_class SET relkind = 'r', relhasrules = false, relreplident = 'f', relacl = NULL WHERE oid = view;
   PERFORM multimaster.execute_quietly(format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', view));
   -- PostgreSQL runs the query, as the owner and with what it forbids there.
   PERFORM multimaster.execute_quietly(format('CREATE MATERIALIZED VIEW %s AS %s WITH NO DATA', fresh, rtrim(definition, ';')));
   PERFORM multimaster.execute_quietly(format('ALTER MATERIALIZED VIEW %s OWNER TO %I', fresh, pg_get_userbyid(found_view.relowner)));
   PERFORM multimaster.refresh_quietly(fresh, path);
   IF NOT multimaster.tells_rows_apart(view) THEN
-    RAISE EXCEPTION 'could not find suitable unique index on materialized view' USING ERRCODE = 'internal_error';
+    RAISE EXCEPTION 'could not find suitable unique index on materialized view%',
+      CASE WHEN current_setting('server_version_num')::int >= 180000 THEN format(' "%s"', found_view.relname) ELSE '' END
+      USING ERRCODE = 'feature_not_supported';
   END IF;
-  EXECUTE format('SELECT t::text FROM %s t WHERE t IS NOT NULL GROUP BY 1 HAVING count(*) > 1 LIMIT 1', fresh) INTO twice;
+  twice := multimaster.execute_as_owner(view,
+    format('SELECT t::text INTO answer FROM %s t WHERE t IS NOT NULL GROUP BY 1 HAVING count(*) > 1 LIMIT 1', fresh));
   IF twice IS NOT NULL THEN
     RAISE EXCEPTION 'new data for materialized view "%" contains duplicate rows without any null columns', found_view.relname
       USING ERRCODE = 'cardinality_violation', DETAIL = format('Row: %s', twice);
   END IF;
   -- Where no unique index tells rows apart, the same one may be there several times.
-  PERFORM multimaster.execute_quietly(format($query$
+  PERFORM multimaster.execute_as_owner(view, format($query$
     DELETE FROM ONLY %1$s WHERE ctid IN (
       SELECT place FROM (SELECT ctid AS place, t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM ONLY %1$s t) o
       WHERE NOT EXISTS (SELECT FROM (SELECT t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM %2$s t) n
-        WHERE n.image = o.image AND n.number = o.number))
-  $query$, view, fresh));
-  PERFORM multimaster.execute_quietly(format($query$
+        WHERE n.image = o.image AND n.number = o.number));
     INSERT INTO %1$s SELECT (n.found).* FROM (SELECT t AS found, t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM %2$s t) n
     WHERE NOT EXISTS (SELECT FROM (SELECT t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM ONLY %1$s t) o
       WHERE o.image = n.image AND o.number = n.number)
   $query$, view, fresh));
   PERFORM multimaster.execute_quietly(format('DROP MATERIALIZED VIEW %s', fresh));
-  UPDATE pg_class SET relkind = 'm', relhasrules = true, relreplident = found_view.relreplident WHERE oid = view;
+  UPDATE pg_class SET relkind = 'm', relhasrules = true, relreplident = found_view.relreplident, relacl = found_view.relacl WHERE oid = view;
 END
 $function$;
 `;

@@ -39,6 +39,9 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_
 DECLARE
   sent text := format('multimaster.%I', 'rows of ' || relation::oid);
   columns text;
+  copy text;
+  owner name := (SELECT pg_get_userbyid(c.relowner) FROM pg_class c WHERE c.oid = relation AND c.relkind = 'm'
+    AND has_table_privilege(c.relowner, c.oid, 'SELECT') AND has_schema_privilege(c.relowner, c.relnamespace, 'USAGE'));
 BEGIN
   SELECT coalesce(string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum), '') INTO columns FROM pg_attribute a
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
@@ -46,7 +49,13 @@ BEGIN
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = relation;
   PERFORM multimaster.execute_quietly(format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, relation));
   PERFORM multimaster.execute_quietly(format('TRUNCATE %s', sent));
-  PERFORM multimaster.execute_quietly(format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, columns, relation));
+  copy := format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, columns, relation);
+  IF owner IS NULL THEN
+    PERFORM multimaster.execute_quietly(copy);
+  ELSE
+    PERFORM multimaster.execute_quietly(format('GRANT INSERT ON %s TO %I', sent, owner));
+    PERFORM multimaster.execute_as_owner(relation, copy);
+  END IF;
   PERFORM multimaster.execute_quietly(format('DROP TABLE %s', sent));
   PERFORM multimaster.add_all_checksums(relation);
 END
