@@ -240,8 +240,8 @@ session:
   retry_buffer: 64kB
   # How often an INSERT, UPDATE, DELETE, MERGE or writing SELECT that is a transaction by itself is run again here when it loses a conflict (40001,
   # 40P01), before its client is told: 0 to 1000. So clients that send single statements see no conflicts, as on one server. 0 leaves it to the client:
-  # for functions whose work goes beyond their transaction, as that happens in each attempt, or whose NOTICEs are wanted while they run, as they come at
-  # the end. See docs/isolation.md, "Many clients, few rows".
+  # for functions whose work goes beyond their transaction, as that happens in each attempt, or whose NOTICEs are wanted at once, as they wait for up
+  # to a second. See docs/isolation.md, "Many clients, few rows".
   statement_retries: 100
   # Parsed statements of up to 8 kB remembered for each database. Ordinary queries are not parsed.
   statement_cache: 5000

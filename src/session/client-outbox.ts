@@ -2,6 +2,12 @@ import { readSqlState } from '../wire/backend-messages.ts';
 import { Backend, lengthAt } from '../wire/codes.ts';
 import { Outbox } from './outbox.ts';
 
+/** Messages that are no part of a statement's rows, nor its end; `t` and `n` describe parameters and the lack of rows. */
+const PRELUDE: ReadonlySet<number> = new Set([
+  ...[Backend.parseComplete, Backend.bindComplete, Backend.closeComplete, Backend.rowDescription, ...Buffer.from('tn')],
+  ...[Backend.notice, Backend.notification, Backend.parameterStatus],
+]);
+
 /**
  * What goes to the client. The answer to a statement that may have to be run again is held back as a whole: the client has then seen nothing
  * of an attempt that came to nothing.
@@ -10,6 +16,8 @@ export class ClientOutbox extends Outbox {
   #held: Buffer[] | undefined;
   /** How much more is held. */
   #room = 0;
+  /** Told of each notice that the server sends. */
+  onNotice: (() => void) | undefined;
 
   /** From now on, up to `limit` bytes; with more than that all of it goes on. Between whole messages only. */
   hold(limit: number): void {
@@ -41,6 +49,22 @@ export class ClientOutbox extends Outbox {
     const kept = this.#messages().filter(([type]) => type === Backend.parameterStatus || type === Backend.notification);
     this.#held = undefined;
     this.push(...kept);
+  }
+
+  /** Takes the notices out of what is held that stand before its first row or end; those that are `wanted` go on. */
+  releaseNotices(wanted: (notice: Buffer) => boolean): void {
+    if (this.#held === undefined) return;
+    const bytes = Buffer.concat(this.#held);
+    const kept: Buffer[] = [];
+    let at = 0;
+    // The last message may not have come whole.
+    while (at + 5 <= bytes.length && PRELUDE.has(bytes[at]) && at + lengthAt(bytes, at + 1) < bytes.length) {
+      const message = bytes.subarray(at, at + 1 + lengthAt(bytes, at + 1));
+      if (message[0] !== Backend.notice) kept.push(message);
+      else if (wanted(message)) super.range(message, 0, message.length);
+      at += message.length;
+    }
+    this.#held = [...kept, bytes.subarray(at)];
   }
 
   /** SQLSTATE of the error in what is held, and whether the server reports a setting that has changed. */

@@ -16,7 +16,7 @@ import type { ServerSink } from '../wire/server-stream.ts';
 import type { ClientOutbox } from './client-outbox.ts';
 import { Outbox } from './outbox.ts';
 import { ClientSegment, InjectedSegment, PassSegment } from './segments.ts';
-import { withoutOwnCalls } from './own-calls.ts';
+import { isOwnDebugging, withoutOwnCalls } from './own-calls.ts';
 import type { Segment } from './segments.ts';
 import { Senders } from './senders.ts';
 import type { Statements } from './statements.ts';
@@ -116,6 +116,7 @@ export class ServerLink implements ServerSink {
       case Backend.backendKeyData:
       case Backend.authentication:
       case Backend.notification:
+      case Backend.notice:
         return true;
       default:
         return this.queue.length > 0 && this.queue[0].wants(type);
@@ -157,6 +158,10 @@ export class ServerLink implements ServerSink {
         return this.#toSegment(type, message);
       case Backend.notification:
         return this.#senders.pass(message) && this.#toSegment(type, message);
+      case Backend.notice:
+        if (isOwnDebugging(message, this.queue[0] instanceof InjectedSegment)) return false;
+        this.toClient.onNotice?.();
+        return this.#toSegment(type, message);
       default: {
         const segment = this.queue[0];
         if (type === Backend.closeComplete) this.#acknowledgeClose(segment);

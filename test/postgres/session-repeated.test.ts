@@ -95,6 +95,22 @@ describe('a single statement that loses a conflict, with session.statement_retri
     raw.destroy();
   });
 
+  it('tells its notices while it waits for long, and not again in the next attempt', async () => {
+    const client = await proxy.connect();
+    const notices: unknown[] = [];
+    client.on('notice', ({ message }) => notices.push(message));
+    await admin.query(`CREATE FUNCTION says(text) RETURNS int LANGUAGE plpgsql
+      AS $$ BEGIN RAISE NOTICE '%', $1; RETURN 3; END $$`);
+    await admin.query('BEGIN; INSERT INTO t VALUES (3, 0)');
+    losses = 1;
+    const inserted = client.query(`INSERT INTO t VALUES (says('begun'), 0) RETURNING says('done')`);
+    await waitFor('the first notice', () => notices.length > 0);
+    await admin.query('ROLLBACK');
+    expect((await inserted).rowCount).toBe(1);
+    expect([repeats(), notices]).toEqual([1, ['begun', 'done']]);
+    await client.end();
+  });
+
   it('is told at last that it has lost', async () => {
     const client = await proxy.connect();
     for (const values of [undefined, []]) {

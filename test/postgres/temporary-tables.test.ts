@@ -239,6 +239,16 @@ describe('temporary tables', () => {
     await client.end();
   });
 
+  it('bring the DEBUG messages of one server, and none about the work of the proxy', async () => {
+    const { client } = await session();
+    await client.query('SET client_min_messages = debug1');
+    const notices: unknown[] = [];
+    client.on('notice', ({ message }) => notices.push(message));
+    await client.query(`CREATE TEMP TABLE chatty (id serial); DO $$ BEGIN RAISE DEBUG 'mine'; END $$`);
+    expect(notices).toEqual([expect.stringContaining('implicit sequence "chatty_id_seq"'), 'mine']);
+    await client.end();
+  });
+
   it('of functions are filled from permanent ones by a SERIALIZABLE transaction', async () => {
     const { run, client } = await session();
     await run('BEGIN ISOLATION LEVEL SERIALIZABLE');

@@ -1,6 +1,7 @@
 import { Frontend } from '../../wire/codes.ts';
 import { CANCELLED, settled, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
+import { ProgressNotices } from '../progress-notices.ts';
 import { valuesMoved } from './sequences.ts';
 
 /**
@@ -28,9 +29,12 @@ export function* repeated(
   yield* settled(context);
   context.cancelled = false;
   let left = context.statementRetries;
+  const notices = new ProgressNotices(client, left > 0, context.wake);
   for (let moves = SEQUENCE_MOVES, tries = LOCK_TRIES, again = false; ; again = true) {
     client.hold(context.retryBytes);
+    notices.beginAttempt();
     yield* attempt(again);
+    notices.endAttempt();
     const { sqlstate = '', reports } = client.heldAnswer;
     // PREPARE TRANSACTION makes settings of the session final: a second run would start from others than the first.
     if (reports || sqlstate === '') break;
@@ -45,6 +49,7 @@ export function* repeated(
     client.discard();
     context.hooks.count('repeated');
   }
+  notices.dropRepeated();
   client.release();
 }
 
