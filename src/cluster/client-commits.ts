@@ -52,7 +52,7 @@ export interface ClientCommitsOptions {
   readonly retryPatience: number;
   readonly replica: Pick<
     Replica,
-    'problem' | 'lockWaits' | 'expectWrite' | 'hold' | 'showHeld' | 'confirmHeld' | 'letGo'
+    'problem' | 'lockWaits' | 'expectWrite' | 'hold' | 'showHeld' | 'confirmHeld' | 'letGo' | 'notificationsOf'
   >;
   readonly catchUp: Pick<CatchUp, 'problem'>;
   readonly outcomes: Outcomes;
@@ -301,6 +301,14 @@ export class ClientCommits implements Commits {
     };
   }
 
+  holdNotifications(database: string, gid: Gid): void {
+    this.#options.replica.notificationsOf(database).holdBack(gid);
+  }
+
+  releaseNotifications(database: string, gid: Gid): Promise<void> {
+    return this.#options.replica.notificationsOf(database).release(gid);
+  }
+
   canHold(): boolean {
     return this.#node.core.logState.members.size > 1;
   }
@@ -384,7 +392,11 @@ export class ClientCommits implements Commits {
       this.#options.observer.conflict('prepared_aborted', reports.tableOf(outcome.error));
     this.#options.observer.finished(outcome.type, sqlstate, phasesOf(own));
     this.#options.observer.ended(own, outcome);
-    own.resolve(outcome.type === 'committed' ? outcome : { type: outcome.type, error: toPgError(outcome.error) });
+    if (outcome.type !== 'committed') return own.resolve({ type: outcome.type, error: toPgError(outcome.error) });
+    // As on one server, whoever hears of the commit finds its notifications there.
+    const delivery = this.#options.replica.notificationsOf(own.database).delivery(gid);
+    if (delivery === undefined) own.resolve(outcome);
+    else void delivery.then(() => own.resolve(outcome));
   }
 }
 

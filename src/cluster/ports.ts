@@ -1,6 +1,7 @@
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { RecordSource } from '../replication/apply/apply-session.ts';
+import type { Notifications } from '../replication/notifications.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../session/ports.ts';
 import type { Chunk, HistoryMessage, PeerMessage } from './messages.ts';
@@ -22,6 +23,7 @@ export interface Replica {
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
   /** An own transaction is about to be prepared in this database, whose changes have to be read then. */
   expectWrite(database: string): void;
+  notificationsOf(database: string): Pick<Notifications, 'holdBack' | 'release' | 'delivery'>;
   /** A session holds an own transaction, instead of preparing it. */
   hold(gid: Gid, database: string, held: HeldTransaction): void;
   /** All that a session holds is written: it has to be read while the transaction is in progress. */

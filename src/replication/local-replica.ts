@@ -303,7 +303,7 @@ export class LocalReplica {
     if (generation !== this.#generation || this.#stopped) throw new Error('connection lost while connecting');
   }
 
-  #notificationsOf(key: string): Notifications {
+  notificationsOf(key: string): Notifications {
     const known = this.#notifications.get(key);
     if (known !== undefined) return known;
     const created = new Notifications(this.#options.log);
@@ -319,7 +319,7 @@ export class LocalReplica {
       key,
       database: name,
       spool,
-      notifications: this.#notificationsOf(key),
+      notifications: this.notificationsOf(key),
       held: this.#held,
       log,
       committed: () => this.#commits.last,

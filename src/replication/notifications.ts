@@ -12,6 +12,28 @@ const LONGEST_PAYLOAD = 8000;
 /** In one VALUES list. */
 const AT_ONCE = 1000;
 
+/** Milliseconds for which a session waits for its notifications, or these for their session. */
+const PATIENCE = 1000;
+
+/** Something that happens once, and is not waited for beyond PATIENCE. */
+class Moment {
+  readonly #waiters: (() => void)[] = [];
+
+  awaited(): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, PATIENCE);
+      this.#waiters.push(() => {
+        clearTimeout(timer);
+        resolve();
+      });
+    });
+  }
+
+  come(): void {
+    for (const waiter of this.#waiters.splice(0)) waiter();
+  }
+}
+
 /** What one transaction notifies. */
 interface Said {
   /** As the messages in the WAL have them. A transaction says the same only once ("NOTIFY"). */
@@ -27,7 +49,9 @@ interface Said {
 export class Notifications {
   readonly #log: Logger;
   readonly #waiting = new Map<Gid, Said>();
-  #due: Said[] = [];
+  /** In the order of the commits. */
+  readonly #due = new Map<Gid, Said & { readonly delivery: Moment }>();
+  readonly #heldBack = new Map<Gid, Moment>();
   #delivering = false;
 
   constructor(log: Logger) {
@@ -58,18 +82,40 @@ export class Notifications {
   /** It will not be committed, or says something else. */
   forget(gid: Gid): void {
     this.#waiting.delete(gid);
+    this.#letGo(gid);
+  }
+
+  /** Its session begins or ceases to listen at this commit, and `release` says when it has. */
+  holdBack(gid: Gid): void {
+    this.#heldBack.set(gid, new Moment());
+  }
+
+  /** Resolves as `delivery` does. */
+  async release(gid: Gid): Promise<void> {
+    this.#letGo(gid);
+    await this.delivery(gid);
+  }
+
+  #letGo(gid: Gid): void {
+    this.#heldBack.get(gid)?.come();
+    this.#heldBack.delete(gid);
+  }
+
+  /** Until PostgreSQL has what this committed transaction says. Undefined where nothing is to be waited for. */
+  delivery(gid: Gid): Promise<void> | undefined {
+    return this.#heldBack.has(gid) ? undefined : this.#due.get(gid)?.delivery.awaited();
   }
 
   /** To be called in the order of the commits. */
   committed(gid: Gid): void {
     const said = this.#waiting.get(gid);
-    if (said === undefined) return;
+    if (said === undefined) return this.#letGo(gid);
     this.#waiting.delete(gid);
-    this.#due.push(said);
+    this.#due.set(gid, { ...said, delivery: new Moment() });
   }
 
   get areDue(): boolean {
-    return this.#due.length > 0;
+    return this.#due.size > 0;
   }
 
   /**
@@ -81,14 +127,18 @@ export class Notifications {
     this.#delivering = true;
     try {
       const connection = await connected;
-      for (let said = this.#due.at(0); said !== undefined; said = this.#due.at(0)) {
+      // Meets those as well that are added meanwhile.
+      for (const [gid, said] of this.#due) {
+        await this.#heldBack.get(gid)?.awaited();
+        this.#letGo(gid);
         try {
           await connection.query(notify(withSender(said)));
         } catch (error) {
           if (connection.closed !== undefined) throw error;
           this.#log.error({ err: error }, 'the notifications of a transaction could not be delivered on this node');
         }
-        this.#due.shift();
+        this.#due.delete(gid);
+        said.delivery.come();
       }
     } finally {
       this.#delivering = false;

@@ -149,6 +149,8 @@ export class Context implements ContextParts {
   mailbox: Mailbox | undefined;
   /** The client has declared a cursor WITH HOLD at some time, or prepared a statement that does. */
   holdsCursors = false;
+  /** The client has run LISTEN or UNLISTEN at some time. */
+  mayListen = false;
   /** Cancel requests of the client's that are on their way to the server. */
   cancelling = 0;
   /** The client has sent a cancel request since its statement was begun. */

@@ -197,6 +197,10 @@ export interface Commits {
     held?: HeldTransaction,
     parkAs?: ClientName,
   ): PendingCommit;
+  /** Before `begin`: the session listens to other channels from this commit on, which counts for what it notifies. */
+  holdNotifications?(database: string, gid: Gid): void;
+  /** It does now, or never will. Resolves when this node's PostgreSQL has the notifications; never rejects. */
+  releaseNotifications?(database: string, gid: Gid): Promise<void>;
   /** Another node takes part, which would have a held transaction if this one lost it. */
   canHold?(): boolean;
   readonly twoPhase?: TwoPhase;

@@ -127,6 +127,7 @@ export interface ClientCalls {
 export interface CommitCalls
   extends
     Pick<Commits, 'refusal' | 'readRefusal' | 'reveal' | 'withdraw' | 'outcome' | 'inDoubt' | 'overview'>,
+    Required<Pick<Commits, 'holdNotifications' | 'releaseNotifications'>>,
     Pick<Reads, 'token' | 'parseToken'>,
     Pick<LockCarrier, 'carry'> {
   /** Answers the first of so many sequence numbers for gids that nobody else uses. */

@@ -89,6 +89,22 @@ describe('notifications', () => {
     await client.end();
   });
 
+  it('are there when their COMMIT is answered: for their sender, and for its neighbour’s next statement', async () => {
+    const log: string[] = [];
+    const client = await listener(cluster.node(1).uri, log);
+    const sent = Array.from({ length: 10 }, (_, i) => `jobs ${i}`);
+    for (const [i, said] of sent.entries()) {
+      await (i % 2 === 0 ? client.query(`NOTIFY jobs, '${i}'`) : client.query(`SELECT pg_notify('jobs', $1)`, [i]));
+      expect(log.at(-1)).toBe(said);
+      await nodes[0].query('SELECT');
+      expect(heard[0].at(-1)).toBe(said);
+    }
+    await client.query(`LISTEN mine; UNLISTEN jobs; NOTIFY mine, 'at once'; NOTIFY jobs, 'no more'`);
+    expect(log).toEqual([...sent, 'mine at once']);
+    await client.end();
+    await all([...sent, 'jobs no more']);
+  });
+
   it('come with the process ID of their sender on its node, and with that of no client on the others', async () => {
     const clients = [nodes[0], await listener(cluster.node(1).uri, []), nodes[1]];
     const pids: number[] = [];

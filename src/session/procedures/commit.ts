@@ -11,7 +11,7 @@ import { heldExpression, heldLocks } from '../advisory/held.ts';
 import { claimLocks } from '../advisory/unforeseen.ts';
 import { isToBeHeld, readyToHold } from './held.ts';
 import { claimLateSequences, lastLookExpression } from './last-look.ts';
-import { dueListening, listen } from './listening.ts';
+import { dueListening, listenAndHear } from './listening.ts';
 import { parkingRefusal } from './parking-refusal.ts';
 import { reportToken } from './reads.ts';
 import { claimExpression, extended, readClaims, tellClaims, valuesLost } from './sequences.ts';
@@ -184,6 +184,7 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
       ? `PREPARE TRANSACTION ${literal(gid)}`
       : `SELECT multimaster.hold(${literal(context.ddl.held?.(held.xid, gid) ?? '')})`;
   const level = written?.endsWith('remote_apply') === true ? 'remote_apply' : 'on';
+  if (listening.length > 0) context.commits.holdNotifications?.(context.database, gid);
   const pending = context.commits.begin(gid, context.database, level, homeTerm, held, parkAs);
   let outcome: CommitOutcome | undefined;
   void pending.outcome.then((value) => {
@@ -196,6 +197,7 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
   const error = prepareError(context, prepare);
   pending.prepared(error);
   if (error !== undefined) held?.lose();
+  if (error !== undefined && listening.length > 0) void context.commits.releaseNotifications?.(context.database, gid);
   if (error !== undefined && !context.serverLost) {
     context.committing = false;
     context.held = undefined;
@@ -213,7 +215,7 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
     context.noteCommit();
     link.keepReadOnly();
     reportToken(context, outcome.index);
-    yield* listen(context, style, listening);
+    if (context.mayListen) yield* listenAndHear(context, style, gid, listening);
     yield* claimLateSequences(context, style);
   } else if (outcome.error.sqlstate === '40001') context.noteLoss();
   context.forgetTransaction();

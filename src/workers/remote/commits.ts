@@ -84,6 +84,14 @@ export class RemoteCommits implements Commits {
     return mirror.standing.isReadable && !isInDoubt ? undefined : this.#core.ask('readRefusal');
   }
 
+  holdNotifications(database: string, gid: Gid): void {
+    this.#core.tell('holdNotifications', database, gid);
+  }
+
+  releaseNotifications(database: string, gid: Gid): Promise<void> {
+    return this.#core.request('releaseNotifications', database, gid);
+  }
+
   canHold(): boolean {
     return this.#mirror.standing.canHold;
   }

@@ -58,6 +58,8 @@ export class ServedCommits {
       prepared: (gid, error) => this.#transactions.get(gid)?.prepared(error),
       lost: (gid, error) => this.#transactions.get(gid)?.lost(error),
       stillHeld: (gid, question) => this.#transactions.get(gid)?.stillHeld(question),
+      holdNotifications: (database, gid) => commits.holdNotifications(database, gid),
+      releaseNotifications: (database, gid) => commits.releaseNotifications(database, gid),
       parkingRefusal: () => twoPhase.refusal(),
       parked: () => twoPhase.known(),
       refreshParked: () => twoPhase.refresh(),

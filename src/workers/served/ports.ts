@@ -5,7 +5,9 @@ import type { Epoch } from '../../runtime/ids.ts';
 
 /** What the core serves its workers from: the ports that sessions have in its own process, and a few more. */
 export interface CorePorts extends Pick<ListenerOptions, 'databases' | 'doorkeeper' | 'closed' | 'locks' | 'registry'> {
-  readonly commits: Commits & Required<Pick<Commits, 'twoPhase' | 'canHold'>> & Naming;
+  readonly commits: Commits &
+    Required<Pick<Commits, 'twoPhase' | 'canHold' | 'holdNotifications' | 'releaseNotifications'>> &
+    Naming;
   readonly ddl: Required<Pick<DdlAnnouncer, 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>>;
   /** Undefined while the database is not connected. */
   readonly knownSafety: (database: string) => SafetyNames | undefined;

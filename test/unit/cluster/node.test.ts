@@ -24,7 +24,7 @@ function setUp({ isBulkUp = true } = {}) {
   const replica: Replica = {
     ...{ problem: undefined, commit: unused, cancelApply: unused, rollbackPrepared: unused, recover: unused },
     ...{ overruleBackend: unused, lockWaits: unused, readChanges: unused, expectWrite: unused },
-    ...{ hold: unused, showHeld: unused, letGo: unused, confirmHeld: unused },
+    ...{ hold: unused, showHeld: unused, letGo: unused, confirmHeld: unused, notificationsOf: unused },
     release: () => undefined,
     apply: note('apply'),
     readHistory: () => Promise.resolve({ pieces: [], end: true }),
