@@ -1,4 +1,5 @@
 import pg from 'pg';
+import { SHOW_WORK_SQL } from '../catalog/sql/jobs.ts';
 import type { ControlClient } from '../replication/control-client.ts';
 import { PgError } from '../runtime/errors.ts';
 import { literal, quote } from '../runtime/sql-text.ts';
@@ -59,6 +60,7 @@ export class WorkSession implements ConflictVictim {
         'SELECT pg_catalog.set_config(name, value, false) FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)',
         [JSON.stringify(settings)],
       );
+      if (options.command.job.shared === undefined) await client.ask(SHOW_WORK_SQL);
       const { rows } = await client.ask<{ pid: number }>('SELECT pg_catalog.pg_backend_pid() AS pid');
       const session = new WorkSession(client, rows[0].pid, options);
       options.registry.add(session.pid, session);

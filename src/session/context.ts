@@ -76,6 +76,8 @@ export interface ContextParts {
   readonly fail: (error: PgError) => void;
   /** Breaks the connection to the server, whatever is under way. */
   readonly dropServer: () => void;
+  /** Keeps cancelling what the server runs while `needed`; the answer belongs into `Context.cancel`. */
+  readonly interrupt: (needed: () => boolean) => { readonly done: boolean };
 }
 
 /** A text of the client's as it came, and client_encoding at that time. */
@@ -132,6 +134,7 @@ export class Context implements ContextParts {
   readonly onLost: (error: PgError) => void;
   readonly fail: (error: PgError) => void;
   readonly dropServer: () => void;
+  readonly interrupt: ContextParts['interrupt'];
   /** The transaction in progress has lost a conflict and has not been rolled back yet; `told`: the client knows. */
   aborted: { readonly error: PgError; told: boolean } | undefined;
   /** It is being rolled back: whoever it was in the way of may say so once more. */
@@ -199,6 +202,7 @@ export class Context implements ContextParts {
     this.onLost = parts.onLost;
     this.fail = parts.fail;
     this.dropServer = parts.dropServer;
+    this.interrupt = parts.interrupt;
     this.advisory = new SessionLocks(parts.commits.advisoryLocks, parts.database, parts.onLost);
   }
 

@@ -104,6 +104,7 @@ export class Engine implements ConflictVictim {
       statements,
       wake: () => this.#wake(),
       fail: (error) => this.abort(error),
+      interrupt: options.cancel,
     });
     this.#dispatcher = new Dispatcher(this.#context, options.retryBytes);
     const startup = new PassSegment(false);
@@ -190,6 +191,7 @@ export class Engine implements ConflictVictim {
   closed(): void {
     // What is still unanswered never will be: nobody must wait for that.
     this.#context.aborted = undefined;
+    this.#context.job = undefined;
     this.#context.reads.cancel();
     this.#context.endTurn('other');
     this.#context.forgetTransaction();
@@ -236,7 +238,8 @@ export class Engine implements ConflictVictim {
     const context = this.#context;
     const link = this.#link;
     if (context.committing || context.aborted !== undefined || context.doomed !== undefined) return;
-    if (this.idle || context.isGivingWay) return;
+    // While it waits for a job it has nothing but a snapshot, and that only for a moment.
+    if (this.idle || context.isGivingWay || context.job !== undefined) return;
     context.aborted = { error, told: false };
     context.transaction.stands = false;
     if (!context.isSettled) {

@@ -125,6 +125,62 @@ describe('statements that take no transaction', () => {
     expect(await cluster.rows(INDEXES)).toEqual([['job_t_pkey', 't']]);
   });
 
+  it('show their client as waiting for whom they wait for, and are cancelled by its process ID', async () => {
+    const [client, holder, admin] = [await cluster.connect(1), await cluster.connect(1), cluster.client(1)];
+    const pidOf = async (one: pg.Client) =>
+      Number((await one.query<{ pid: unknown }>('SELECT pg_backend_pid() AS pid')).rows[0].pid);
+    const [pid, blocker] = [await pidOf(client), await pidOf(holder)];
+    const shown = `SELECT FROM pg_stat_activity a, unnest(pg_blocking_pids(a.pid)) job
+      WHERE a.pid = ${pid} AND a.state = 'active' AND a.query LIKE '%CREATE INDEX CONCURRENTLY job_c%'
+        AND ${blocker} = ANY (pg_blocking_pids(job))`;
+    await holder.query('BEGIN; LOCK TABLE job_t IN ROW EXCLUSIVE MODE');
+    let ended: unknown;
+    const made = client
+      .query('CREATE INDEX CONCURRENTLY job_c ON job_t (a)')
+      .catch((error: unknown) => (ended = error));
+    await waitFor('the client to show as waiting', async () => (await admin.query(shown)).rowCount === 1);
+    const undone = `SELECT FROM pg_stat_activity WHERE query LIKE 'DROP INDEX CONCURRENTLY IF EXISTS %job_c%'`;
+    await waitFor('the job to be taken back', async () => {
+      await admin.query(`SELECT pg_cancel_backend(${pid})`);
+      return (await admin.query(undone)).rowCount === 1;
+    });
+    await holder.query('ROLLBACK');
+    await made;
+    expect(ended).toMatchObject({ code: '57014' });
+    expect(await cluster.rows(INDEXES)).toEqual([['job_t_pkey', 't']]);
+    expect(await pidOf(client)).toBe(pid);
+    await Promise.all([client.end(), holder.end()]);
+  });
+
+  it('tell their client no more than its client_min_messages lets through', async () => {
+    const client = await cluster.connect(1);
+    const notices: unknown[] = [];
+    client.on('notice', ({ message }) => notices.push(message));
+    await client.query('DROP INDEX CONCURRENTLY IF EXISTS job_told');
+    await client.query('SET client_min_messages = warning');
+    await client.query('DROP INDEX CONCURRENTLY IF EXISTS job_untold');
+    expect(notices).toEqual(['index "job_told" does not exist, skipping']);
+    await client.end();
+  });
+
+  it('let nobody change a table from which only some nodes have detached a partition', async () => {
+    await cluster.each(
+      'CREATE TABLE job_parent (a int) PARTITION BY LIST (a)',
+      'CREATE TABLE job_part PARTITION OF job_parent FOR VALUES IN (1)',
+    );
+    const reader = await cluster.connect(1);
+    await reader.query('BEGIN; TABLE job_parent');
+    const detached = cluster.on(2, 'ALTER TABLE job_parent DETACH PARTITION job_part CONCURRENTLY');
+    const state = `SELECT FROM pg_inherits WHERE inhrelid = 'job_part'::regclass`;
+    await waitFor('node 3 to be done', async () => (await cluster.client(3).query(state)).rowCount === 0);
+    await expect(reader.query('DROP TABLE job_parent; COMMIT')).rejects.toMatchObject({ code: '55006' });
+    await detached;
+    await reader.query('DROP TABLE job_parent');
+    await reader.end();
+    await cluster.run('DROP TABLE job_part');
+    await cluster.expectSame();
+  });
+
   it('reindex schemas and databases as one server does', async () => {
     const client = await cluster.connect(1);
     const notices: unknown[] = [];

@@ -43,6 +43,7 @@ const CHECKED_PREFIX = 'pgmm:checked';
 /** It may have done so for any of its rows. */
 const MAY_SKIP_PREFIX = 'pgmm:may-skip';
 const CHECK_NAMES = `SELECT multimaster.check_names(pg_catalog.convert_from($1::pg_catalog.bytea, 'UTF8')::pg_catalog.jsonb)`;
+const REFUSE_BESIDE_DETACH = 'SELECT multimaster.refuse_beside_detach()';
 const COMPARE_CHECKSUMS = 'SELECT multimaster.compare_checksums($1)';
 
 const BEGIN: Statement = { key: 'begin', sql: 'BEGIN', parameters: [] };
@@ -118,6 +119,7 @@ export class TransactionReplay {
   readonly #context: ReplayContext;
   readonly #careful: boolean;
   readonly #large: boolean;
+  readonly #isDecided: boolean;
   /** A row without its parent does not count against the transaction. */
   #takesOrphans: boolean;
   readonly #checking: Checking;
@@ -145,6 +147,7 @@ export class TransactionReplay {
     this.#views = new FilledViews(context.pipeline);
     this.#careful = careful;
     this.#large = large;
+    this.#isDecided = isDecided;
     this.#takesOrphans = isDecided;
     // The few updates of a small transaction are looked at one by one; of a large one the distinct keys are fewer.
     this.#checking = large ? 'late' : careful ? 'both' : 'probe';
@@ -499,6 +502,7 @@ export class TransactionReplay {
     // The message itself goes on, so that this node's own WAL tells the whole transaction as well: before what the statement does.
     this.#repeat(DDL_PREFIX, content);
     for (const sql of statements) pipeline.once(sql);
+    if (!this.#isDecided) pipeline.once(REFUSE_BESIDE_DETACH);
     pipeline.once(PLAN_BY_KEY);
     if (renamed !== undefined) this.#schemas.rename(renamed);
     this.#scripts.end();

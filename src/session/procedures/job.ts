@@ -1,20 +1,24 @@
 import { PgError } from '../../runtime/errors.ts';
 import { withoutConcurrently, type JobStatement } from '../../sql/jobs.ts';
-import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
+import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered, refused, settled } from '../context.ts';
 import type { ClientText, Context, Procedure } from '../context.ts';
 import type { Style } from '../injected.ts';
 import { failureOf } from './commit.ts';
 import { describeDdl } from './ddl.ts';
 import { vacuumInParallel } from './parallel-vacuum.ts';
+import { awaitJob } from './job-wait.ts';
 import { concernsTemporary } from './temporary.ts';
 
 const NO_JOBS = refused('this statement cannot be run on every node here', 'Run it in a cluster.');
 const READ_ONLY = (tag: string): PgError => new PgError('25006', `cannot execute ${tag} in a read-only transaction`);
 
-const LIMITS = ['lock_timeout', 'statement_timeout'];
+const TIMEOUTS = ['lock_timeout', 'statement_timeout'];
+/** What counts for a job beside the settings of a schema statement. */
+const LIMITS = [...TIMEOUTS, 'client_min_messages'];
 /** Another backend does the work: what this one has counted of the table must not be added to the statistics afterwards. */
 const LIMITS_SQL = `SELECT ${LIMITS.map((name) => `pg_catalog.current_setting('${name}')`).join(', ')},
+  ${TIMEOUTS.map((name) => `1000 * pg_catalog.date_part('epoch', pg_catalog.current_setting('${name}')::pg_catalog.interval)`).join(', ')},
   pg_catalog.pg_stat_force_next_flush()`;
 
 /**
@@ -41,14 +45,8 @@ export function* runJob(
   const settings = { ...ddl.settings };
   LIMITS.forEach((name, i) => (settings[name] = limits.rows[0][i] ?? '0'));
   const wait = context.ddl.jobs.order(context.database, job, { ...ddl, settings }, context.wake);
-  context.job = wait;
-  while (wait.result === undefined) {
-    context.client.push(...wait.takeNotices().map(noticeResponse));
-    yield;
-  }
-  context.job = undefined;
-  context.client.push(...wait.takeNotices().map(noticeResponse));
-  const { error } = wait.result;
+  const [lockTimeout, statementTimeout] = limits.rows[0].slice(LIMITS.length).map((value) => Number(value) || Infinity);
+  const error = yield* awaitJob(context, style, wait, { job, text, lockTimeout, statementTimeout });
   return error === undefined ? undefined : errorResponse(shifted(error, offset));
 }
 
