@@ -536,4 +536,25 @@ describe('temporary tables', () => {
     await expect(cluster.run('TABLE seen')).rejects.toMatchObject(MISSING);
     await cluster.expectSame();
   });
+
+  it('keep no node from returning, be they left by a crash or of a session that is still there', async () => {
+    await cluster.each(`CREATE TYPE mood AS ENUM ('a')`, 'CREATE TABLE crashed (a int)', 'CREATE TABLE lived (a int)');
+    const { run, client } = await session(3);
+    client.on('error', () => undefined);
+    await run('CREATE TEMP VIEW of_crashed AS TABLE crashed');
+    await run('CREATE TEMP TABLE moods (id int GENERATED ALWAYS AS IDENTITY, m mood)');
+    await cluster.cluster.dev('kill', '3', 'postgres');
+    await cluster.cluster.dev('kill', '3', 'proxy');
+    await cluster.on(1, 'ALTER TABLE crashed ALTER a TYPE bigint', 'DROP TYPE mood', 'DROP TABLE lived');
+    await cluster.cluster.dev('start', '3', 'postgres');
+    const direct = new pg.Client({ connectionString: cluster.cluster.node(3).postgresUri });
+    const errors: unknown[] = [];
+    direct.on('error', (error) => errors.push(error));
+    await direct.connect();
+    await direct.query('CREATE TEMP VIEW of_lived AS TABLE lived');
+    await cluster.cluster.dev('start', '3', 'proxy');
+    await cluster.cluster.ready();
+    await cluster.expectSame(60_000);
+    expect(errors.at(0)).toMatchObject({ code: '57P01' });
+  });
 });

@@ -1,5 +1,7 @@
 import type { Gid } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
+import { ControlClient } from '../control-client.ts';
+import { dropTemporaryLeftovers, hasDependents } from '../temporary-leftovers.ts';
 import { ApplySession, type ApplyResult, type ApplySessionOptions, type RecordSource } from './apply-session.ts';
 
 export interface ApplyPoolOptions extends Omit<ApplySessionOptions, 'origin'> {
@@ -193,13 +195,30 @@ export class ApplyPool {
     const finished = session.apply(gid, source);
     const running: Running = { gid, since: performance.now(), finished, done: false, cancelling: undefined };
     this.#running.set(session, running);
-    const result = await finished;
+    let result = await finished;
     running.done = true;
     await running.cancelling;
+    if (result.type === 'failed' && source.isDecided === true && hasDependents(result.error))
+      result = { type: 'failed', error: await this.#makeWay(result.error) };
     this.#running.delete(session);
     this.#options.applied(gid, result);
     if (this.#running.size === 0) for (const resolve of this.#idle.splice(0)) resolve();
     this.#next();
+  }
+
+  /** For the next try of a transaction that has to be committed. Answers why this one has failed. */
+  async #makeWay(failure: PgError): Promise<PgError> {
+    const control = new ControlClient(this.#options.connection);
+    try {
+      await control.connect();
+      await dropTemporaryLeftovers(control, failure);
+      return failure;
+    } catch (error) {
+      const hint = `Temporary objects could not be dropped: ${(error as Error).message}.`;
+      return new PgError(failure.sqlstate, failure.message, { detail: failure.detail, hint });
+    } finally {
+      await control.end();
+    }
   }
 
   end(): void {
