@@ -3,6 +3,7 @@ import { LARGE_OBJECT_OIDS } from '../sql/names.ts';
 import { SETVAL_OIDS } from '../sql/setval.ts';
 import { Frontend } from '../wire/codes.ts';
 import { readBind, readExecute, readStatementName } from '../wire/frontend-fields.ts';
+import type { Statement } from '../sql/classify.ts';
 import { atHome, needsHome, refused, settled } from './context.ts';
 import type { Context, Procedure } from './context.ts';
 import { parseOnly, queryMessage } from './injected.ts';
@@ -18,10 +19,11 @@ import { failDoomed, refuseNext, refuseQuery } from './procedures/fail.ts';
 import { attendReads } from './procedures/reads.ts';
 import { isToldBefore, tellBeforeChange, tellBeforeParse } from './procedures/session-state.ts';
 import { openTemporarySchema } from './procedures/temporary.ts';
+import { asksForHome, becomeSerializable, noteDefaultLevel } from './procedures/serializable.ts';
 import { Script } from './procedures/script.ts';
 import { checkOnly, lockingCall, wrapped } from './procedures/wrapped.ts';
 import { Questions } from './questions.ts';
-import { changesReads, isSetting, locksTables } from '../sql/kinds.ts';
+import { changesReads, isSetting, locksTables, serializesOf } from '../sql/kinds.ts';
 import type { StatementKind } from '../sql/kinds.ts';
 import { PassSegment } from './segments.ts';
 import type { Segment } from './segments.ts';
@@ -171,7 +173,22 @@ export class Dispatcher {
       return 'passed';
     }
     if (changesReadsAtOnce(judgement)) this.#context.reads.touch();
+    if (judgement.type === 'local' || judgement.type === 'single' || judgement.type === 'several') {
+      const statements = judgement.type === 'several' ? judgement.statements : [judgement.statement];
+      for (const { kind } of statements) noteDefaultLevel(this.#context, kind);
+      const hasBlock = link.status !== 'I' || statements.length > 1;
+      if (hasBlock && statements.some(asksForHome)) return this.#serializable(this.#sql, statements);
+    }
     return link.status === 'I' ? this.#idleQuery(judgement) : this.#blockQuery(judgement);
+  }
+
+  *#serializable(text: Buffer, statements: readonly Statement[]): Procedure {
+    const context = this.#context;
+    yield* settled(context);
+    const error = yield* becomeSerializable(context, 'simple');
+    if (error === undefined) return yield* new Script(context, text, statements).run();
+    context.client.push(error);
+    context.sendReady();
   }
 
   /** What takes longer than others may be kept waiting, before the message is taken for good. */
@@ -468,6 +485,7 @@ function changesReadsAtOnce(judgement: Judged): boolean {
 
 /** Inside a block. */
 function needsAttention(context: Context, { kind }: Prepared): boolean {
+  if (serializesOf(kind) !== undefined) return true;
   switch (kind.type) {
     case 'read':
     case 'savepoint':

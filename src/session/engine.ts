@@ -41,6 +41,8 @@ export interface EngineOptions {
   readonly database: string;
   /** The client's default_transaction_read_only: the server's session has another one, so it can't tell. */
   readonly readOnly: boolean;
+  /** Its transactions are SERIALIZABLE by default, as far as is known. */
+  readonly serializable?: boolean | undefined;
   /** What the client has to show before it is let in. */
   readonly authentication: Authentication;
   readonly commits: Commits;
@@ -106,6 +108,7 @@ export class Engine implements ConflictVictim {
       fail: (error) => this.abort(error),
       interrupt: options.cancel,
     });
+    this.#context.isSerializable = options.serializable === true;
     this.#dispatcher = new Dispatcher(this.#context, options.retryBytes);
     const startup = new PassSegment(false);
     startup.closed = true;

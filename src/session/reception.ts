@@ -80,6 +80,8 @@ interface WorkerHooks {
   readonly routeCancel: (pid: number, key: Buffer) => Promise<boolean>;
 }
 
+type Defaults = Pick<EngineOptions, 'readOnly' | 'serializable'>;
+
 /** Takes clients from their first byte to their session, and keeps the sessions of one process. */
 export class Reception {
   readonly #options: ReceptionOptions;
@@ -172,7 +174,7 @@ export class Reception {
     if (plan === undefined) return;
     const admitted = await this.#admit(socket, plan.who);
     if (admitted === undefined) return;
-    const { authenticate, readOnly } = admitted;
+    const { authenticate, readOnly, serializable } = admitted;
     const server = await this.#connect(socket);
     if (server === undefined) return;
     if (plan.type === 'relay') {
@@ -189,6 +191,7 @@ export class Reception {
     const session = this.#createSession(socket, server, {
       ...{ authentication: authenticate(server), database: plan.database },
       readOnly: plan.readOnly ?? readOnly,
+      serializable: plan.serializable ?? serializable,
     });
     session.start(startupMessage(packet.version, plan.parameters), rest);
   }
@@ -213,7 +216,7 @@ export class Reception {
   async #admit(
     socket: Socket,
     who: Who,
-  ): Promise<{ readonly authenticate: (server: Socket) => Authentication; readonly readOnly: boolean } | undefined> {
+  ): Promise<({ readonly authenticate: (server: Socket) => Authentication } & Defaults) | undefined> {
     try {
       const caller = {
         ...who,
@@ -221,13 +224,13 @@ export class Reception {
         encrypted: socket instanceof TLSSocket,
         certifiedName: certifiedName(socket),
       };
-      const { verdict, readOnly, maxConnections } = await this.#options.doorkeeper.judge(caller);
+      const { verdict, maxConnections, ...defaults } = await this.#options.doorkeeper.judge(caller);
       if (verdict.type === 'admitted') {
         const enter = (): PgError | undefined =>
           enterAs(this.#options.places, who.user, socket, maxConnections ?? this.#limits.maxConnectionsPerUser);
         const authenticate = (server: Socket): Authentication =>
           new Authentication(verdict.proof, { bindingPasses: bindingPasses(socket, server), enter });
-        return { authenticate, readOnly };
+        return { authenticate, ...defaults };
       }
       const { message, detail } = verdict.error;
       this.#options.log.info({ address: caller.address, detail }, `a client was not let in: ${message}`);
@@ -266,12 +269,12 @@ export class Reception {
   #createSession(
     socket: Socket,
     server: Socket,
-    { database, readOnly, authentication }: Pick<EngineOptions, 'database' | 'readOnly' | 'authentication'>,
+    { database, ...client }: Defaults & Pick<EngineOptions, 'database' | 'authentication'>,
   ): Session {
     const { commits, ddl, locks, registry, log, count, places, worker } = this.#options;
     let backend: { pid: number; key: Buffer } | undefined;
     const session: Session = new Session(socket, server, {
-      ...{ database, readOnly, authentication },
+      ...{ database, ...client },
       commits,
       ddl,
       locks,

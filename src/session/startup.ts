@@ -19,6 +19,8 @@ export type StartupPlan =
       readonly parameters: ReadonlyMap<string, string>;
       /** The client's own default_transaction_read_only; undefined where it says nothing. */
       readonly readOnly: boolean | undefined;
+      /** Whether its default_transaction_isolation is SERIALIZABLE, likewise. */
+      readonly serializable: boolean | undefined;
     };
 
 /** Whom a connection is for, by the names in PostgreSQL's catalogs. */
@@ -30,6 +32,7 @@ export interface Who {
 }
 
 const READ_ONLY = 'default_transaction_read_only';
+const ISOLATION = 'default_transaction_isolation';
 /** Tells the guard that a session goes through the proxy; see catalog/sql/guard.ts. */
 const PROXY = 'multimaster.proxy';
 
@@ -57,6 +60,7 @@ export function planStartup(
   if (coordinated === undefined) return { type: 'relay', who, instead: notCoordinated(database) };
   const inOptions = takeSetting(parameters.get('options') ?? '', READ_ONLY);
   const value = parameters.get(READ_ONLY) ?? inOptions.values.at(-1);
+  const isolation = parameters.get(ISOLATION) ?? takeSetting(inOptions.rest, ISOLATION).values.at(-1);
   const forServer = new Map(parameters);
   forServer.delete(READ_ONLY);
   forServer.set(
@@ -68,6 +72,7 @@ export function planStartup(
     ...{ who, database: coordinated },
     parameters: forServer,
     readOnly: value === undefined ? undefined : (readBoolean(value) ?? false),
+    serializable: isolation === undefined ? undefined : isolation.toLowerCase() === 'serializable',
   };
 }
 

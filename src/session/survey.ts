@@ -2,6 +2,7 @@ import { Frontend } from '../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../wire/frontend-fields.ts';
 import type { Context } from './context.ts';
 import { announceParse } from './parse-message.ts';
+import { noteDefaultLevel } from './procedures/serializable.ts';
 import { PassSegment } from './segments.ts';
 import type { Prepared } from './statements.ts';
 
@@ -68,6 +69,7 @@ function isHarmless(
       const prepared = statements.portal(readExecute(bytes, start, end));
       segment.executes.push(prepared);
       segment.setsReads = prepared.setsReads;
+      noteDefaultLevel(context, prepared.kind);
       return isPassable(prepared);
     }
     case Frontend.close:

@@ -34,6 +34,9 @@ export interface Instead {
   readonly own?: { readonly before: number; readonly length: number };
 }
 
+/** What a SET makes SERIALIZABLE: the open transaction, or the session's later ones. */
+export type Serializes = 'transaction' | 'session';
+
 export interface FinishPrepared {
   readonly type: 'finish-prepared';
   readonly name: string;
@@ -65,6 +68,7 @@ export type StatementKind =
       readonly asksReadOnly?: true;
       /** What the session runs before it, in the same transaction. */
       readonly prelude?: string;
+      readonly serializes?: Serializes;
       /** A CALL or DO that may end transactions itself. */
       readonly mayCommit?: true;
     }
@@ -100,6 +104,7 @@ export type StatementKind =
       readonly forgets: Forgets;
       readonly sets?: 'other' | 'reads' | 'checks';
       readonly holdsCursor?: true;
+      readonly serializes?: Serializes;
     }
   /** Changes default_transaction_read_only, which the session keeps itself; `sql` is what is left for the server. */
   | {
@@ -107,6 +112,7 @@ export type StatementKind =
       readonly value: boolean | 'reset';
       readonly tag: string;
       readonly sql: string | undefined;
+      readonly serializes?: Serializes;
     }
   | { readonly type: 'show-read-only'; readonly name: string }
   | {
@@ -178,14 +184,18 @@ export const isPlainWrite = (kind: StatementKind): kind is Write =>
   kind.instead === undefined &&
   kind.temporary === undefined &&
   kind.prelude === undefined &&
+  kind.serializes === undefined &&
   kind.asksReadOnly === undefined;
 
 export const insteadOf = (kind: StatementKind): Instead | undefined => ('instead' in kind ? kind.instead : undefined);
 
+export const serializesOf = (kind: StatementKind): Serializes | undefined =>
+  'serializes' in kind ? kind.serializes : undefined;
+
 export const mayCommit = (kind: StatementKind): boolean => 'mayCommit' in kind;
 
 export const isHarmlessLocal = (kind: StatementKind): boolean =>
-  kind.type === 'read' || (kind.type === 'local' && kind.forgets.what === 'nothing');
+  kind.type === 'read' || (kind.type === 'local' && kind.forgets.what === 'nothing' && kind.serializes === undefined);
 
 /** Before it the other nodes must be told of the rows so far. */
 export const switchesChecks = (kind: StatementKind): boolean => kind.type === 'local' && kind.sets === 'checks';

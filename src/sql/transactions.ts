@@ -1,4 +1,4 @@
-import type { StatementKind } from './kinds.ts';
+import type { Serializes, StatementKind } from './kinds.ts';
 import { CHECK_SETTING, MAYBE, READ_SETTING, SETTING } from './kinds.ts';
 import { child, flag, list, text } from './parser.ts';
 import type { Node } from './parser.ts';
@@ -82,6 +82,28 @@ export function readBoolean(word: string): boolean | undefined {
  * the session. Making the current transaction READ WRITE must never happen in a statement that is passed on as a read.
  */
 export function classifySet(node: Node): StatementKind {
+  const [kind, serializes] = [classifySetting(node), madeSerializable(node)];
+  const isSet = kind.type === 'local' || kind.type === 'write' || kind.type === 'set-read-only';
+  return isSet && serializes !== undefined ? { ...kind, serializes } : kind;
+}
+
+const SERIALIZES: Readonly<Partial<Record<string, Serializes>>> = {
+  transaction: 'transaction',
+  transaction_isolation: 'transaction',
+  'session characteristics': 'session',
+  default_transaction_isolation: 'session',
+};
+
+function madeSerializable(node: Node): Serializes | undefined {
+  const scope = SERIALIZES[text(node, 'name').toLowerCase()];
+  if (scope === undefined) return undefined;
+  if (text(node, 'kind') !== 'VAR_SET_MULTI')
+    return list(node, 'args').map(constant).join().toLowerCase() === 'serializable' ? scope : undefined;
+  const modes = transactionModes(list(node, 'args'));
+  return modes.includes('ISOLATION LEVEL SERIALIZABLE') && !modes.includes('READ ONLY') ? scope : undefined;
+}
+
+function classifySetting(node: Node): StatementKind {
   const name = text(node, 'name').toLowerCase();
   const kind = text(node, 'kind');
   if (kind === 'VAR_RESET_ALL') return { type: 'set-read-only', value: 'reset', tag: 'RESET', sql: 'RESET ALL' };

@@ -1,6 +1,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
+import { extended } from '../postgres/session-raw.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -24,8 +25,8 @@ describe('SERIALIZABLE', () => {
     await cluster.stop();
   });
 
-  async function connect(node: number): Promise<pg.Client> {
-    const client = new pg.Client({ connectionString: cluster.node(node).uri });
+  async function connect(node: number, parameters = ''): Promise<pg.Client> {
+    const client = new pg.Client({ connectionString: cluster.node(node).uri + parameters });
     client.on('error', () => undefined);
     await client.connect();
     open.push(client);
@@ -72,6 +73,50 @@ describe('SERIALIZABLE', () => {
       const { rows } = await (await connect(node)).query(SUM);
       expect(rows).toEqual([{ sum: 0 }]);
     }
+  });
+
+  it('moves them to a session that has asked for the level in any way', async () => {
+    const SET = 'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE';
+    await (
+      await connect(1)
+    ).query(`SET synchronous_commit = remote_apply; CREATE ROLE careful SUPERUSER LOGIN;
+      ALTER ROLE careful SET default_transaction_isolation = serializable`);
+    const ways: (readonly [address: string, ...before: (string | { text: string })[]])[] = [
+      ['', 'BEGIN', SET],
+      ['', 'BEGIN', extended(`${SET}, READ WRITE`)],
+      ['', `BEGIN; SET LOCAL transaction_isolation = 'serializable'`],
+      ['', 'SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE', 'BEGIN'],
+      ['', extended('SET default_transaction_isolation = serializable'), 'BEGIN'],
+      ['?options=-c%20default_transaction_isolation%3Dserializable', 'BEGIN'],
+      ['?user=careful', 'BEGIN'],
+    ];
+    for (const [i, [address, ...before]] of ways.entries()) {
+      const client = await connect(2 + (i % 2), address);
+      for (const sql of before) await client.query(sql);
+      const { rows } = await client.query('SHOW transaction_isolation');
+      await client.query('UPDATE accounts SET balance = balance + 1');
+      const end = await client.query('COMMIT').then(({ command }) => command, String);
+      expect([address, before, rows, end]).toEqual([
+        address,
+        before,
+        [{ transaction_isolation: 'serializable' }],
+        'COMMIT',
+      ]);
+    }
+  });
+
+  it('takes none whose snapshot is from before they came, whatever it sets later', async () => {
+    await balances(50);
+    const [early, other, later] = [await connect(1), await connect(2), await connect(1)];
+    await early.query(`BEGIN ISOLATION LEVEL SERIALIZABLE; ${SUM}`);
+    await other.query(
+      `BEGIN ISOLATION LEVEL SERIALIZABLE; ${SUM}; UPDATE accounts SET balance = -50 WHERE id = 2; COMMIT`,
+    );
+    await later.query('BEGIN ISOLATION LEVEL SERIALIZABLE; ROLLBACK');
+    await early.query('SET TRANSACTION ISOLATION LEVEL SERIALIZABLE');
+    await expect(early.query('UPDATE accounts SET balance = -50 WHERE id = 1; COMMIT')).rejects.toMatchObject({
+      code: '40001',
+    });
   });
 
   it('lets no two commit that overlap on different nodes', async () => {

@@ -25,6 +25,7 @@ export interface Judgement {
   readonly verdict: Verdict;
   /** See Facts. */
   readonly readOnly: boolean;
+  readonly serializable?: boolean;
   /** The limit that the client's rule under `access` sets for its role. */
   readonly maxConnections?: number | undefined;
 }
@@ -101,8 +102,12 @@ export class HbaDoorkeeper implements Doorkeeper {
     });
     const client = await origin(address, caller.encrypted);
     const proxy = await origin(known.proxyAddress ?? undefined, this.#options.encryptsSessions ?? false);
-    const { applicant, readOnly } = facts;
-    return { verdict: judgeClient(known.rules, { applicant, client, proxy }, this.#options.unlisted), readOnly };
+    const { applicant, readOnly, serializable } = facts;
+    return {
+      verdict: judgeClient(known.rules, { applicant, client, proxy }, this.#options.unlisted),
+      readOnly,
+      serializable,
+    };
   }
 
   /** The facts are of the same state of pg_hba.conf as the rules. */

@@ -70,15 +70,17 @@ export interface Facts {
   readonly applicant: Applicant;
   /** Whether ALTER ROLE or ALTER DATABASE have made its transactions read-only, unless it says otherwise. */
   readonly readOnly: boolean;
+  /** Likewise, SERIALIZABLE. */
+  readonly serializable: boolean;
 }
 
 /** The most particular setting counts, as in PostgreSQL (process_settings in postinit.c). */
-const readOnlyByDefault = (user: string, database: string): string =>
+const settingOf = (name: string, user: string, database: string): string =>
   `(SELECT pg_catalog.split_part(setting, '=', 2)
     FROM pg_catalog.pg_db_role_setting s, pg_catalog.unnest(s.setconfig) setting
     WHERE s.setrole IN (0, (SELECT oid FROM pg_catalog.pg_authid WHERE rolname = ${literal(user)}))
       AND s.setdatabase IN (0, (SELECT oid FROM pg_catalog.pg_database WHERE datname = ${literal(database)}))
-      AND setting LIKE 'default\\_transaction\\_read\\_only=%'
+      AND pg_catalog.starts_with(setting, '${name}=')
     ORDER BY s.setrole = 0, s.setdatabase = 0 LIMIT 1)`;
 
 /** Everything of one client that only PostgreSQL knows, in one question. */
@@ -89,7 +91,7 @@ export async function readFacts(
 ): Promise<Facts> {
   const patterns = (entries: readonly string[], name: string): string =>
     connection.serverVersion < PATTERNS_SINCE ? `'[]'` : matching(entries, name);
-  const [[loaded, roles, databasePatterns, userPatterns, readOnly]] = await connection.query(
+  const [[loaded, roles, databasePatterns, userPatterns, readOnly, isolation]] = await connection.query(
     `WITH RECURSIVE held(oid) AS (
        SELECT oid FROM pg_catalog.pg_authid WHERE rolname = ${literal(user)}::pg_catalog.name
        UNION SELECT m.roleid FROM pg_catalog.pg_auth_members m JOIN held ON m.member OPERATOR(pg_catalog.=) held.oid)
@@ -101,11 +103,13 @@ export async function readFacts(
        )}, ${patterns(
          rules.flatMap(({ users }) => users),
          user,
-       )}, ${readOnlyByDefault(user, database)}`,
+       )}, ${settingOf('default_transaction_read_only', user, database)},
+       ${settingOf('default_transaction_isolation', user, database)}`,
   );
   return {
     loaded: loaded ?? '',
     readOnly: readBoolean(readOnly ?? '') ?? false,
+    serializable: isolation?.toLowerCase() === 'serializable',
     applicant: {
       ...{ user, database, physical, roles: namesIn(roles) },
       ...{ databasePatterns: namesIn(databasePatterns), userPatterns: namesIn(userPatterns) },

@@ -23,6 +23,7 @@ import { poison } from './fail.ts';
 import { attendReads } from './reads.ts';
 import { isToldBefore, tellBeforeExecute } from './session-state.ts';
 import { KeptBatch } from './kept-batch.ts';
+import { asksForHome, becomeSerializable, noteDefaultLevel } from './serializable.ts';
 import { repeated } from './repeated.ts';
 import { isTemporary, noteOfSession, openTemporarySchema } from './temporary.ts';
 
@@ -179,6 +180,8 @@ export class Batch {
       if (!(yield* this.#sender.cut())) return;
       if (this.#context.link.status === 'T') tellBeforeExecute(this.#context, prepared);
     }
+    noteDefaultLevel(this.#context, kind);
+    if (asksForHome(prepared) && !(yield* this.#becomeSerializable())) return;
     this.#hasExecuted = true;
     this.#context.mayLock(prepared.locks, isSetting(kind));
     if (prepared.setsReads) this.#context.reads.touch();
@@ -227,6 +230,17 @@ export class Batch {
         break;
     }
     forward();
+  }
+
+  /** False where the batch has failed. */
+  *#becomeSerializable(): Procedure<boolean> {
+    if (!(yield* this.#sender.cut())) return false;
+    const error = yield* becomeSerializable(this.#context, 'extended');
+    if (error === undefined) return true;
+    this.#sender.releaseHeld();
+    this.#context.client.push(error);
+    this.#fail();
+    return false;
   }
 
   /** A CALL or DO that ends transactions runs outside the block that it was bound in. Answers whether it is dealt with. */
