@@ -1,3 +1,4 @@
+import { namesCheckSetting } from './check-setting.ts';
 import type { ClientText } from './context.ts';
 import type { Forgets, StatementKind } from '../sql/kinds.ts';
 import { MAYBE } from '../sql/kinds.ts';
@@ -17,8 +18,8 @@ export interface Prepared {
   readonly asksPrepared?: boolean;
   /** It may change how new the session's reads must be. */
   readonly setsReads: boolean;
-  /** It may switch the checks of foreign keys off or on; or off and on again, with rows in between. */
-  readonly checks?: 'switches' | 'may skip' | undefined;
+  /** It may switch the checks of foreign keys off or on; or off and on again, with rows in between; or its Bind says which setting it changes. */
+  readonly checks?: 'switches' | 'may skip' | 'by parameter' | undefined;
   /** Of a statement that locks or calls: the types of its parameters, as in its Parse. */
   readonly parameterTypes?: Buffer | undefined;
   /** As the whole of an implicit transaction it may be run again; see repeatable.ts. */
@@ -67,7 +68,8 @@ export class Statements {
 
   /** Of the message only that of a portal that locks or calls is kept. */
   bind(portal: string, prepared: Prepared, bytes: Buffer, start: number, end: number): void {
-    this.#portals.set(portal, prepared);
+    const switches = prepared.checks === 'by parameter' && namesCheckSetting(bytes, start, end);
+    this.#portals.set(portal, switches ? { ...prepared, checks: 'switches' } : prepared);
     if (prepared.parameterTypes !== undefined) this.#binds.set(portal, Buffer.from(bytes.subarray(start, end)));
   }
 

@@ -28,6 +28,8 @@ export class Transaction {
   hasRun = false;
   /** A text looked as if it locked something, or there was what locks rows or tables without any text that shows it. */
   mayHaveLocked = false;
+  /** A text may have switched the checks of foreign keys off and on again. */
+  maySkipChecks = false;
   /** It locks whole tables; see `ConflictVictim.precedence`. */
   stands = false;
   /** What `Commits.admitSerializable` said of it. */

@@ -375,13 +375,19 @@ describe('replay of rows', () => {
       SET session_replication_role = replica; INSERT INTO children VALUES (7, 7);
       SET session_replication_role = DEFAULT; INSERT INTO children VALUES (8, 6)`);
     expect((await c.refusal(1, 'INSERT INTO children VALUES (3, 3)'))?.code).toBe('23503');
+  });
+
+  it('takes rows whose tables the same transaction renames and drops', async () => {
     await c.run(
       'INSERT INTO parents VALUES (4)',
       'INSERT INTO children VALUES (4, 4)',
       'ALTER TABLE parents RENAME TO ancestors',
       'DROP TABLE children',
     );
-    // Values from before a constraint of their domain stay as they are.
+    expect(await rows('SELECT id FROM ancestors ORDER BY id')).toEqual(['4', '6']);
+  });
+
+  it('leaves values as they are that are older than a constraint of their domain', async () => {
     await c.each(
       'CREATE DOMAIN grown AS int',
       'CREATE TABLE with_key (id int PRIMARY KEY, a int, g grown)',
@@ -428,6 +434,24 @@ describe('replay of rows', () => {
     await c.on(3, `BEGIN; ${block}; COMMIT`);
     await c.client(1).query({ text: block, name: 'by the extended protocol' });
     expect(await rows('SELECT count(*) FROM keeps WHERE id = 10')).toEqual(['4']);
+  });
+
+  it('takes rows without a parent however the setting is written', async () => {
+    const orphan = 'INSERT INTO keeps VALUES (12)';
+    const between = (set: (value: string) => string): string => `${set('replica')}; ${orphan}; ${set('origin')};`;
+    const block = `DO $$ BEGIN ${between((value) => `SET LOCAL Session_Replication_Role = ${value}`)} END $$`;
+    await c.on(1, `BEGIN; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; ${block}; COMMIT`);
+    const calls = between((value) => `SELECT set_config('session_replication_role', '${value}', true)`);
+    await c.on(2, calls);
+    await c.on(3, calls, 'SELECT 1');
+    const client = c.client(1);
+    const set = (value: string) => client.query('SELECT set_config($1, $2, true)', ['session_replication_role', value]);
+    await client.query('BEGIN');
+    await set('replica');
+    await client.query(orphan);
+    await set('origin');
+    await client.query('COMMIT');
+    expect(await rows('SELECT count(*) FROM keeps WHERE id = 12')).toEqual(['4']);
   });
 
   it('takes rows without a parent where the checks are switched off and on within one batch', async () => {

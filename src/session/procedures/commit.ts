@@ -23,8 +23,8 @@ import { tellSharedObjects } from './shared-objects.ts';
 export function askWhetherWritten(context: Context, style: Style, chain = false): InjectedSegment {
   if (context.temporary.actsAtCommit && context.transaction.parkAs === undefined)
     context.transaction.onCommit = context.injectFixed(style, 'SELECT multimaster.end_temporary_tables()');
-  const { sharedRows, savepoints } = context.transaction;
-  const isOrdinary = !chain && !savepoints && !context.setsSequences && sharedRows === undefined;
+  const { sharedRows, savepoints, maySkipChecks } = context.transaction;
+  const isOrdinary = !chain && !savepoints && !maySkipChecks && !context.setsSequences && sharedRows === undefined;
   const { dependsOnSession, defersTriggers } = context.classifier;
   return isOrdinary && !mayHoldUnseen(context) && dependsOnSession === undefined && defersTriggers === false
     ? context.written.ask(context, style)

@@ -28,7 +28,7 @@ import { exclusive } from './exclusive.ts';
 import { failTransaction } from './fail.ts';
 import { attendReads } from './reads.ts';
 import { withCopyData } from './wrapped.ts';
-import { maySkipChecks, tellBeforeChange, tellBeforeReset, tellSkippedChecks } from './session-state.ts';
+import { maySkipChecks, noteSkippedChecks, tellBeforeChange, tellBeforeReset } from './session-state.ts';
 import { isTemporary, noteOfSession, openTemporarySchema } from './temporary.ts';
 
 const IN_FAILED_TRANSACTION = new PgError(
@@ -232,7 +232,7 @@ export class Script {
   *#plain(part: Part): Procedure {
     this.#ensureBlock();
     if (switchesChecks(part.kind)) tellBeforeChange(this.#context, this.#sql(part));
-    else if (maySkipChecks(this.#sql(part))) tellSkippedChecks(this.#context, 'simple');
+    else if (maySkipChecks(this.#sql(part))) noteSkippedChecks(this.#context);
     this.#context.mayLock(part.locks, part.onlySets);
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;

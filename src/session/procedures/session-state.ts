@@ -1,5 +1,6 @@
 import { literal } from '../../runtime/sql-text.ts';
 import { isSetting, switchesChecks, type StatementKind } from '../../sql/kinds.ts';
+import { namesCheckSetting } from '../check-setting.ts';
 import type { Context } from '../context.ts';
 import type { Style } from '../injected.ts';
 import type { Prepared } from '../statements.ts';
@@ -11,9 +12,13 @@ const tellSession = (names = 'NULL', ofUser = 'NULL'): string =>
 const TELL_FOR_CHECKSUMS = `CASE WHEN pg_catalog.current_setting('multimaster.checksums', true)
   OPERATOR(pg_catalog.<>) '' THEN ${tellSession()} END`;
 
-/** For the close look at COMMIT. Its value is null. */
+/** The other nodes let rows without a parent pass. */
+const TELL_SKIPPED = `CASE WHEN pg_catalog.pg_logical_emit_message(true, 'pgmm:may-skip', '') IS NULL THEN '' END`;
+
+/** For the close look at COMMIT: a list of expressions whose values are null. */
 export function sessionExpression(context: Context): string {
-  return settingsExpression(context) ?? TELL_FOR_CHECKSUMS;
+  const session = settingsExpression(context) ?? TELL_FOR_CHECKSUMS;
+  return context.transaction.maySkipChecks ? `${TELL_SKIPPED}, ${session}` : session;
 }
 
 /**
@@ -30,36 +35,32 @@ function settingsExpression({ classifier }: Context): string | undefined {
 /** What may change settings or the role. SET at the beginning of a line can belong to an UPDATE, which costs a question. */
 const CHANGES_SETTINGS = /(?:^|[;\n]|\*\/)\s*(?:set|reset|discard)\b|set_config/i;
 
-/** The setting that switches off triggers, and with them the checks of foreign keys. Looked for in every message, so not as text. */
-const FIRING = ['session_replication_role', 'SESSION_REPLICATION_ROLE'].map((name) => Buffer.from(name));
 /** Tells the other nodes whether anybody has checked the foreign keys of the rows since it was told last. */
 const TELL_CHECKS = `pg_catalog.pg_logical_emit_message(true, CASE WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
   THEN 'pgmm:unchecked' ELSE 'pgmm:checked' END, '')::pg_catalog.text`;
 
-/** Where a statement begins. */
-const DO_BLOCK = /(?:^|[;\n]|\*\/)\s*do\b/i;
-/** PostgreSQL refuses it behind a question. */
-const SET_TRANSACTION = /\bset\s+(?:local\s+)?transaction/i;
+/** What can change a setting twice within one text. */
+const SETS_WITHIN = /(?:^|[;\n]|\*\/)\s*do\b|set_config/i;
 
-/** Whether a text has a DO block that may switch off the checks of foreign keys, and on again before anybody asks. */
-export function maySkipChecks(message: Buffer): boolean {
-  if (!FIRING.some((name) => message.includes(name))) return false;
-  const text = message.toString('latin1');
-  return DO_BLOCK.test(text) && !SET_TRANSACTION.test(text);
-}
+/** Whether a text may switch off the checks of foreign keys, and on again before anybody asks. */
+export const maySkipChecks = (message: Buffer): boolean =>
+  namesCheckSetting(message) && SETS_WITHIN.test(message.toString('latin1'));
 
-/** Before such a text, within its transaction: the other nodes let rows without a parent pass. */
-export function tellSkippedChecks(context: Context, style: Style): void {
-  context.injectFixed(style, `SELECT pg_catalog.pg_logical_emit_message(true, 'pgmm:may-skip', '')`);
+/** Before such a text, within its transaction. Told at COMMIT: a question now would take a snapshot. */
+export function noteSkippedChecks({ transaction }: Context): void {
+  transaction.maySkipChecks = true;
 }
 
 const resetsAll = (kind: StatementKind): boolean => kind.type === 'set-read-only' && kind.sql === 'RESET ALL';
 
+const SETS_BY_PARAMETER = /set_config\s*\(\s*\$/i;
+
 /** What a statement that is being prepared may do to the checks of foreign keys. */
 export function checksOf(kind: StatementKind, text: Buffer): Prepared['checks'] {
   if (switchesChecks(kind) || resetsAll(kind)) return 'switches';
-  if (kind.type !== 'write' || kind.certain || !FIRING.some((name) => text.includes(name))) return undefined;
-  return maySkipChecks(text) ? 'may skip' : 'switches';
+  if (kind.type !== 'write' || kind.certain) return undefined;
+  if (namesCheckSetting(text)) return maySkipChecks(text) ? 'may skip' : 'switches';
+  return SETS_BY_PARAMETER.test(text.toString('latin1')) ? 'by parameter' : undefined;
 }
 
 /** Whether the other nodes must be told something before a prepared statement runs, wherever in its batch that is. */
@@ -72,7 +73,7 @@ export function isToldBefore({ classifier, transaction }: Context, { kind, check
 
 /** Between two parts of a batch. */
 export function tellBeforeExecute(context: Context, { checks }: Prepared): void {
-  if (checks === 'may skip') tellSkippedChecks(context, 'extended');
+  if (checks === 'may skip') noteSkippedChecks(context);
   else tellOfRows(context, 'extended', checks === 'switches', true);
 }
 
@@ -92,9 +93,9 @@ export function tellBeforeParse(context: Context, message: Buffer): void {
 export function tellBeforeChange(context: Context, message: Buffer): void {
   const { link } = context;
   if (link.status !== 'T' || link.open !== undefined) return;
-  if (maySkipChecks(message)) tellSkippedChecks(context, 'simple');
+  if (maySkipChecks(message)) noteSkippedChecks(context);
   if (!context.transaction.hasRun) return;
-  const ofChecks = FIRING.some((name) => message.includes(name));
+  const ofChecks = namesCheckSetting(message);
   const ofSession =
     context.classifier.dependsOnSession !== undefined && CHANGES_SETTINGS.test(message.toString('latin1'));
   tellOfRows(context, 'simple', ofChecks, ofSession);

@@ -8,7 +8,7 @@ import type { ClientSegment, Skip } from '../segments.ts';
 import { settleLocks } from '../advisory/taking.ts';
 import { askWhetherWritten, commitTransaction, failureOf, rollBack } from './commit.ts';
 import { undo } from './fail.ts';
-import { maySkipChecks, tellSkippedChecks } from './session-state.ts';
+import { maySkipChecks, noteSkippedChecks } from './session-state.ts';
 
 export interface WrappedMessage {
   /** A Query or a FunctionCall, unchanged. */
@@ -43,7 +43,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   if (parts.takesLocks === true) yield* beginUnforeseen(context);
   else yield* followHidden(context);
   const begin = context.injectBegin(style);
-  if (!certain && maySkipChecks(message.subarray(5))) tellSkippedChecks(context, style);
+  if (maySkipChecks(message.subarray(5))) noteSkippedChecks(context);
   context.mayLock(parts.locks);
   const statement = context.clientSegment({ after: begin, skip });
   statement.closed = true;
