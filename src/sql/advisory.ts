@@ -140,7 +140,7 @@ export const releasesWhatItTakes = (source: string): boolean =>
   /pg_(?:try_)?advisory_lock/i.test(source) && /pg_advisory_unlock/i.test(source);
 
 /** Whether a text may compute a key from an object id. */
-export const mayNameByOid = (source: string): boolean => /\b(?:\w*oid|reg[a-z]+|tg_relid)\b/i.test(source);
+export const mayNameByOid = (source: string): boolean => /\b(?:\w*oid|(?:to_)?reg[a-z]+|\w*relid)\b/i.test(source);
 
 /** Everything in a text that could be an identifier, as written in quotes or folded. */
 export function* wordsOf(body: string): Iterable<string> {
@@ -268,12 +268,17 @@ class LockReader {
 /** Types whose values are OIDs: the same object has another one on each node, so two nodes would take two locks for it. */
 const OID_TYPE = /^(?:oid|reg[a-z]+)$/;
 
+/** Functions that give one. */
+const OID_FUNCTION =
+  /^(?:(?:to_)?reg(?:class|proc|procedure|oper|operator|type|role|namespace|collation)|oid|pg_typeof|pg_relation_filenode)$/;
+
 function namesByOid(call: Node): boolean {
   const casts = [...descendants(call, 'TypeCast')];
   // As text it is a name.
   const named = new Set(
-    casts.filter((cast) => TEXT_TYPE.test(typeOf(cast))).map((cast) => child(cast, 'arg')['TypeCast']),
+    casts.filter((cast) => TEXT_TYPE.test(typeOf(cast))).flatMap((cast) => Object.values(child(cast, 'arg'))),
   );
+  if ([...descendants(call, 'FuncCall')].some((one) => OID_FUNCTION.test(nameOf(one)) && !named.has(one))) return true;
   if (casts.some((cast) => OID_TYPE.test(typeOf(cast)) && !named.has(cast))) return true;
   return [...descendants(call, 'ColumnRef')].some((column) =>
     /^(?:table)?oid$/.test(text(child(list(column, 'fields').at(-1) ?? {}, 'String'), 'sval')),

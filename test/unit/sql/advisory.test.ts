@@ -44,13 +44,17 @@ describe('calls that lock', () => {
     expect(read(`SELECT pg_advisory_xact_lock(${key})`).calls).toHaveLength(1);
   });
 
-  it.each(["'t'::regclass::int", 'CAST($1 AS oid)::int8', "'f'::regproc::oid::int", 't.tableoid::int, id'])(
-    'are refused where the key differs between nodes: %s',
-    (key) => {
-      const kind = kindOf(`SELECT pg_try_advisory_lock(${key})`);
-      expect(kind).toMatchObject({ type: 'unsupported', reason: expect.stringContaining('object id') as string });
-    },
-  );
+  it.each([
+    "'t'::regclass::int",
+    'CAST($1 AS oid)::int8',
+    "'f'::regproc::oid::int",
+    't.tableoid::int, id',
+    "to_regclass('t')::int",
+    "regclass('t')::int",
+  ])('are refused where the key differs between nodes: %s', (key) => {
+    const kind = kindOf(`SELECT pg_try_advisory_lock(${key})`);
+    expect(kind).toMatchObject({ type: 'unsupported', reason: expect.stringContaining('object id') as string });
+  });
 
   it('may be named by what is a name on every node', () => {
     expect(read("SELECT pg_advisory_lock(hashtext('t'::regclass::text))").calls).toHaveLength(1);
