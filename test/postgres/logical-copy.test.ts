@@ -23,6 +23,12 @@ CREATE FUNCTION notice() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO 
 CREATE TRIGGER notice AFTER INSERT ON plain FOR EACH ROW EXECUTE FUNCTION notice();
 CREATE MATERIALIZED VIEW stale AS SELECT count(*) FROM plain;
 INSERT INTO plain (v) VALUES (0);
+SET app.tenant = 4; SET timezone = 'Asia/Tokyo';
+CREATE DOMAIN tenant int CHECK (VALUE = current_setting('app.tenant')::int);
+CREATE FUNCTION hour_of(timestamptz) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT extract(hour FROM $1)';
+CREATE TABLE of_session (
+  tenant tenant, zone text CHECK (zone = current_setting('timezone')), at timestamptz, hour int GENERATED ALWAYS AS (hour_of(at)) STORED);
+INSERT INTO of_session VALUES (4, 'Asia/Tokyo', '2024-07-01 12:00+00');
 SELECT lo_from_bytea(99, decode(repeat('00ff', 3000), 'hex'));
 `;
 
@@ -136,6 +142,13 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     expect(await ask('SELECT sum(twice) AS v FROM plain')).toEqual(['1001000']);
     expect(await ask('SELECT count(*) AS v FROM noticed')).toEqual(['1']);
     expect(await ask('SELECT indexrelid::regclass::text AS v FROM pg_index WHERE NOT indisready')).toEqual(['failed']);
+    // As the session that wrote the row has computed and judged it; the next one is judged again.
+    expect(await ask('SELECT hour AS v FROM of_session')).toEqual([21]);
+    await expect(ask('UPDATE of_session SET hour = 1')).rejects.toMatchObject({ code: '428C9' });
+    await expect(ask(`UPDATE of_session SET zone = 'x'`)).rejects.toMatchObject({
+      constraint: 'of_session_zone_check',
+    });
+    await expect(ask('SELECT 4::tenant')).rejects.toMatchObject({ code: '42704' });
     expect(await ask('SELECT count AS v FROM stale')).toEqual(['1000']);
     expect(await ask('SELECT length(lo_get(99)) AS v')).toEqual([6000]);
     expect(await ask(`SELECT relkind AS v FROM pg_class WHERE relname = 'stale'`)).toEqual(['m']);

@@ -153,6 +153,7 @@ export class CopyLoader {
     if (isPages(table)) await this.#data.query(`CREATE UNLOGGED TABLE ${whole} (${PAGE_COLUMNS})`);
     await this.#data.query('BEGIN');
     if (kind === 'materialized view') await this.#data.query(changeKind(whole, 'm', 'r'));
+    await this.#data.query(checks('waive', whole));
     const list = columns.length === 0 ? '' : `(${columns.map(quote).join(', ')})`;
     this.#loading = { table, copy: copyIn(this.#data, `COPY ${whole} ${list} FROM STDIN`) };
   }
@@ -167,6 +168,7 @@ export class CopyLoader {
       throw new Error(`table ${whole}: ${(error as Error).message}`, { cause: error });
     });
     if (rows !== expected) throw new Error(`${rows} of ${expected} rows of ${whole} have come`);
+    await this.#data.query(checks('restore', whole));
     if (table.kind === 'materialized view') await this.#data.query(changeKind(whole, 'r', 'm'));
     if (isPages(table)) await this.#data.query(`${PUT_PAGES}; DROP TABLE ${whole}`);
     await this.#data.query('COMMIT');
@@ -237,6 +239,10 @@ const PUT_PAGES = `SELECT pg_catalog.count(pg_catalog.lo_put(loid,
 
 const isPages = ({ schema, name }: CopiedTable): boolean =>
   schema === LARGE_OBJECT_PAGES.schema && name === LARGE_OBJECT_PAGES.name;
+
+/** The rows have passed their CHECK constraints when they were written, by that session and at that time. */
+const checks = (how: 'waive' | 'restore', relation: string): string =>
+  `SELECT multimaster.${how}_checks(${literal(relation)}), multimaster.${how}_domain_checks()`;
 
 /** The rows of a materialized view are not to be computed anew: on the other nodes they are as old as its last refresh. */
 function changeKind(relation: string, from: string, to: string): string {

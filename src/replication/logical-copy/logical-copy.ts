@@ -10,6 +10,7 @@ import {
   readExtensions,
   readGlobals,
   readNotes,
+  sentGeneratedColumns,
   sequencePositions,
   type SourceTable,
 } from './contents.ts';
@@ -133,7 +134,11 @@ export class LogicalCopy implements CopySource {
     const { signal } = this.#stopping;
     const dump = await dumpSchema(this.#tools, this.#options.environment, { database, snapshot, signal });
     const invalid = await invalidIndexes(reader);
-    return { before: `${dump.before}\n${invalid.before}`, after: `${dump.after}\n${invalid.after}` };
+    const generated = await sentGeneratedColumns(reader);
+    return {
+      before: [dump.before, invalid.before, generated.before].join('\n'),
+      after: [generated.after, dump.after, invalid.after].join('\n'),
+    };
   }
 
   async *#database(database: CutDatabase, { before }: SchemaDump): AsyncGenerator<Buffer, void> {
