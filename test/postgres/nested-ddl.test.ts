@@ -82,6 +82,12 @@ describe('schema statements inside others', () => {
     await c.expectSame();
   });
 
+  it('with an empty table that EXPLAIN ANALYZE makes', async () => {
+    await c.run(`DO $$ BEGIN EXECUTE 'EXPLAIN ANALYZE CREATE TABLE no_data AS SELECT 1 a WITH NO DATA'; END $$`);
+    expect(await rows(`SELECT to_regclass('no_data')`)).toEqual(['no_data']);
+    await c.each('INSERT INTO no_data VALUES (1)', 'DROP TABLE no_data');
+  });
+
   it('but for what would lock the proxies out, wherever it stands', async () => {
     await c.run('CREATE ROLE boss SUPERUSER');
     const asBoss = (sql: string) => c.refusal(c.next(), 'SET LOCAL SESSION AUTHORIZATION boss', sql);

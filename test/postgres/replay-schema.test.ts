@@ -199,6 +199,18 @@ describe('replay of schema changes', () => {
     ]);
   });
 
+  it('reads an expression, and makes a role, by the settings of an ordinary session', async () => {
+    await c.run('CREATE ROLE setter CREATEROLE; CREATE SCHEMA setter AUTHORIZATION setter');
+    await c.run(
+      'SET LOCAL SESSION AUTHORIZATION setter',
+      `SET LOCAL transform_null_equals = on; SET LOCAL createrole_self_grant = 'set, inherit'`,
+      'CREATE VIEW setter.nulls AS SELECT FROM (VALUES (NULL::int)) t (x) WHERE x = NULL',
+      'CREATE ROLE self_granted',
+    );
+    const found = `SELECT (SELECT count(*) FROM setter.nulls), pg_has_role('setter', 'self_granted', 'USAGE')`;
+    expect(await rows(found)).toEqual(['1|t']);
+  });
+
   it('refuses a statement that is nested too deeply, as PostgreSQL does, and keeps the session', async () => {
     const [{ pid }] = (await c.on(1, 'SELECT pg_backend_pid() AS pid')).rows;
     const deep = `CREATE VIEW deep AS ${Array(12_000).fill('SELECT 1').join(' UNION ALL ')}`;
