@@ -20,8 +20,10 @@ import { LOCKED_TYPES_SQL } from './sql/locked-types.ts';
 import { MADE_TABLES_PRIVILEGES_SQL, MADE_TABLES_SQL } from './sql/made-tables.ts';
 import { NAMES_SQL } from './sql/names.ts';
 import { NOTIFICATIONS_SQL, NOTIFICATIONS_UNINSTALL_SQL } from './sql/notifications.ts';
-import { NOTE_OWN_ROLE, OWN_ACCESS_PRIVILEGES_SQL, OWN_ACCESS_SQL } from './sql/own-access.ts';
+import { noteOwnRole, OWN_ACCESS_PRIVILEGES_SQL, OWN_ACCESS_SQL } from './sql/own-access.ts';
 import { CLAIM_SQL, OWN_OBJECTS_SQL, RELEASE_SQL } from './sql/own-objects.ts';
+import { OWN_TRIGGERS_PRIVILEGES_SQL, OWN_TRIGGERS_SQL } from './sql/own-triggers.ts';
+import { RENAMED_ROLES_PRIVILEGES_SQL, RENAMED_ROLES_SQL } from './sql/renamed-roles.ts';
 import { CLUSTER_VIEWS_PRIVILEGES_SQL, CLUSTER_VIEWS_SQL } from './sql/cluster-views.ts';
 import { OUTCOME_PRIVILEGES_SQL, OUTCOME_SQL } from './sql/outcome.ts';
 import { ROW_SIZE_SQL } from './sql/row-size.ts';
@@ -67,7 +69,7 @@ export const ANNOUNCE_SETTING = 'multimaster.ddl';
 const SQL = [
   ...[SCHEMA_SQL, IDENTITY_SQL, SEQUENCES_SQL, SEQUENCE_BLOCKS_SQL, SEQUENCE_BOUNDS_SQL, GUARD_SQL],
   // What the event triggers call that fire always comes before them: those of an earlier installation fire meanwhile.
-  ...[CATALOG_WRITES_SQL, GENERATED_COLUMNS_SQL],
+  ...[CATALOG_WRITES_SQL, GENERATED_COLUMNS_SQL, OWN_TRIGGERS_SQL, RENAMED_ROLES_SQL],
   ...[FIRING_SQL, NAMES_SQL, UNREADABLE_TYPES_SQL, DDL_SQL, IMPORTED_TABLES_SQL, SUBSCRIPTIONS_SQL, WAIVED_CHECKS_SQL],
   ...[SECOND_RUN_SQL, WRITING_FUNCTIONS_SQL, AS_OWNER_SQL],
   ...[ROWS_SQL, MADE_TABLES_SQL, REWRITE_SQL, OUTCOME_SQL, LARGE_OBJECTS_SQL, SHARED_OBJECTS_SQL, OWNERS_SQL],
@@ -92,6 +94,7 @@ const SQL = [
     LAST_LOOK_PRIVILEGES_SQL,
     OWN_ACCESS_PRIVILEGES_SQL,
   ],
+  ...[OWN_TRIGGERS_PRIVILEGES_SQL, RENAMED_ROLES_PRIVILEGES_SQL],
   UNCOMPILED_SQL,
 ].join('\n');
 const FINGERPRINT = createHash('sha256').update(SQL).update(JSON.stringify(EVENT_TRIGGERS)).digest('hex').slice(0, 16);
@@ -103,6 +106,8 @@ export interface CatalogOptions {
   readonly nodeId: NodeId | number;
   /** The most nodes there can be; see `sequences.stride`. */
   readonly stride: number;
+  /** The proxy logs in with one. */
+  readonly hasPassword?: boolean;
 }
 
 interface Installed {
@@ -131,7 +136,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     await refuseFiringOnReplay(client);
     if (installed?.fingerprint !== FINGERPRINT) await client.query(RELEASE_SQL + SQL);
     await noteInstallation(client, options);
-    await client.query(NOTE_OWN_ROLE);
+    await client.query(noteOwnRole(options.hasPassword === true));
     for (const trigger of EVENT_TRIGGERS) await ensureTrigger(client, trigger);
     await ensurePublication(client);
     await client.query(CLAIM_SQL);

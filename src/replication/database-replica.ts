@@ -184,7 +184,7 @@ export class DatabaseReplica {
     await admission?.examine(this.#control);
     if (admission !== undefined) await this.refuseOwnStandby();
     if (this.#options.isNew === true) await forgetTemplate(this.#control);
-    await installCatalog(this.#control, { nodeId: node, stride });
+    await installCatalog(this.#control, { nodeId: node, stride, hasPassword: Boolean(this.#control.password) });
     await admission?.adopt(this.#control);
     await switchGuard((sql, values) => this.#control.ask(sql, values), this.#options.guard);
     const oid = (await this.#control.ask<{ oid: number }>(OWN_OID)).rows[0].oid.toString();

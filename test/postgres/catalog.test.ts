@@ -134,7 +134,10 @@ describe.each(servers)('the catalog on $name', ({ bin }) => {
       await announced('ALTER TABLE t REPLICA IDENTITY FULL');
       await announced('ALTER TABLE t DROP z');
       expect(await identity('t')).toBe('f');
+      const notices: unknown[] = [];
+      client.on('notice', ({ message }) => notices.push(message));
       await announced('ALTER TABLE t REPLICA IDENTITY NOTHING');
+      expect(notices).toEqual(['table "public.t" keeps its key as replica identity']);
       expect(await identity('t')).toBe('d');
       await announced('ALTER TABLE t REPLICA IDENTITY FULL');
       expect(await identity('t')).toBe('f');
@@ -584,6 +587,23 @@ describe.each(servers)('the catalog on $name', ({ bin }) => {
     await client.query(`SET lock_timeout = '1s'`);
     await installCatalog(client, { nodeId: NODE, stride: STRIDE });
     await client.query(`ROLLBACK PREPARED 'doubt${count}'`);
+  });
+
+  it('keeps the password valid that the proxy logs in with, and warns of a new one', async () => {
+    const warnings: string[] = [];
+    client.on('notice', ({ message = '' }) => warnings.push(message));
+    const judged = (change: string) =>
+      failure(client.query(`BEGIN; ALTER ROLE postgres ${change}; SELECT multimaster.unseen_change(NULL); ROLLBACK`));
+    await client.query(`ALTER ROLE postgres PASSWORD 'old'`);
+    await installCatalog(client, { nodeId: NODE, stride: STRIDE, hasPassword: true });
+    expect(await judged('PASSWORD NULL')).toBe('0A000');
+    expect(await judged(`VALID UNTIL '2001-01-01'`)).toBe('0A000');
+    warnings.length = 0;
+    for (const change of ['CONNECTION LIMIT 90', `PASSWORD 'new'`, `VALID UNTIL '2999-01-01'`])
+      expect(await judged(change)).toBeUndefined();
+    expect(warnings).toEqual([expect.stringContaining('has changed'), expect.stringContaining('expires at 2999')]);
+    await installCatalog(client, { nodeId: NODE, stride: STRIDE });
+    expect(await judged('PASSWORD NULL')).toBeUndefined();
   });
 
   it('becomes another node’s when the server is a copy of one', async () => {

@@ -243,6 +243,28 @@ describe('two schema changes at once', () => {
     await cluster.expectSame();
   });
 
+  it.each([
+    ['its role', 'BEGIN; SET LOCAL ROLE race_a; CREATE TABLE race_new (a int)'],
+    ['a role that it names', 'BEGIN ISOLATION LEVEL REPEATABLE READ; GRANT SELECT ON race_t TO race_a'],
+    ['a role that a function names', 'BEGIN; DO $$ BEGIN ALTER TABLE race_t OWNER TO race_a; END $$'],
+  ])('has a transaction tried again when another role has taken the name of %s', async (_, begun) => {
+    const [one, other] = [cluster.client(1), cluster.client(2)];
+    const roles = ['CREATE ROLE race_a SUPERUSER', 'CREATE ROLE race_b SUPERUSER', 'CREATE ROLE race_unnamed'];
+    await runAll(one, [
+      ...CLEAN,
+      TABLE,
+      'DROP ROLE IF EXISTS race_a, race_b, race_old, race_other, race_unnamed',
+      ...roles,
+      begun,
+    ]);
+    await other.query('ALTER ROLE race_a RENAME TO race_old; ALTER ROLE race_b RENAME TO race_a');
+    expect(await endOf(one.query('COMMIT'))).toBe('40001');
+    await one.query(begun);
+    await other.query('ALTER ROLE race_unnamed RENAME TO race_other');
+    expect(await endOf(one.query('COMMIT'))).toBe(DONE);
+    await cluster.expectSame();
+  });
+
   it.each(PAIRS)('$name', async (pair) => {
     const possible = await onOneServer(pair);
     for (let round = 0; round < ROUNDS; round++) {

@@ -170,6 +170,14 @@ describe.each(servers)('guard: on, $name', ({ postgresBin }) => {
     await app.query('TRUNCATE leaf');
   });
 
+  it('lets an owner switch off all triggers through the proxy, and stays on', async () => {
+    await (await proxied()).query('SET synchronous_commit = remote_apply; ALTER TABLE old DISABLE TRIGGER ALL');
+    for (const node of [1, 2]) {
+      await expect((await direct(node)).query('DELETE FROM old')).rejects.toMatchObject({ code: '25006' });
+      expect(await triggers(node)).toContain('old');
+    }
+  });
+
   it('comes to new tables on every node at once, and is no object of theirs', async () => {
     for (const node of [1, 2])
       await waitFor(`node ${node}`, async () => (await triggers(node)).includes('made'), PATIENCE);

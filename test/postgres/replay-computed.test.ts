@@ -234,6 +234,20 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     await c.expectSame();
   });
 
+  it('is still compared when an ordinary owner has switched off all triggers', async () => {
+    await c.run('CREATE ROLE keeper; CREATE SCHEMA kept AUTHORIZATION keeper');
+    const asOwner = (sql: string) =>
+      c.refusal(c.next(), 'SET LOCAL SESSION AUTHORIZATION keeper', 'SET LOCAL search_path = kept, public', sql);
+    for (const sql of [
+      'CREATE TABLE "A t" (n int, g float GENERATED ALWAYS AS (chance(n)) STORED)',
+      'ALTER TABLE ONLY kept."A t" DISABLE TRIGGER ALL; INSERT INTO "A t" VALUES (0); ALTER TABLE "A t" ENABLE TRIGGER ALL',
+      `DO $$ BEGIN EXECUTE format('ALTER TABLE %I DISABLE TRIGGER ALL', 'A t'); END $$`,
+    ])
+      expect([sql, await asOwner(sql)]).toEqual([sql, undefined]);
+    expect((await asOwner('INSERT INTO "A t" VALUES (1)'))?.code).toBe('42P17');
+    expect(await c.rows(`SELECT tgisinternal FROM pg_trigger WHERE tgrelid = 'kept."A t"'::regclass`)).toEqual([['t']]);
+  });
+
   it('writes once where a CHECK writes, and is refused where anything else does', async () => {
     await c.each(
       'CREATE TABLE seen (n int)',

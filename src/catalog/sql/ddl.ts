@@ -63,6 +63,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   told uuid := gen_random_uuid();
 BEGIN
+  PERFORM multimaster.note_roles((body - 'settings')::text);
   INSERT INTO multimaster.statement VALUES (told, body);
   DELETE FROM multimaster.statement WHERE id = told;
 END

@@ -1,5 +1,6 @@
 import { madeByOwn } from './own-rows.ts';
 import { REFUSE_LOCKED_TYPES } from './locked-types.ts';
+import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
 import { REFUSE_LONG_ROWS } from './row-size.ts';
 
 const TOTAL = (...catalogs: readonly number[]): string =>
@@ -85,6 +86,7 @@ BEGIN
   PERFORM multimaster.refuse_catalog_writes();
   ${REFUSE_LONG_ROWS}
   ${REFUSE_LOCKED_TYPES}
+  ${REFUSE_RENAMED_ROLES}
   IF ${TOTAL(1260, 1262)} > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.refuse_lockout(); END IF;
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
   -- Once, and behind the roles that may own them.

@@ -1,5 +1,6 @@
 import { changedCatalogs } from './catalog-writes.ts';
 import { USES_POSTGRES_FDW } from './held.ts';
+import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
 import { REFUSE_LONG_ROWS } from './row-size.ts';
 import { UNSEEN_CATALOGS, UNSEEN_ROWS, UNTOLD_ROWS } from './unseen-changes.ts';
 
@@ -52,6 +53,7 @@ BEGIN
   IF has_changed_catalogs THEN
     IF ${from(`${UNSEEN_ROWS} + ${UNTOLD_ROWS} + ${NEW_TRIGGERS} > 0`)} THEN RETURN NULL; END IF;
     PERFORM multimaster.refuse_catalog_writes();
+    ${REFUSE_RENAMED_ROLES}
   END IF;
   ${REFUSE_LONG_ROWS}
   -- Before the look at sequences, which locks them.

@@ -105,10 +105,12 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   const content = Buffer.from(message).toString('hex');
   const announcement = `pg_catalog.pg_logical_emit_message(true, 'pgmm:ddl', pg_catalog.decode('${content}', 'hex'))`;
   const letThrough = `pg_catalog.set_config('multimaster.ddl', ${literal(token)}, true)`;
+  const names = Buffer.from([ddl.role, ddl.sessionRole, ddl.statement].join(' ')).toString('hex');
+  const noteRoles = `multimaster.note_roles(pg_catalog.convert_from(pg_catalog.decode('${names}', 'hex'), 'UTF8'))`;
   // What functions and DO blocks have changed before it unseen goes first: afterwards nobody could tell any more.
   const announced = context.inject(
     style,
-    `SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
+    `SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
   );
   yield* answered(announced);
   if (announced.failed !== undefined) return failureOf(context, announced.failed);

@@ -1,0 +1,46 @@
+import { madeByOwn } from './own-rows.ts';
+
+const NAMED = `coalesce(nullif(current_setting('multimaster.named_roles', true), ''), '{}')::jsonb`;
+
+/** A statement for the look at COMMIT, under any search_path. */
+export const REFUSE_RENAMED_ROLES = `IF pg_catalog.current_setting('multimaster.named_roles', true) OPERATOR(pg_catalog.<>) '' THEN
+    PERFORM multimaster.refuse_renamed_roles();
+  END IF;`;
+
+/**
+ * The other nodes get the roles of a schema statement by name, and no lock keeps a role from being renamed. By COMMIT
+ * the name may stand for nobody there, or for another role. So the roles are noted whose names occur in what is sent,
+ * and the transaction is to be tried again where another one has renamed one of them.
+ */
+export const RENAMED_ROLES_SQL = `
+CREATE OR REPLACE FUNCTION multimaster.note_roles(sent text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  folded text := lower(sent);
+BEGIN
+  PERFORM set_config('multimaster.named_roles', (jsonb_object_agg(r.oid, r.rolname) || ${NAMED})::text, true)
+  FROM pg_roles r WHERE strpos(folded, lower(r.rolname::text COLLATE "default")) > 0 HAVING count(*) > 0;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_renamed_roles() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  renamed text;
+BEGIN
+  SELECT n.value INTO renamed FROM jsonb_each_text(${NAMED}) n JOIN pg_authid r ON r.oid = n.key::oid
+  -- The function knows what is newer than the snapshot of REPEATABLE READ.
+  WHERE CASE WHEN n.value <> r.rolname OR n.value <> pg_get_userbyid(r.oid) THEN NOT ${madeByOwn('r.xmin')} END;
+  IF NOT FOUND THEN RETURN; END IF;
+  RAISE EXCEPTION 'could not serialize access due to concurrent renaming of role "%"', renamed
+    USING ERRCODE = 'serialization_failure', HINT = 'The transaction might succeed if retried.',
+      DETAIL = 'The other nodes are told of its schema statements by the names that roles had then.';
+END
+$function$;
+`;
+
+/** After PRIVILEGES_SQL: every session that changes the schema asks. */
+export const RENAMED_ROLES_PRIVILEGES_SQL = `
+GRANT EXECUTE ON FUNCTION multimaster.note_roles(text), multimaster.refuse_renamed_roles() TO PUBLIC;
+`;
