@@ -1,4 +1,3 @@
-import { setTimeout as pause } from 'node:timers/promises';
 import { Committer } from '../commit/committer.ts';
 import { CommitProgress, type LanePositions } from '../commit/core/commit-progress.ts';
 import type { DueCommit } from '../commit/core/commit-queue.ts';
@@ -10,17 +9,15 @@ import { deadline } from '../runtime/deadline.ts';
 import type { RecordSource } from './apply/apply-session.ts';
 import { goesAlone } from './alone.ts';
 import { BackendsInTheWay } from './backends-in-the-way.ts';
-import { chooseLanes } from './choose-lanes.ts';
 import { CommitHolds, type HeldLook } from './commit-holds.ts';
 import { furthest } from './commit-origins.ts';
-import { DatabaseReplica, type DatabaseReplicaOptions } from './database-replica.ts';
+import { Connector, OPENED_AT_ONCE, type Created } from './connector.ts';
+import type { DatabaseReplica, DatabaseReplicaOptions } from './database-replica.ts';
 import { DatabasesInUse } from './databases-in-use.ts';
 import { HeldTransactions } from './held-transactions.ts';
 import { DatabaseDropped, HistoryServer, type HistoryAnswer, type HistoryRequest } from './history/history-server.ts';
 import { Housekeeping } from './housekeeping.ts';
 import type { KnownDatabase } from './known-databases.ts';
-import type { LostDatabase } from './lost-databases.ts';
-import { Mending } from './mending.ts';
 import { Notifications } from './notifications.ts';
 import { OpenRequests, remainder, type Found } from './open-requests.ts';
 import { OwnTransactions } from './own-transactions.ts';
@@ -34,48 +31,24 @@ interface Look extends Found {
   readonly committed: LogIndex;
 }
 
-/** Of a database that nobody has ever written to. */
-interface Created {
-  readonly isUnwanted: () => boolean;
-}
-
-const RECONNECT_DELAY = 500;
-const MEND_DELAY = 50;
-/** Milliseconds that lost connections have to come to an end by themselves: a replay may wait for a client's lock for hours. */
-const QUIET_LIMIT = 500;
-/** Databases that are opened at a time. */
-const OPENED_AT_ONCE = 4;
 /** Milliseconds that commits under way have when this ends: a server that hangs may never answer. */
 const STOP_LIMIT = 5000;
 
 /**
- * The local PostgreSQL as the cluster node sees it: all coordinated databases together, up or down as a whole. After a lost
- * connection all is set up anew and PostgreSQL itself is asked how far it is. Where that is quickly done the cluster node notices nothing but a pause (Mending); otherwise it
- * is told that PostgreSQL is down.
+ * The local PostgreSQL as the cluster node sees it: all coordinated databases together, up or down as a whole. Whenever
+ * the Connector has set it up anew, PostgreSQL itself is asked how far it is.
  */
 export class LocalReplica {
   readonly #options: LocalReplicaOptions;
   readonly #committer: Committer;
-  readonly #databases = new DatabasesInUse({
-    isUp: () => this.#up && !this.#stopped,
-    connect: (database) => this.#connectAnew(database),
+  readonly #connector: Connector;
+  readonly #databases: DatabasesInUse = new DatabasesInUse({
+    isUp: () => this.#connector.isUp && !this.#connector.isStopped,
+    connect: (database) => this.#connector.connectAnew(database),
   });
-  /** Keys of those that could not be connected to by themselves: the node does not go on without them once more. */
-  readonly #failing = new Set<string>();
-  /** Those that are being connected to; meanwhile `#databases` has the lost ones for as long as that is to be mended. */
-  #opening = new Map<string, DatabaseReplica>();
-  #mending: Mending | undefined;
   readonly #requests = new OpenRequests();
   readonly #own = new OwnTransactions();
   readonly #held = new HeldTransactions();
-  /** With their databases: what was released while connections were made anew, whose decoders may have met it already. */
-  readonly #released = new Map<Gid, string>();
-  /** Counts the times that everything was set up: what an earlier one still reports is out of date. */
-  #generation = 0;
-  #up = false;
-  #problem: string | undefined;
-  #lostBy: Error | undefined;
-  #stopped = false;
   #recovering: Promise<void> | undefined;
   #recoverAgain = false;
   readonly #holds: CommitHolds;
@@ -85,13 +58,27 @@ export class LocalReplica {
   /** By the key of their database. */
   readonly #notifications = new Map<string, Notifications>();
   readonly #commits: ProvenCommits;
-  /** Committers at work since PostgreSQL was connected to. */
-  #lanes = 1;
   readonly #housekeeping: Housekeeping;
   readonly #inTheWay: BackendsInTheWay;
 
   constructor(options: LocalReplicaOptions) {
     this.#options = options;
+    this.#connector = new Connector(options, this.#databases, {
+      commits: this.#requests.commits,
+      databaseOptions: (known, generation) => this.#databaseOptions(known, generation),
+      isBusy: (replica) => this.#isBusy(replica),
+      isRecovering: () => this.#recovering !== undefined,
+      stopCommits: () => void this.#committer.stop(),
+      becomesQuiet: () => this.#becomesQuiet(),
+      findOut: (opening) => this.#findOut(opening),
+      connected: (found) => {
+        if (found === undefined) this.recover();
+        else this.#goOn(found);
+        void this.#housekeeping.fixGuards();
+      },
+      readinessChanged: () => this.#onReadiness(),
+      down: () => this.#tellDown(),
+    });
     this.#committer = new Committer({
       connection: (database, lane) => this.#databases.committer(database, lane),
       committed: (index) => this.#onCommitted(index),
@@ -99,7 +86,7 @@ export class LocalReplica {
       failed: (error) => this.#onCommitFailed(error),
     });
     this.#commits = new ProvenCommits({
-      lanes: () => this.#lanes,
+      lanes: () => this.#connector.lanes,
       note: async (index) => {
         const [database] = this.#databases.values();
         await database.noteCommitted(index);
@@ -107,7 +94,8 @@ export class LocalReplica {
     });
     this.#holds = new CommitHolds({
       committer: this.#committer,
-      generation: () => (this.#up && this.#recovering === undefined ? this.#generation : undefined),
+      generation: () =>
+        this.#connector.isUp && this.#recovering === undefined ? this.#connector.generation : undefined,
       committed: () => this.#commits.last,
       positions: () => Promise.all([...this.#databases.values()].map((database) => database.commitPositions())),
     });
@@ -119,16 +107,16 @@ export class LocalReplica {
       log: options.log,
       open: this.#requests.replays,
       databases: this.#databases,
-      isUp: () => this.#up,
-      generation: () => this.#generation,
+      isUp: () => this.#connector.isUp,
+      generation: () => this.#connector.generation,
     });
     this.#rollbacks = new Rollbacks({
       rollBack: (gid, database) => this.#rollBack(gid, database),
       over: () => {
-        const generation = this.#generation;
+        const { generation } = this.#connector;
         // What the core gives up as it is told what was found is still within that look.
         const look = this.#recovering;
-        return () => generation !== this.#generation || ![undefined, look].includes(this.#recovering);
+        return () => generation !== this.#connector.generation || ![undefined, look].includes(this.#recovering);
       },
       done: (gid) => {
         this.#requests.rollbacks.delete(gid);
@@ -137,14 +125,14 @@ export class LocalReplica {
       log: options.log,
     });
     this.#housekeeping = new Housekeeping({
-      databases: () => (this.#up ? this.#databases.all : undefined),
+      databases: () => (this.#connector.isUp ? this.#databases.all : undefined),
       isKnown: () => this.#recovering === undefined,
       isAbandoned: options.isAbandoned,
       neededHistory: options.neededHistory,
       noteCommitted: () => this.#commits.noteLast(),
       unusable: () => {
-        const generation = this.#generation;
-        return (error) => this.#onClosed(error, generation, false);
+        const { generation } = this.#connector;
+        return (error) => this.#connector.onClosed(error, generation, false);
       },
       log: options.log,
     });
@@ -157,13 +145,13 @@ export class LocalReplica {
 
   /** Begins to connect, and keeps at it. */
   start(): void {
-    void this.#connect();
+    this.#connector.start();
     this.#housekeeping.start();
   }
 
   /** Why it can't be used now; undefined while it can, or before it was tried. */
   get problem(): string | undefined {
-    return this.#problem;
+    return this.#connector.problem;
   }
 
   /** WAL that is known to be durable. */
@@ -172,13 +160,13 @@ export class LocalReplica {
   }
 
   get isUp(): boolean {
-    return this.#up;
+    return this.#connector.isUp;
   }
 
   /** Every write past the proxy that was made before PostgreSQL was connected to is known. */
   get hasReadWal(): boolean {
     const { all, lost } = this.#databases;
-    return this.#up && lost.all.size === 0 && [...all.values()].every((database) => database.hasReadWal);
+    return this.#connector.isUp && lost.all.size === 0 && [...all.values()].every((database) => database.hasReadWal);
   }
 
   database(key: string): DatabaseReplica | undefined {
@@ -208,99 +196,6 @@ export class LocalReplica {
   get applyLoad(): { queued: number; busy: number } {
     const pools = [...this.#databases.values()].map(({ pool }) => pool);
     return { queued: sum(pools.map(({ queued }) => queued)), busy: sum(pools.map(({ busy }) => busy)) };
-  }
-
-  async #connect(): Promise<void> {
-    let reported = '';
-    while (!this.#stopped) {
-      const generation = ++this.#generation;
-      try {
-        if (this.#mending !== undefined) await Promise.race([this.#becomesQuiet(), pause(QUIET_LIMIT)]);
-        const later = await this.#openNeeded(generation);
-        const found = await this.#findOut();
-        this.#mustBeCurrent(generation);
-        if (found === undefined) {
-          this.#giveUp();
-          await this.#openRest(later.splice(0), generation);
-        }
-        // Some may have been let go of meanwhile.
-        const lost = later.filter(({ known }) => this.#databases.lastKnown(known.key) !== undefined);
-        this.#databases.replace(this.#opening);
-        this.#opening = new Map();
-        for (const [gid, database] of this.#released) this.#databases.get(database)?.release(gid);
-        this.#released.clear();
-        this.#up = true;
-        this.#problem = undefined;
-        this.#failing.clear();
-        this.#databases.lost.add(lost);
-        this.#options.log.info('connected to the local PostgreSQL');
-        this.#onReadiness();
-        if (found === undefined) this.recover();
-        else this.#goOn(found);
-        void this.#housekeeping.fixGuards();
-        return;
-      } catch (error) {
-        // Once one connection is lost the others are closed, and fail by that.
-        const { message } = (generation === this.#generation ? undefined : this.#lostBy) ?? (error as Error);
-        if (message !== reported) this.#options.log.warn(`the local PostgreSQL cannot be used yet: ${message}`);
-        reported = message;
-        this.#problem = message;
-        for (const database of this.#opening.values()) database.close();
-        this.#opening = new Map();
-        if (Mending.isHopeless(error)) this.#giveUp();
-        const delay = this.#mending === undefined ? RECONNECT_DELAY : MEND_DELAY;
-        await new Promise((resolve) => setTimeout(resolve, delay));
-      }
-    }
-  }
-
-  /** Gives those that need not be there for the node to go on after lost connections. */
-  async #openNeeded(generation: number): Promise<LostDatabase[]> {
-    const [home, ...others] = await this.#options.databases();
-    const { admission, order, log, database } = this.#options;
-    // Whether this server is this node's is found out in the first one.
-    const first = await DatabaseReplica.open({ ...this.#databaseOptions(home, generation), admission });
-    this.#opening.set(home.key, first);
-    const needed: KnownDatabase[] = [];
-    const later: LostDatabase[] = [];
-    for (const known of others) {
-      const replica = this.#databases.lastKnown(known.key);
-      if (replica === undefined || this.#failing.has(known.key) || this.#isBusy(replica)) needed.push(known);
-      else later.push({ known, replica });
-    }
-    const opened = [first, ...(await this.#open(needed, generation))];
-    // The number has to suit all of them.
-    if (later.length === 0) this.#lanes = await chooseLanes(opened, { order, committers: database.committers, log });
-    for (const one of opened) await one.openCommitters(this.#lanes);
-    this.#mustBeCurrent(generation);
-    return later;
-  }
-
-  async #openRest(later: readonly LostDatabase[], generation: number): Promise<void> {
-    const rest = later.map(({ known }) => known);
-    for (const one of await this.#open(rest, generation)) await one.openCommitters(this.#lanes);
-    this.#mustBeCurrent(generation);
-  }
-
-  async #open(databases: readonly KnownDatabase[], generation: number): Promise<DatabaseReplica[]> {
-    const left = [...databases];
-    const opened: DatabaseReplica[] = [];
-    const open = async (): Promise<void> => {
-      for (let next = left.shift(); next !== undefined; next = left.shift()) {
-        await this.#databases.lost.settled(next.key);
-        const replica = await DatabaseReplica.open(this.#databaseOptions(next, generation));
-        this.#opening.set(next.key, replica);
-        opened.push(replica);
-      }
-    };
-    const ends = await Promise.allSettled(Array.from({ length: OPENED_AT_ONCE }, open));
-    const failed = ends.find((one) => one.status === 'rejected');
-    if (failed !== undefined) throw failed.reason;
-    return opened;
-  }
-
-  #mustBeCurrent(generation: number): void {
-    if (generation !== this.#generation || this.#stopped) throw new Error('connection lost while connecting');
   }
 
   notificationsOf(key: string): Notifications {
@@ -336,7 +231,7 @@ export class LocalReplica {
       },
       receivedBefore: this.#databases.lastKnown(key)?.received,
       applied: (gid, result) => {
-        if (generation === this.#generation) this.#replays.onApplied(gid, result);
+        if (generation === this.#connector.generation) this.#replays.onApplied(gid, result);
       },
       progress: (gid) => events.progress(gid),
       decoding: () => events.decoding(key),
@@ -346,10 +241,10 @@ export class LocalReplica {
         unseen: (wal) => events.unseen(name, wal),
         inTheWay: (pid) => this.#inTheWay.endForSlot(pid),
         readiness: () => {
-          if (generation === this.#generation && this.#up) this.#onReadiness();
+          if (generation === this.#connector.generation && this.#connector.isUp) this.#onReadiness();
         },
       },
-      closed: (error) => this.#onDatabaseClosed(known, error, generation),
+      closed: (error) => this.#connector.onDatabaseClosed(known, error, generation),
     };
   }
 
@@ -358,37 +253,17 @@ export class LocalReplica {
     this.#options.events.readiness(problems.find((problem) => problem !== undefined));
   }
 
-  /** `isLost`: a connection was, and nothing else is wrong. */
-  #onClosed(error: Error, generation: number, isLost = true): void {
-    if (generation !== this.#generation || this.#stopped) return;
-    this.#generation += 1;
-    this.#lostBy = error;
-    this.#problem = error.message;
-    const what = isLost ? 'lost a connection to the local PostgreSQL' : 'the local PostgreSQL cannot be used any more';
-    this.#options.log.error(`${what}: ${error.message}`);
-    const wasUp = this.#up;
-    this.#up = false;
-    for (const database of [...this.#databases.values(), ...this.#opening.values()]) database.close();
-    if (!wasUp) return; // the connecting under way notices
-    // What is decided from here on must not be sent to where the others may be lost.
-    void this.#committer.stop();
-    if (isLost && this.#recovering === undefined)
-      this.#mending = new Mending(this.#requests.commits.keys(), this.#options.mendingLimit, () => this.#giveUp());
-    else this.#tellDown();
-    setTimeout(() => void this.#connect(), this.#mending === undefined ? RECONNECT_DELAY : 0);
-  }
-
   // ---- what PostgreSQL has
 
   /** Lets everything that runs come to its end, then reports what PostgreSQL has. */
   recover(): void {
-    this.#giveUp();
-    if (!this.#up) return;
+    this.#connector.giveUp();
+    if (!this.#connector.isUp) return;
     if (this.#recovering !== undefined) {
       this.#recoverAgain = true;
       return;
     }
-    this.#recovering = this.#recover(this.#generation).finally(() => {
+    this.#recovering = this.#recover(this.#connector.generation).finally(() => {
       this.#recovering = undefined;
       if (this.#recoverAgain) {
         this.#recoverAgain = false;
@@ -402,14 +277,14 @@ export class LocalReplica {
     try {
       found = await this.#look(generation);
     } catch (error) {
-      this.#onClosed(error as Error, generation);
+      this.#connector.onClosed(error as Error, generation);
       return;
     }
-    if (generation !== this.#generation) return;
+    if (generation !== this.#connector.generation) return;
     const { committed, progress, prepared } = found;
     this.#commits.goOnFrom(progress);
     this.#requests.clear();
-    this.#committer.reset(this.#lanes);
+    this.#committer.reset(this.#connector.lanes);
     this.#options.log.info({ committed, prepared: prepared.size }, 'PostgreSQL looked at');
     // What the core throws is no trouble with PostgreSQL, and must stop the process.
     this.#options.events.up(committed, progress, prepared);
@@ -418,7 +293,7 @@ export class LocalReplica {
   async #look(generation: number): Promise<Look> {
     await this.#becomesQuiet();
     await this.#databases.lost.needAll(OPENED_AT_ONCE);
-    this.#mustBeCurrent(generation);
+    this.#connector.mustBeCurrent(generation);
     const databases = [...this.#databases.values()];
     for (const database of databases) await database.readJobs();
     const found = await this.#ask(databases);
@@ -448,9 +323,9 @@ export class LocalReplica {
   // ---- lost connections that the cluster node need not know of
 
   /** What became of all that was under way; undefined where the cluster node has to begin anew with what PostgreSQL has. */
-  async #findOut(): Promise<Found | undefined> {
-    const mending = this.#mending;
-    const opened = [...this.#opening.values()];
+  async #findOut(opening: ReadonlyMap<string, DatabaseReplica>): Promise<Found | undefined> {
+    const { mending } = this.#connector;
+    const opened = [...opening.values()];
     if (mending === undefined || opened.some(({ unready }) => unready !== undefined)) return undefined;
     // What they were still at was ended when the new ones were made.
     await this.#becomesQuiet();
@@ -466,34 +341,24 @@ export class LocalReplica {
     // Whether such a replay had found all its rows is not known.
     for (const gid of this.#requests.replays.keys()) {
       const database = prepared.get(gid);
-      if (database !== undefined) await this.#opening.get(database)?.rollbackPrepared(gid);
+      if (database !== undefined) await opening.get(database)?.rollbackPrepared(gid);
     }
-    return this.#mending === mending ? found : undefined;
+    return this.#connector.mending === mending ? found : undefined;
   }
 
   #goOn({ progress }: Found): void {
-    this.#mending?.end();
-    this.#mending = undefined;
     this.#commits.goOnFrom(progress);
     const { commits, replays, rollbacks } = this.#requests;
     this.#options.log.info(
       { commits: commits.size, replays: replays.size, rollbacks: rollbacks.size },
       'going on with what was under way when connections were lost',
     );
-    this.#committer.reset(this.#lanes);
+    this.#committer.reset(this.#connector.lanes);
     for (const index of [...commits.keys()].sort((a, b) => a - b)) this.#commit(commits.get(index)!);
     for (const [gid, database] of [...rollbacks]) this.#rollbacks.begin(gid, database);
     for (const gid of [...replays.keys()]) this.#replays.begin(gid);
     // What was said of jobs may have been committed without having been heard of.
     for (const database of this.#databases.all.keys()) this.#options.events.ordered(database);
-  }
-
-  /** The connections could not be made anew in time, or something is missing. */
-  #giveUp(): void {
-    if (this.#mending === undefined) return;
-    this.#mending.end();
-    this.#mending = undefined;
-    this.#tellDown();
   }
 
   #tellDown(): void {
@@ -503,73 +368,16 @@ export class LocalReplica {
     this.#options.events.down();
   }
 
-  // ---- databases that come and go
-
-  /**
-   * Scripts end all sessions of a database before they drop it, the proxy's own among them. Where nothing was under way in it, the other databases need
-   * not notice.
-   */
-  #onDatabaseClosed(database: KnownDatabase, error: Error, generation: number): void {
-    const { key } = database;
-    const replica = this.#databases.get(key);
-    const isOnlyThis =
-      this.#up && generation === this.#generation && replica !== undefined && replica !== this.#databases.home;
-    if (!isOnlyThis || this.#isBusy(replica)) return this.#onClosed(error, generation);
-    this.#options.log.warn({ database: database.name }, `connecting to a database anew: ${error.message}`);
-    this.#databases.delete(key);
-    this.#databases.lost.add([{ known: database, replica }]);
-  }
-
   #isBusy({ key, pool, unready }: DatabaseReplica): boolean {
     return pool.busy + pool.queued > 0 || unready !== undefined || this.#own.areIn(key) || this.#requests.areIn(key);
   }
 
-  async #connectAnew(database: KnownDatabase): Promise<void> {
-    const { key } = database;
-    const generation = this.#generation;
-    try {
-      await this.#add(database);
-    } catch (error) {
-      // Whoever has taken it off the list is about to drop it.
-      if (generation !== this.#generation || !this.#databases.lost.all.has(key)) return;
-      this.#failing.add(key);
-      this.#onClosed(error as Error, generation);
-      return;
-    }
-    this.#options.database.safetyChanged?.();
-    this.#options.events.ordered(key);
-  }
+  // ---- databases that come and go
 
   /** One more, that nobody writes to before this resolves. `created`: nobody ever has. Leaves nothing open when it rejects. */
   async add(database: KnownDatabase, created?: Created): Promise<void> {
-    if (!this.#up) throw new Error('the local PostgreSQL is not in use now');
-    if (this.#databases.lastKnown(database.key) === undefined) await this.#add(database, created);
-  }
-
-  async #add(database: KnownDatabase, created?: Created): Promise<void> {
-    const generation = this.#generation;
-    const isInUse = () => this.#up && generation === this.#generation;
-    let isAdded = false;
-    const options = this.#databaseOptions(database, generation);
-    const replica = await DatabaseReplica.open({
-      ...{ ...options, isNew: created !== undefined, isUnwanted: created?.isUnwanted },
-      closed: (error) => {
-        if (isAdded) options.closed(error);
-      },
-    });
-    try {
-      await replica.lanesAreReady();
-      await replica.openCommitters(this.#lanes);
-      if (!isInUse()) throw new Error('the connection to the local PostgreSQL was lost');
-    } catch (error) {
-      replica.close();
-      throw error;
-    }
-    isAdded = true;
-    for (const entry of this.#requests.commits.values())
-      if (entry.database === database.key) replica.onCommitting(entry.gid);
-    this.#databases.set(database.key, replica);
-    this.#onReadiness();
+    if (!this.#connector.isUp) throw new Error('the local PostgreSQL is not in use now');
+    if (this.#databases.lastKnown(database.key) === undefined) await this.#connector.add(database, created);
   }
 
   /** Lets go of a database, in which nothing may be under way. */
@@ -589,7 +397,7 @@ export class LocalReplica {
 
   commit(entry: DueCommit): void {
     this.#requests.commits.set(entry.index, entry);
-    if (this.#mending === undefined) this.#commit(entry);
+    if (this.#connector.mending === undefined) this.#commit(entry);
   }
 
   #commit(entry: DueCommit): void {
@@ -599,18 +407,18 @@ export class LocalReplica {
 
   apply(gid: Gid, database: string, source: RecordSource): void {
     this.#requests.replays.set(gid, { database, source, since: performance.now(), isCancelled: false });
-    if (this.#mending === undefined) this.#replays.begin(gid);
+    if (this.#connector.mending === undefined) this.#replays.begin(gid);
   }
 
   cancelApply(gid: Gid): void {
     const replay = this.#requests.replays.get(gid);
     if (replay !== undefined) replay.isCancelled = true;
-    if (this.#mending === undefined) for (const { pool } of this.#databases.values()) pool.cancel(gid);
+    if (this.#connector.mending === undefined) for (const { pool } of this.#databases.values()) pool.cancel(gid);
   }
 
   rollbackPrepared(gid: Gid, database: string): void {
     this.#requests.rollbacks.set(gid, database);
-    if (this.#mending === undefined) this.#rollbacks.begin(gid, database);
+    if (this.#connector.mending === undefined) this.#rollbacks.begin(gid, database);
   }
 
   async #rollBack(gid: Gid, database: string): Promise<void> {
@@ -676,9 +484,7 @@ export class LocalReplica {
   release(gid: Gid): void {
     this.#options.spool.release(gid);
     const database = this.#own.release(gid);
-    if (database === undefined) return;
-    this.#databases.get(database)?.release(gid);
-    if (!this.#up) this.#released.set(gid, database);
+    if (database !== undefined) this.#connector.release(gid, database);
   }
 
   readChanges(gid: Gid, offset: number, limit: number): Promise<{ bytes: Buffer; last: boolean }> {
@@ -691,7 +497,7 @@ export class LocalReplica {
   ): Promise<HistoryAnswer & { readonly databases?: readonly string[] }> {
     const { database, headersOnly } = request;
     await this.#databases.lost.need(database);
-    if (this.#up && this.#databases.get(database) === undefined && this.#options.isDropped(database))
+    if (this.#connector.isUp && this.#databases.get(database) === undefined && this.#options.isDropped(database))
       throw new DatabaseDropped(database, this.#commits.last);
     const answer = await this.#history.read(reader, request);
     return headersOnly ? { ...answer, databases: this.databases } : answer;
@@ -739,12 +545,11 @@ export class LocalReplica {
 
   #onCommitFailed(error: Error): void {
     this.#options.log.error({ err: error }, 'COMMIT PREPARED failed');
-    this.#onClosed(error, this.#generation, false);
+    this.#connector.onClosed(error, this.#connector.generation, false);
   }
 
   async stop(): Promise<void> {
-    this.#stopped = true;
-    this.#mending?.end();
+    this.#connector.stop();
     this.#housekeeping.stop();
     this.#replays.stop();
     this.#history.stop();
