@@ -11,7 +11,14 @@ const PASSWORD_HASH = `sha256(convert_to(r.rolpassword, 'UTF8'))`;
 export const OWN_ACCESS_SQL = `
 CREATE TABLE IF NOT EXISTS multimaster.own_role (name name PRIMARY KEY);
 COMMENT ON TABLE multimaster.own_role IS 'The role that the proxy connects as.';
-ALTER TABLE multimaster.own_role ADD COLUMN IF NOT EXISTS password bytea;
+-- Only once: a prepared transaction that has read the table can end only after the installation.
+DO $do$
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'multimaster.own_role'::regclass AND attname = 'password') THEN
+    ALTER TABLE multimaster.own_role ADD COLUMN password bytea;
+  END IF;
+END
+$do$;
 COMMENT ON COLUMN multimaster.own_role.password IS 'A hash of its entry in pg_authid when the proxy connected; null where the proxy has no password.';
 
 CREATE OR REPLACE FUNCTION multimaster.judge_own_password() RETURNS void
