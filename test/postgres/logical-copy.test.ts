@@ -29,6 +29,11 @@ CREATE FUNCTION hour_of(timestamptz) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELE
 CREATE TABLE of_session (
   tenant tenant, zone text CHECK (zone = current_setting('timezone')), at timestamptz, hour int GENERATED ALWAYS AS (hour_of(at)) STORED);
 INSERT INTO of_session VALUES (4, 'Asia/Tokyo', '2024-07-01 12:00+00');
+CREATE TABLE parents (id int PRIMARY KEY) PARTITION BY LIST (id);
+CREATE TABLE all_parents PARTITION OF parents DEFAULT;
+CREATE TABLE "Orphans" (a int REFERENCES plain DEFERRABLE, b int REFERENCES parents);
+ALTER TABLE "Orphans" ADD CONSTRAINT not_valid FOREIGN KEY (b) REFERENCES plain NOT VALID;
+SET session_replication_role = replica; INSERT INTO "Orphans" VALUES (-1, -1); RESET session_replication_role;
 SELECT lo_from_bytea(99, decode(repeat('00ff', 3000), 'hex'));
 `;
 
@@ -149,6 +154,9 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
       constraint: 'of_session_zone_check',
     });
     await expect(ask('SELECT 4::tenant')).rejects.toMatchObject({ code: '42704' });
+    expect(await ask('SELECT a AS v FROM "Orphans"')).toEqual([-1]);
+    expect(await ask('SELECT conname AS v FROM pg_constraint WHERE NOT convalidated')).toEqual(['not_valid']);
+    await expect(ask('INSERT INTO "Orphans" VALUES (-2)')).rejects.toMatchObject({ code: '23503' });
     expect(await ask('SELECT count AS v FROM stale')).toEqual(['1000']);
     expect(await ask('SELECT length(lo_get(99)) AS v')).toEqual([6000]);
     expect(await ask(`SELECT relkind AS v FROM pg_class WHERE relname = 'stale'`)).toEqual(['m']);

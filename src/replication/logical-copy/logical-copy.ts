@@ -16,6 +16,7 @@ import {
 } from './contents.ts';
 import { copyOut } from './copy-stream.ts';
 import { releaseSchema, releaseTable, takeCut, type Cut, type CutDatabase, type CutOptions } from './cut.ts';
+import { withoutKeyChecks } from './foreign-keys.ts';
 import { COPY_FORMAT, encodeData, encodeFrame } from './frames.ts';
 import { dumpSchema, type LibpqEnvironment, type SchemaDump } from './schema-dump.ts';
 import { findTools, toolPlaces, type DumpTools } from './tools.ts';
@@ -137,7 +138,7 @@ export class LogicalCopy implements CopySource {
     const generated = await sentGeneratedColumns(reader);
     return {
       before: [dump.before, invalid.before, generated.before].join('\n'),
-      after: [generated.after, dump.after, invalid.after].join('\n'),
+      after: [generated.after, await withoutKeyChecks(reader, dump.after), invalid.after].join('\n'),
     };
   }
 
