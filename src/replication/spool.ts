@@ -46,7 +46,8 @@ const NOTHING_YET = 50;
 
 const NOTHING: Piece = { bytes: Buffer.alloc(0), last: false };
 
-const INTERRUPTED = new PgError('58030', 'their decoding was interrupted');
+/** Nothing is wrong with the transaction, so its client is told what every application tries again. */
+const INTERRUPTED = new PgError('40001', 'their decoding was interrupted');
 
 /**
  * Keeps the changes of this node's own prepared transactions until nobody needs them: small ones in memory, large ones in

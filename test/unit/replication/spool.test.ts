@@ -66,7 +66,10 @@ describe('TransactionSpool', () => {
     spool.append(name, Buffer.from('the second'));
     spool.rename(name, GID);
     expect(spool.complete(GID)).toBeUndefined();
-    await expect(spool.read(GID, 5, 100)).rejects.toThrow('their decoding was interrupted');
+    await expect(spool.read(GID, 5, 100)).rejects.toMatchObject({
+      sqlstate: '40001',
+      message: 'their decoding was interrupted',
+    });
     spool.release(GID);
     expect(spool.usage).toEqual({ memory: 0, disk: 0 });
   });
