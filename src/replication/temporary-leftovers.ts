@@ -49,9 +49,8 @@ $do$`;
  * they stand in the way of, such as dropping the table that a view reads. `failure`: why a committed transaction could
  * not be replayed. Where it names the schema of a session that is still there, that session is ended, as on a standby.
  */
-export async function dropTemporaryLeftovers(control: ControlClient, failure?: PgError): Promise<void> {
-  const isOfDependents = failure !== undefined && hasDependents(failure);
-  const named = isOfDependents ? `${failure.message} ${failure.detail ?? ''}`.match(/\bpg_temp_\d+(?=\.)/g) : null;
+export async function dropTemporaryLeftovers(control: ControlClient, failure: PgError): Promise<void> {
+  const named = `${failure.message} ${failure.detail ?? ''}`.match(/\bpg_temp_\d+(?=\.)/g);
   await control.ask(dropSql(named ?? []));
 }
 
