@@ -97,8 +97,9 @@ export class LocalData {
       case 'rollback-prepared':
         return replica.rollbackPrepared(effect.gid, effect.database);
       case 'overrule-backend':
-        observer.conflict('client_aborted', tableOf(effect.error));
-        return replica.overruleBackend(effect.pid, effect.error);
+        return void replica.overruleBackend(effect.pid, effect.error).then((hasEnded) => {
+          if (hasEnded) observer.conflict('client_aborted', tableOf(effect.error));
+        });
       case 'recover':
         catchUp.reset();
         return replica.recover();

@@ -18,7 +18,8 @@ export interface Replica {
   /** Wait until nothing of this proxy runs there any more, then report what PostgreSQL has. */
   recover(): void;
   /** The transaction in progress of this backend must end. */
-  overruleBackend(pid: number, error: ErrorReport): void;
+  /** Answers whether that has ended a transaction. */
+  overruleBackend(pid: number, error: ErrorReport): Promise<boolean>;
   /** Backends that wait for a lock now, and for whom (0: a prepared transaction). Empty while PostgreSQL can't be asked. */
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
   /** An own transaction is about to be prepared in this database, whose changes have to be read then. */

@@ -34,8 +34,10 @@ export class TableHold implements ConflictVictim {
     await this.#client.ask(`BEGIN; LOCK TABLE ${table} IN SHARE UPDATE EXCLUSIVE MODE`);
   }
 
-  abort(): void {
+  abort(): boolean {
+    const wasHeld = !this.#ended;
     this.end();
+    return wasHeld;
   }
 
   end(): void {

@@ -111,10 +111,12 @@ export class WorkSession implements ConflictVictim {
     return { lock, statement };
   }
 
-  abort(): void {
-    if (this.awaited) return;
+  abort(): boolean {
+    if (this.awaited) return false;
+    const isNews = !this.gaveWay;
     this.gaveWay = true;
     void this.cancel();
+    return isNews;
   }
 
   /** Ends what runs now, over a connection of its own. */

@@ -19,18 +19,17 @@ export class BackendsInTheWay {
     this.#options = options;
   }
 
-  overrule(pid: number, error: ErrorReport): void {
+  /** Answers whether that has ended a transaction: a backend is found in the way again and again until its locks are gone. */
+  async overrule(pid: number, error: ErrorReport): Promise<boolean> {
+    const { sqlstate, message, detail, hint } = error;
     const victim = this.#options.victim(pid);
-    if (victim !== undefined) {
-      const { sqlstate, message, detail, hint } = error;
-      victim.abort(new PgError(sqlstate, message, { detail, hint }));
-      return;
-    }
-    void this.#terminate(pid, error);
+    return victim === undefined
+      ? this.#terminate(pid, error)
+      : victim.abort(new PgError(sqlstate, message, { detail, hint }));
   }
 
   /** Somebody connected to PostgreSQL behind the proxy's back holds a lock that a committed or older transaction needs. */
-  async #terminate(pid: number, error: ErrorReport): Promise<void> {
+  async #terminate(pid: number, error: ErrorReport): Promise<boolean> {
     const { databases, log } = this.#options;
     for (const database of databases()) {
       const ended = await database.terminateBackend(pid).catch((failure: unknown) => {
@@ -39,15 +38,16 @@ export class BackendsInTheWay {
       });
       if (ended) {
         log.warn({ pid, detail: error.detail }, 'ended a backend in the way of a replay');
-        return;
+        return true;
       }
     }
+    return false;
   }
 
   /** One is in the way of a new slot. False if it is not one of a client of this proxy. */
   endForSlot(pid: number): boolean {
     const victim = this.#options.victim(pid);
-    victim?.abort(slotAnew());
+    void victim?.abort(slotAnew());
     return victim !== undefined;
   }
 }

@@ -440,8 +440,8 @@ export class LocalReplica {
     }
   }
 
-  overruleBackend(pid: number, error: ErrorReport): void {
-    this.#inTheWay.overrule(pid, error);
+  overruleBackend(pid: number, error: ErrorReport): Promise<boolean> {
+    return this.#inTheWay.overrule(pid, error);
   }
 
   /** One of this node's own is about to be prepared there. */

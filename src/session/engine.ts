@@ -237,12 +237,12 @@ export class Engine implements ConflictVictim {
     return runs || performance.now() - this.#answeredAt < STANDS_IDLE ? gid : undefined;
   }
 
-  abort(error: PgError): void {
+  abort(error: PgError): boolean {
     const context = this.#context;
     const link = this.#link;
-    if (context.committing || context.aborted !== undefined || context.doomed !== undefined) return;
+    if (context.committing || context.aborted !== undefined || context.doomed !== undefined) return false;
     // While it waits for a job it has nothing but a snapshot, and that only for a moment.
-    if (this.idle || context.isGivingWay || context.job !== undefined) return;
+    if (this.idle || context.isGivingWay || context.job !== undefined) return false;
     context.aborted = { error, told: false };
     context.transaction.stands = false;
     if (!context.isSettled) {
@@ -252,6 +252,7 @@ export class Engine implements ConflictVictim {
       );
     }
     this.#wake();
+    return true;
   }
 
   #failCopy(): void {

@@ -33,9 +33,10 @@ export interface ConflictVictim {
   readonly held?: Gid | undefined;
   /**
    * Rolls back the transaction in progress, if it is not being prepared yet, and lets the client find `error` as the
-   * answer to its current or next statement. Idempotent; does nothing when no transaction is open.
+   * answer to its current or next statement. Does nothing when no transaction is open, or it has been told before.
+   * Answers whether it did something.
    */
-  abort(error: PgError): void;
+  abort(error: PgError): boolean | Promise<boolean>;
 }
 
 /**

@@ -80,8 +80,10 @@ export class SubscriberSession implements ConflictVictim {
     }
   }
 
-  abort(error: PgError): void {
-    if (!this.#isCommitting) this.#end.abort(error);
+  abort(error: PgError): boolean {
+    if (this.#isCommitting || this.#end.signal.aborted) return false;
+    this.#end.abort(error);
+    return true;
   }
 
   async definition(name: string): Promise<Definition | null> {

@@ -195,7 +195,7 @@ export interface WorkerCalls {
   /** See Listener. */
   stop(drain: number): Promise<void>;
   cancel(pid: number, key: Buffer): Promise<void>;
-  abort(pid: number, error: PgError): void;
+  abort(pid: number, error: PgError): boolean | Promise<boolean>;
   decided(gid: Gid, outcome: CommitOutcome): void;
   confirmHeld(gid: Gid, question: number): void;
   commitHeld(gid: Gid, origin: LentOrigin): Promise<void>;

@@ -85,6 +85,26 @@ describe('the outcome of a transaction', () => {
     ]);
   });
 
+  it('counts one conflict for a transaction that is slow to give way', async () => {
+    await clients[0].query('CREATE TABLE slow (id int PRIMARY KEY)');
+    const client = await connect(2);
+    await client.query('BEGIN');
+    await client.query('INSERT INTO slow VALUES (1)');
+    const lost = client
+      .query(
+        `DO $$BEGIN FOR i IN 1..3 LOOP BEGIN PERFORM pg_sleep(60); EXCEPTION WHEN query_canceled THEN END; END LOOP; END$$`,
+      )
+      .then(() => client.query('COMMIT'))
+      .catch(code);
+    const sleepers = `SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'`;
+    await waitFor('the statement to run', async () => (await clients[1].query(sleepers)).rowCount === 1);
+    await clients[0].query('INSERT INTO slow VALUES (1)');
+    expect(await lost).toBe('40001');
+    const counted = await clients[1].query(`SELECT count::int FROM multimaster.conflicts WHERE "table" LIKE '%slow'`);
+    expect(counted.rows).toEqual([{ count: 1 }]);
+    await client.end();
+  });
+
   it('refuses what is no name of this cluster, or was not given as it is', async () => {
     await expect(clients[0].query(`SELECT multimaster.outcome('pgmm:other:1:2:3:4')`)).rejects.toMatchObject({
       code: '22023',

@@ -34,7 +34,7 @@ describe('a client whose transaction is in the way of another node', () => {
   async function connect(): Promise<{ client: pg.Client; lose: () => void }> {
     const client = await proxy.connect();
     const { rows } = await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid');
-    return { client, lose: () => proxy.victims.get(rows[0].pid)!.abort(LOST) };
+    return { client, lose: () => void proxy.victims.get(rows[0].pid)!.abort(LOST) };
   }
 
   /** The row is free again: nobody waits for the victim. */
@@ -227,7 +227,7 @@ describe('a client whose transaction is in the way of another node', () => {
       }
       raw.send(send.run('UPDATE t SET b = 1 WHERE a = 1'), send.flush());
       await raw.until((messages) => messages.some(({ type }) => type === 'C'));
-      proxy.victims.get(raw.backendPid)!.abort(LOST);
+      void proxy.victims.get(raw.backendPid)!.abort(LOST);
       await raw.until((messages) => messages.some(({ type }) => type === 'E'));
       await expectFree();
       raw.send(send.run('SELECT 1'), send.sync());
@@ -244,7 +244,7 @@ describe('a client whose transaction is in the way of another node', () => {
       raw.send(...before, send.query('COPY t FROM STDIN'));
       await raw.until((messages) => messages.some(({ type }) => type === 'G'));
       raw.send(send.copyData('1000\t1\n'));
-      proxy.victims.get(raw.backendPid)!.abort(LOST);
+      void proxy.victims.get(raw.backendPid)!.abort(LOST);
       raw.send(send.copyData('1001\t1\n'), send.copyDone());
       const answer = lines(await raw.ready());
       expect(answer).toEqual(['E ERROR 40001 another node was first', before.length === 0 ? 'Z I' : 'Z E']);
@@ -284,7 +284,7 @@ describe('a client whose transaction is in the way of another node', () => {
       const { rows } = await admin.query("SELECT FROM pg_stat_activity WHERE wait_event = 'ClientWrite'");
       return rows.length > 0 && received === before;
     });
-    proxy.victims.get(raw.backendPid)!.abort(LOST);
+    void proxy.victims.get(raw.backendPid)!.abort(LOST);
     await admin.query("SET lock_timeout = '10s'");
     await admin.query('UPDATE t SET b = 7 WHERE a = 1');
     raw.destroy();

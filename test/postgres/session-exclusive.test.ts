@@ -59,7 +59,7 @@ describe('a statement that locks whole tables, in the way of another node', () =
     const running = client.query(sql);
     await blocked();
     const before = await waitingSince();
-    victim.abort(LOST);
+    void victim.abort(LOST);
     const after = await waitFor('it waits again', async () => {
       const since = await waitingSince();
       return since !== before && since;
@@ -114,7 +114,7 @@ describe('a statement that locks whole tables, in the way of another node', () =
     const { client, victim } = await connect();
     await client.query('BEGIN');
     await client.query('ALTER TABLE t ADD COLUMN g int');
-    victim.abort(LOST);
+    void victim.abort(LOST);
     await expect(client.query('SELECT 1')).rejects.toMatchObject({ code: '40001' });
     await client.query('ROLLBACK');
   });
@@ -134,7 +134,7 @@ describe('a statement that locks whole tables, in the way of another node', () =
         await run(sql);
         expect(victim.precedence).toBe([...proxy.commits.seniors.keys()].at(-1));
       }
-      victim.abort(LOST);
+      void victim.abort(LOST);
       expect(victim.precedence).toBeUndefined();
       await run('ROLLBACK');
     },

@@ -304,7 +304,7 @@ describe('read levels of a session', () => {
     reads.holds = true;
     raw.send(send.query('SELECT n FROM t'));
     await waitFor('the read waits', () => reads.waiting > 0);
-    proxy.victims.get(raw.backendPid)?.abort(new PgError('40001', 'lost'));
+    void proxy.victims.get(raw.backendPid)?.abort(new PgError('40001', 'lost'));
     expect(lines(await raw.ready())).toEqual(['E ERROR 40001 lost', 'Z E']);
     reads.release();
     raw.send(send.query('ROLLBACK'));

@@ -131,7 +131,7 @@ describe('a single statement that loses a conflict, with session.statement_retri
       const update = client.query({ text: 'UPDATE t SET b = b + 1', ...(values && { values }) });
       for (let n = 0; n < RETRIES; n++) {
         await blocked();
-        proxy.victims.get(rows[0].pid)!.abort(new PgError('40001', 'another node was first'));
+        void proxy.victims.get(rows[0].pid)!.abort(new PgError('40001', 'another node was first'));
         await waitFor('it is run again', () => repeats() > n);
       }
       await other.query('COMMIT');

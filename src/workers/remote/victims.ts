@@ -17,7 +17,7 @@ export class RemoteVictims implements VictimRegistry {
 
   constructor(core: ToCore) {
     this.#core = core;
-    core.serve({ abort: (pid, error) => this.#victims.get(pid)?.victim.abort(error) });
+    core.serve({ abort: (pid, error) => this.#victims.get(pid)?.victim.abort(error) ?? false });
   }
 
   add(pid: number, victim: ConflictVictim): void {

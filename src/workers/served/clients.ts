@@ -1,3 +1,4 @@
+import type { PgError } from '../../runtime/errors.ts';
 import type { Places } from '../../session/access/limits.ts';
 import type { ClientCalls, ToWorker } from '../calls.ts';
 import type { CorePorts } from './ports.ts';
@@ -36,7 +37,9 @@ export class ServedClients {
       },
       victim: (pid, precedence, held) => {
         this.#backends.add(pid);
-        ports.registry.add(pid, { precedence, held, abort: (error) => worker.tell('abort', pid, error) });
+        // A worker that is gone has taken its transactions with it.
+        const abort = (error: PgError) => worker.request('abort', pid, error).catch(() => false);
+        ports.registry.add(pid, { precedence, held, abort });
       },
       victimGone: (pid) => {
         if (this.#backends.delete(pid)) ports.registry.remove(pid);

@@ -50,6 +50,15 @@ describe('a transaction that lost a conflict while its client sent nothing', () 
 });
 
 describe('a transaction that loses a conflict while its statement runs', () => {
+  it('has lost one, however often it is found in the way until its cancel request arrives', async () => {
+    const bench = new Bench();
+    expect(bench.engine.abort(OVERRULED)).toBe(false);
+    bench.server.waits = 1;
+    await bench.say(send.query('BEGIN'), send.query('INSERT 1'));
+    bench.cancelsTakeTime = true;
+    expect([1, 2, 3].map(() => bench.engine.abort(OVERRULED))).toEqual([true, false, false]);
+  });
+
   it.each<[string, (bench: Bench) => void]>([
     ['its client leaves', (bench) => bench.engine.closed()],
     ['the server goes away', (bench) => bench.engine.serverClosed()],
