@@ -121,7 +121,7 @@ export class AdminServer {
         sendJson(response, 200, await this.#status(new URLSearchParams(query).has('brief')));
         return;
       case '/metrics':
-        send(response, 200, metrics.registry.contentType, await metrics.registry.metrics());
+        send(response, 200, metrics.registry.contentType, await metrics.page());
         return;
       case '/healthz':
         send(response, 200, 'text/plain', 'ok\n');

@@ -1,4 +1,5 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
+import { registerTallies, Tally } from './tally.ts';
 
 /**
  * The steps of a coordinated transaction. `prepare` and `decode` run side by side from PREPARE TRANSACTION on; then come `vote`, until
@@ -39,7 +40,6 @@ const GROUP_SIZES = [1, 2, 4, 8, 16, 32, 64, 128];
 
 type CounterChild = Counter.Internal;
 
-type HistogramChild = Histogram.Internal<string>;
 type GaugeChild = Gauge.Internal<string>;
 
 /** What has been counted since the program started: whoever asks twice has rates. */
@@ -59,10 +59,12 @@ export class Metrics {
   /** Coordinated transactions by how they ended, and those that needed no coordination. */
   readonly transactions: Readonly<Record<Outcome, CounterChild>>;
   /** Seconds spent in each step. */
-  readonly phases: Readonly<Record<Phase, HistogramChild>>;
+  readonly phases: Readonly<Record<Phase, Tally>>;
   readonly conflicts: Readonly<Record<Conflict, CounterChild>>;
   readonly bytes: Readonly<Record<Direction, CounterChild>>;
 
+  /** Brings the gauges up to date; called before the page is made. */
+  refresh: (() => void) | undefined;
   /** Sent so far, by type: the links' own count, which is read when the page is made. */
   peerMessages: ReadonlyMap<string, number> = new Map();
   readonly logIndex: Gauge;
@@ -92,7 +94,7 @@ export class Metrics {
   readonly catchUpRemaining: Gauge;
   readonly catchUpSeconds: Gauge;
 
-  readonly #counted: { transactions: Counter; conflicts: Counter; phases: Histogram };
+  readonly #counted: { transactions: Counter; conflicts: Counter };
   readonly #committedIndex: Gauge<'node'>;
   readonly #member: Gauge<'node'>;
   readonly #lag: Gauge<'node'>;
@@ -116,29 +118,23 @@ export class Metrics {
     ): Counter<Label> => new Counter({ name: `pgmm_${name}`, help, labelNames, registers });
     const gauge = <Label extends string = never>(name: string, help: string, labelNames: Label[] = []): Gauge<Label> =>
       new Gauge({ name: `pgmm_${name}`, help, labelNames, registers });
-    const histogram = <Label extends string = never>(
-      name: string,
-      help: string,
-      buckets: number[],
-      labelNames: Label[] = [],
-    ) => new Histogram({ name: `pgmm_${name}`, help, labelNames, buckets, registers });
+    const histogram = (name: string, help: string, buckets: number[]): Histogram =>
+      new Histogram({ name: `pgmm_${name}`, help, buckets, registers });
 
     const transactions = counter('transactions_total', 'Transactions of local clients by outcome.', ['outcome']);
-    const phases = histogram('phase_seconds', 'Time spent in each phase of a coordinated transaction.', LATENCY, [
-      'phase',
-    ]);
+    this.phases = children(PHASES, () => new Tally(LATENCY));
+    const help = 'Time spent in each phase of a coordinated transaction.';
+    registerTallies(this.registry, { name: 'pgmm_phase_seconds', help, label: 'phase' }, this.phases);
     const conflicts = counter('conflicts_total', 'Conflicts between transactions of different nodes.', ['kind']);
     const bytes = counter('bytes_total', 'Bytes passed on, by direction.', ['direction']);
-    this.#counted = { transactions, conflicts, phases };
+    this.#counted = { transactions, conflicts };
     this.transactions = children(OUTCOMES, (outcome) => transactions.labels({ outcome }));
-    this.phases = children(PHASES, (phase) => phases.labels({ phase }));
     this.conflicts = children(CONFLICTS, (kind) => conflicts.labels({ kind }));
     this.bytes = children(DIRECTIONS, (direction) => bytes.labels({ direction }));
 
     // A rate() needs the zero that the first event is counted from.
     for (const fresh of [this.transactions, this.conflicts, this.bytes].flatMap((group) => Object.values(group)))
       fresh.inc(0);
-    for (const phase of PHASES) phases.zero({ phase });
 
     const peerMessages: Counter<'type'> = new Counter({
       name: 'pgmm_peer_messages_total',
@@ -207,20 +203,21 @@ export class Metrics {
     this.#eventLoopLag = histogram('event_loop_lag_seconds', 'How late a timer fires: time spent in one go.', LATENCY);
   }
 
+  /** In Prometheus' text format. */
+  page(): Promise<string> {
+    this.refresh?.();
+    return this.registry.metrics();
+  }
+
   async totals(): Promise<Totals> {
-    const [transactions, conflicts, phases] = await Promise.all([
+    const [transactions, conflicts] = await Promise.all([
       this.#counted.transactions.get(),
       this.#counted.conflicts.get(),
-      this.#counted.phases.get(),
     ]);
-    const sum = (phase: Phase, part: 'count' | 'sum'): number =>
-      phases.values.find(
-        ({ labels, metricName }) => labels.phase === phase && metricName?.endsWith(`_${part}`) === true,
-      )?.value ?? 0;
     return {
       transactions: children(OUTCOMES, (name) => valueOf(transactions.values, 'outcome', name)),
       conflicts: children(CONFLICTS, (name) => valueOf(conflicts.values, 'kind', name)),
-      phases: children(PHASES, (name) => ({ count: sum(name, 'count'), seconds: sum(name, 'sum') })),
+      phases: children(PHASES, (name) => ({ count: this.phases[name].count, seconds: this.phases[name].sum })),
     };
   }
 

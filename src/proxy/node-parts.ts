@@ -3,7 +3,7 @@ import type { ConflictLog } from '../admin/conflicts.ts';
 import type { EventLog } from '../admin/events.ts';
 import type { Metrics } from '../admin/metrics.ts';
 import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
-import { ClientCommits, type CommitObserver, type CommitPhases } from '../cluster/client-commits.ts';
+import { ClientCommits, type CommitObserver } from '../cluster/client-commits.ts';
 import { Donor } from '../cluster/donor.ts';
 import type { HistoryClient } from '../cluster/catch-up/history-client.ts';
 import { LocalData, type LocalDataOptions } from '../cluster/local-data.ts';
@@ -154,11 +154,15 @@ function commitObserver(metrics: Metrics, conflicts: ConflictLog, reporter: Comm
   return {
     ended: (course, outcome) => reporter.ended(course, outcome),
     finished: (outcome, sqlstate, phases) => {
-      const { transactions, phases: histograms } = metrics;
-      transactions[outcome].inc();
+      metrics.transactions[outcome].inc();
       if (sqlstate !== undefined) metrics.countAbort(sqlstate);
-      for (const [phase, seconds] of Object.entries(phases) as [keyof CommitPhases, number | undefined][])
-        if (seconds !== undefined) histograms[phase].observe(seconds);
+      const { prepare, decode, vote, precommit, commit, total } = metrics.phases;
+      if (phases.prepare !== undefined) prepare.observe(phases.prepare);
+      if (phases.decode !== undefined) decode.observe(phases.decode);
+      if (phases.vote !== undefined) vote.observe(phases.vote);
+      if (phases.precommit !== undefined) precommit.observe(phases.precommit);
+      if (phases.commit !== undefined) commit.observe(phases.commit);
+      total.observe(phases.total);
     },
     conflict: (kind, table) => {
       metrics.conflicts[kind].inc();

@@ -69,6 +69,7 @@ export class NodeStatusSource implements StatusSource {
   constructor(parts: Parts) {
     this.#parts = parts;
     parts.metrics.peerMessages = parts.links.traffic.messages;
+    parts.metrics.refresh = () => this.#setGauges();
   }
 
   readiness(): Readiness {
@@ -158,7 +159,7 @@ export class NodeStatusSource implements StatusSource {
 
   /** A node on its way back is news, until it has arrived. */
   #watchCatchUp(): void {
-    const { node, raft, catchUp, metrics, log } = this.#parts;
+    const { node, raft, catchUp, log } = this.#parts;
     const now = performance.now();
     const { core } = node;
     const position = {
@@ -169,16 +170,13 @@ export class NodeStatusSource implements StatusSource {
     };
     const hasArrived = this.#progress.sample({ ...position, bytes: catchUp.bytesRead });
     const { progress } = this.#progress;
-    metrics.recloneBytes.set(this.#parts.recloner.status?.bytes ?? 0);
-    metrics.catchUpRemaining.set(progress?.remaining ?? 0);
-    metrics.catchUpSeconds.set(progress?.secondsLeft ?? 0);
     if (hasArrived) log.info({ committed: core.committed }, 'caught up with the cluster');
     if (progress === undefined || now - this.#reported < REPORT_EVERY) return;
     this.#reported = now;
     log.info(progress, 'catching up with the cluster');
   }
 
-  /** Passing bytes on must cost nothing: they are added up there, and counted here now and then. */
+  /** Passing bytes on must cost nothing: they are added up there, and counted here when somebody asks. */
   #countTraffic(): void {
     const { metrics, listener, links } = this.#parts;
     const now = {
@@ -197,8 +195,13 @@ export class NodeStatusSource implements StatusSource {
     this.#parts.metrics.bypassed.inc({ database });
   }
 
-  /** Brings the gauges up to date. */
+  /** To be called often: notes what changes without an event of its own. */
   sample(): void {
+    this.#parts.events.writable(this.readiness().reasons);
+    this.#watchCatchUp();
+  }
+
+  #setGauges(): void {
     const { metrics, node, commits, raft, replica, spool, config, referee } = this.#parts;
     const { term, role, lastIndex, commitIndex } = raft.status;
     metrics.logIndex.set(lastIndex);
@@ -220,9 +223,11 @@ export class NodeStatusSource implements StatusSource {
       metrics.refereeUp.set({ server }, state === 'active' ? 1 : 0);
     }
     metrics.setRetainedWal(replica.retainedWal);
-    this.#parts.events.writable(this.readiness().reasons);
+    const { progress } = this.#progress;
+    metrics.recloneBytes.set(this.#parts.recloner.status?.bytes ?? 0);
+    metrics.catchUpRemaining.set(progress?.remaining ?? 0);
+    metrics.catchUpSeconds.set(progress?.secondsLeft ?? 0);
     this.#countTraffic();
-    this.#watchCatchUp();
     for (const { id } of dataNodes(config)) {
       metrics.setMember(id, node.core.logState.members.has(id));
       const committed = id === config.node ? node.core.committed : node.heardOf(id)?.committed;

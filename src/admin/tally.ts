@@ -1,0 +1,49 @@
+import type { Histogram, Registry } from 'prom-client';
+
+/** One series of a histogram. */
+export class Tally {
+  count = 0;
+  sum = 0;
+  readonly #bounds: readonly number[];
+  /** Of each bucket alone, without those below it. */
+  readonly #counts: Float64Array;
+
+  constructor(bounds: readonly number[]) {
+    this.#bounds = bounds;
+    this.#counts = new Float64Array(bounds.length + 1);
+  }
+
+  observe(value: number): void {
+    let bucket = 0;
+    while (bucket < this.#bounds.length && value > this.#bounds[bucket]) bucket += 1;
+    this.#counts[bucket] += 1;
+    this.count += 1;
+    this.sum += value;
+  }
+
+  /** As Prometheus has them: each with all that are below it. */
+  get buckets(): readonly { readonly le: number | '+Inf'; readonly value: number }[] {
+    let value = 0;
+    return [...this.#bounds, '+Inf' as const].map((le, bucket) => ({ le, value: (value += this.#counts[bucket]) }));
+  }
+}
+
+/**
+ * Shows tallies as one histogram, whose series `label` tells apart. prom-client's own checks and hashes the labels of
+ * every value: with six values a commit, that is 3 % of a proxy's time.
+ */
+export function registerTallies(
+  registry: Registry,
+  { name, help, label }: { readonly name: string; readonly help: string; readonly label: string },
+  tallies: Readonly<Record<string, Tally>>,
+): void {
+  const values = () =>
+    Object.entries(tallies).flatMap(([series, { buckets, sum, count }]) => [
+      ...buckets.map(({ le, value }) => ({ metricName: `${name}_bucket`, labels: { le, [label]: series }, value })),
+      { metricName: `${name}_sum`, labels: { [label]: series }, value: sum },
+      { metricName: `${name}_count`, labels: { [label]: series }, value: count },
+    ]);
+  const metric = { name, get: () => Promise.resolve({ name, help, type: 'histogram', values: values() }) };
+  // To make its page a registry asks nothing else of a metric.
+  registry.registerMetric(metric as unknown as Histogram);
+}
