@@ -6,6 +6,9 @@ export type BeatState = Omit<Beat, 'clock'>;
 /** Of the time after which a silent node is given up, how often one that has nothing to say is heard at least. */
 const BEATS_PER_TIMEOUT = 8;
 
+/** Of the longest time between two beats. */
+const NEARLY = 0.7;
+
 /** Intervals without an event after which a node sleeps for longer. */
 const QUIET_AFTER = 20;
 
@@ -37,6 +40,11 @@ export class BeatPace {
     return this.#quiet > QUIET_AFTER;
   }
 
+  /** Whether the next look of a node that sleeps is better taken now that it is awake for something else. */
+  isNearlyDue(now: number): boolean {
+    return this.isAsleep && now - this.#at >= this.#longest * NEARLY;
+  }
+
   /** Something has happened, which may have to be followed up soon. */
   wake(): void {
     this.#quiet = 0;
@@ -44,7 +52,8 @@ export class BeatPace {
 
   /** To be asked at each interval; what it says yes to counts as said. */
   isDue(state: BeatState, now: number): boolean {
-    if (now - this.#at < this.#longest && this.#said !== undefined && isSame(this.#said, state)) return false;
+    const isLate = now - this.#at >= this.#longest || this.isNearlyDue(now);
+    if (!isLate && this.#said !== undefined && isSame(this.#said, state)) return false;
     this.#said = state;
     this.#at = now;
     return true;

@@ -115,6 +115,13 @@ export class ClusterNode {
     this.#ticker = setTimeout(() => this.start(), this.#options.heartbeatInterval);
   }
 
+  /** With the log's heartbeats, so that an idle node wakes up once for both, and sends both in one frame. */
+  #beatAlong(): void {
+    if (this.#ticker === undefined || !this.#beats.isNearlyDue(performance.now())) return;
+    clearTimeout(this.#ticker);
+    this.start();
+  }
+
   #tick(): void {
     const { core } = this;
     const { raft, links, data, commits } = this.#options;
@@ -250,7 +257,8 @@ export class ClusterNode {
     const { raft, donor, outcomes, data } = this.#options;
     switch (message.t) {
       case 'raft':
-        return raft.receive(from, ownEntries(message.m as Message));
+        raft.receive(from, ownEntries(message.m as Message));
+        return this.#beatAlong();
       case 'fetch':
       case 'history':
       case 'clone':

@@ -6,6 +6,7 @@ import { isCreated } from '../replication/known-databases.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
+import { periodically } from '../runtime/periodic.ts';
 import { literal } from '../runtime/sql-text.ts';
 import type { Commits, Sequences } from '../session/ports.ts';
 
@@ -41,18 +42,18 @@ export class SequenceKeeper implements Sequences {
   readonly #last = new Map<string, Promise<unknown>>();
   readonly #extending = new Map<string, Promise<boolean>>();
   readonly #nextLook = new Map<string, number>();
-  #timer: NodeJS.Timeout | undefined;
+  #stopLooking: (() => void) | undefined;
 
   constructor(options: SequenceKeeperOptions) {
     this.#options = options;
   }
 
   start(): void {
-    this.#timer = setInterval(() => this.#look(), INTERVAL);
+    this.#stopLooking = periodically(INTERVAL, () => this.#look());
   }
 
   async stop(): Promise<void> {
-    clearInterval(this.#timer);
+    this.#stopLooking?.();
     await Promise.all(this.#last.values());
     for (const client of this.#clients.values()) await (await client).end();
   }

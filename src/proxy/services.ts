@@ -1,3 +1,5 @@
+import { periodically } from '../runtime/periodic.ts';
+
 /** A part of the program that has to be started, stopped, or both. */
 export interface Service {
   start?(): unknown;
@@ -14,13 +16,8 @@ export class Services {
 
   /** Milliseconds between two calls. */
   every(interval: number, act: () => void): void {
-    let timer: NodeJS.Timeout | undefined;
-    this.add({
-      start: () => {
-        timer = setInterval(act, interval);
-      },
-      stop: () => clearInterval(timer),
-    });
+    let stop: (() => void) | undefined;
+    this.add({ start: () => (stop = periodically(interval, act)), stop: () => stop?.() });
   }
 
   async start(): Promise<void> {

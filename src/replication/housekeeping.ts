@@ -1,6 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
+import { periodically } from '../runtime/periodic.ts';
 import type { DatabaseReplica } from './database-replica.ts';
 import { Sweeper, type SweeperOptions } from './sweeper.ts';
 
@@ -28,7 +29,7 @@ type Databases = ReadonlyMap<string, DatabaseReplica>;
 /** What has to be seen to in the local PostgreSQL from time to time, whatever is asked of it. */
 export class Housekeeping {
   readonly #options: HousekeepingOptions;
-  readonly #timers: NodeJS.Timeout[] = [];
+  readonly #stops: (() => void)[] = [];
   readonly #sweeper: Sweeper;
   #fixingGuards = false;
   #round = 0;
@@ -46,8 +47,8 @@ export class Housekeeping {
   }
 
   start(): void {
-    this.#timers.push(setInterval(() => this.#seeToAll(), INTERVAL));
-    this.#timers.push(setInterval(() => void this.#checkStandbys(), STANDBY_INTERVAL));
+    this.#stops.push(periodically(INTERVAL, () => this.#seeToAll()));
+    this.#stops.push(periodically(STANDBY_INTERVAL, () => void this.#checkStandbys()));
   }
 
   #seeToAll(): void {
@@ -64,7 +65,7 @@ export class Housekeeping {
   }
 
   stop(): void {
-    for (const timer of this.#timers) clearInterval(timer);
+    for (const stop of this.#stops) stop();
   }
 
   /** Bytes of WAL that PostgreSQL keeps for each of this program's slots. */

@@ -2,6 +2,7 @@ import { readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
+import { periodically } from '../../runtime/periodic.ts';
 import type { Hopeless } from '../catch-up/catch-up-troubles.ts';
 import { UnlikeDonor, type CloneClient } from './clone-client.ts';
 import { chooseCopy, type Choice, type CopyMethod, type CopyReceiver, type CopyTarget } from './copy-target.ts';
@@ -80,7 +81,7 @@ export class Recloner {
   #status: RecloneStatus | null = null;
   #standsAt: LogIndex | undefined;
   #running: Promise<void> | undefined;
-  #timer: NodeJS.Timeout | undefined;
+  #stopLooking: (() => void) | undefined;
   #again: NodeJS.Timeout | undefined;
   #notBefore = 0;
   readonly #failed = new Set<NodeId>();
@@ -108,7 +109,7 @@ export class Recloner {
 
   start(): void {
     this.#running = this.#resume().finally(() => (this.#running = undefined));
-    this.#timer = setInterval(() => this.#look(), INTERVAL);
+    this.#stopLooking = periodically(INTERVAL, () => this.#look());
   }
 
   /** A complete copy that could not be put in place is tried again. */
@@ -142,7 +143,7 @@ export class Recloner {
 
   async stop(): Promise<void> {
     this.#stopped = true;
-    clearInterval(this.#timer);
+    this.#stopLooking?.();
     clearTimeout(this.#again);
     this.#options.client.stop();
     this.#receiver?.abandon();
