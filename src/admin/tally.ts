@@ -43,7 +43,8 @@ export function registerTallies(
       { metricName: `${name}_sum`, labels: { [label]: series }, value: sum },
       { metricName: `${name}_count`, labels: { [label]: series }, value: count },
     ]);
-  const metric = { name, get: () => Promise.resolve({ name, help, type: 'histogram', values: values() }) };
+  const get = () => Promise.resolve({ name, help, type: 'histogram', values: values() });
+  const metric = { name, labelNames: [label], get };
   // To make its page a registry asks nothing else of a metric.
   registry.registerMetric(metric as unknown as Histogram);
 }

@@ -32,3 +32,12 @@ it('looks less often when nothing has happened for a while, until something does
   pace.wake();
   expect(pace.next()).toBe(100);
 });
+
+it('a node that sleeps tells it a little early when it is awake anyway', () => {
+  const pace = new BeatPace(100, 2000);
+  pace.isDue(state(), 0);
+  expect(pace.isNearlyDue(200)).toBe(false);
+  while (!pace.isAsleep) pace.next();
+  expect([100, 200].map((now) => pace.isNearlyDue(now))).toEqual([false, true]);
+  expect([100, 200, 201].map((now) => pace.isDue(state(), now))).toEqual([false, true, false]);
+});
