@@ -51,6 +51,13 @@ const STEP = 16n * 1024n * 1024n;
  */
 const WAIT_FOR_WRITERS = 60_000;
 
+/**
+ * A step reads all WAL from the oldest transaction in progress on, however little it gains: behind one that stays open
+ * or prepared for hours that is gigabytes. So the next one waits so many times as long as it took, within the retention.
+ */
+const REST = 20;
+const LONGEST_REST = 600_000;
+
 /** `oldest`: of the transactions in progress, or the next one. `age` counts from it to the next. */
 const WHERE_IT_IS = `
 SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS position, oldest::pg_catalog.text, pg_catalog.age(oldest::pg_catalog.xid)
@@ -72,6 +79,8 @@ export class HistorySlot {
   #samples: Sample[] = [];
   /** One look at a time: a new slot waits for what is in progress in the server. */
   #busy = false;
+  /** Monotonic milliseconds. */
+  #restsUntil = 0;
 
   private constructor(
     { control, make }: Pick<HistorySlotOptions, 'control' | 'make'>,
@@ -166,6 +175,7 @@ export class HistorySlot {
     const isSurrender = overdue !== undefined && overdue.index > (unneeded.at(-1)?.index ?? needed);
     const passed = isSurrender ? overdue : wanted;
     if (passed === undefined || passed.position - this.#confirmed < STEP) return undefined;
+    if (overdue === undefined && newest.at < this.#restsUntil) return undefined;
     // First the note: after a crash between the two it promises too little, never too much.
     await replaceDurably(this.#file, noteOf(passed.index));
     this.#from = passed.index;
@@ -173,6 +183,8 @@ export class HistorySlot {
       this.name,
       formatLsn(passed.position),
     ]);
+    const now = performance.now();
+    this.#restsUntil = now + Math.min(REST * (now - newest.at), LONGEST_REST);
     this.#confirmed = passed.position;
     this.#samples = this.#samples.filter(({ position }) => position > passed.position);
     return isSurrender ? { reason: 'retention', needed, from: passed.index } : undefined;

@@ -28,11 +28,15 @@ describe('the note of what a history slot has', () => {
     const real = await vi.importActual<typeof durable>('../../../src/runtime/durable-file.ts');
     vi.mocked(durable.replaceDurably).mockImplementation(ends('note', real.replaceDurably));
     vi.mocked(durable.removeDurably).mockImplementation(ends('no note', real.removeDurably));
-    const server = { hasSlot: false, position: '0/1000000', oldest: '700', age: 0 };
+    const server = { hasSlot: false, position: '0/1000000', oldest: '700', age: 0, now: 0, stepTakes: 0 };
+    vi.spyOn(performance, 'now').mockImplementation(() => server.now);
     const ask = (sql: string): Promise<{ rows: unknown[] }> => {
       if (sql.includes('pg_replication_slots'))
         return Promise.resolve({ rows: server.hasSlot ? [{ confirmed: '0/1000000', lost: false }] : [] });
-      if (sql.includes('slot_advance')) done.push('moved on');
+      if (sql.includes('slot_advance')) {
+        done.push('moved on');
+        server.now += server.stepTakes;
+      }
       return Promise.resolve({ rows: [server] });
     };
     const options = {
@@ -72,5 +76,19 @@ describe('the note of what a history slot has', () => {
     Object.assign(server, { oldest: '703', age: 1 });
     await advance();
     expect(done).toContain('moved on');
+  });
+
+  it('rests after a step that took long, unless it keeps more than it may', async () => {
+    const { done, server, options } = await setUp();
+    const slot = await HistorySlot.open(options);
+    const movesOn = async (position: string, now: number) => {
+      Object.assign(server, { position, now, stepTakes: 1000 });
+      await slot.advance(() => logIndex(8), options.committed, logIndex(9), RETENTION);
+      return done.splice(0).includes('moved on');
+    };
+    expect(await movesOn('0/9000000', 0)).toBe(true);
+    expect(await movesOn('0/B000000', 6000)).toBe(false);
+    expect(await movesOn('0/D000000', 22_000)).toBe(true);
+    expect(await movesOn('1/D000000', 24_000)).toBe(true);
   });
 });
