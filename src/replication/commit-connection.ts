@@ -2,34 +2,16 @@ import type { CommitConnection } from '../commit/committer.ts';
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { PgError } from '../runtime/errors.ts';
 import { namesText } from '../commit/gid.ts';
-import { formatLsn, lsn, type Gid, type LogIndex } from '../runtime/ids.ts';
+import { lsn, type Gid, type LogIndex } from '../runtime/ids.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import { literal } from '../runtime/sql-text.ts';
 import { Backend } from '../wire/codes.ts';
 import type { ServerConnection } from '../wire/connection.ts';
 import type { HeldTransaction } from '../session/ports.ts';
+import { CommitStatements, SET_UP } from './commit-statements.ts';
 import type { HeldTransactions } from './held-transactions.ts';
 import { lendOrigin, reclaimOrigin } from './lent-origins.ts';
-import { SET_POSITION } from './origins.ts';
 import { FrontendWriter } from '../wire/frontend.ts';
-
-/** Under it the WAL says which transactions, committed one by one, are one log entry: a group and its members. */
-export const GROUP_PREFIX = 'pgmm:group';
-
-/**
- * A prepared transaction's rows are counted by the backend that commits it. That one would keep its counts for up to ten
- * seconds, whatever the client does: so an ANALYZE that follows a load would have them added to its own once more.
- */
-const FLUSH_COUNTS = 'pg_catalog.pg_stat_force_next_flush()';
-
-/** Prepared once: parsing them for every commit costs a tenth of all that PostgreSQL does for it. */
-const STATEMENT_TEXTS = {
-  begin: 'BEGIN',
-  setup: `SELECT ${SET_POSITION}, ${FLUSH_COUNTS}`,
-  // Written at once, not with a transaction: so before the COMMIT PREPARED behind it.
-  group: `SELECT ${SET_POSITION}, ${FLUSH_COUNTS}, pg_catalog.pg_logical_emit_message(false, '${GROUP_PREFIX}', $3::pg_catalog.text)`,
-  commit: 'COMMIT',
-};
 
 /** Commits transactions in any order on other connections, whose origins stand at 0, and calls `done` with each. Undefined: there is none to be had now. */
 export type CommitHelpers = (
@@ -59,7 +41,7 @@ export class OriginCommitConnection implements CommitConnection {
   readonly #held: HeldTransactions;
   readonly #originLost: (error: Error) => void;
   readonly #writer = new FrontendWriter();
-  #parsed = false;
+  readonly #statements = new CommitStatements();
 
   constructor({ connection, origin, helpers, held, originLost }: OriginCommitOptions) {
     this.#connection = connection;
@@ -113,21 +95,18 @@ export class OriginCommitConnection implements CommitConnection {
   }
 
   #commitOthers(names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> {
-    this.#setUp(0, time);
+    this.#statements.beforeMembers(this.#writer, time);
     for (const name of names) this.#writer.run(`COMMIT PREPARED ${literal(name)}`).flush();
     return this.#send((statement) => {
       if (statement >= STATEMENTS) done(names[statement - STATEMENTS]);
     });
   }
 
-  /**
-   * One pipeline with a single Sync, so that the first error stops all that follows. COMMIT PREPARED may not follow another
-   * statement in a pipeline unless that ended its transaction, hence BEGIN and COMMIT around the call.
-   */
+  /** One pipeline with a single Sync, so that the first error stops all that follows. */
   #commitLast(entries: readonly DueCommit[], done: (index: LogIndex) => void): Promise<void> {
     for (const { index, gid, members, names, time } of entries) {
       const last = names[names.length - 1];
-      this.#setUp(index, time, last === gid ? undefined : namesText(gid, members));
+      this.#statements.beforeEntry(this.#writer, index, time, last === gid ? undefined : namesText(gid, members));
       this.#writer.run(`COMMIT PREPARED ${literal(last)}`);
       // Without it the answers would wait for the Sync, and the first client for the last commit.
       if (entries.length > 1) this.#writer.flush();
@@ -135,19 +114,6 @@ export class OriginCommitConnection implements CommitConnection {
     return this.#send((statement) => {
       if (statement % STATEMENTS === 0) done(entries[statement / STATEMENTS - 1].index);
     });
-  }
-
-  /** What is committed from here on has this position. `group`: the names that belong together, for readers of the history. */
-  #setUp(index: number, time: number, group?: string): void {
-    if (!this.#parsed) {
-      this.#parsed = true;
-      for (const [name, sql] of Object.entries(STATEMENT_TEXTS)) this.#writer.parse(name, sql);
-    }
-    const values = [Buffer.from(formatLsn(lsn(BigInt(index)))), Buffer.from(String(time / 1000))];
-    this.#writer.bind('begin', []).execute();
-    if (group === undefined) this.#writer.bind('setup', values).execute();
-    else this.#writer.bind('group', [...values, Buffer.from(group)]).execute();
-    this.#writer.bind('commit', []).execute();
   }
 
   /** `completed` is called with the number of each statement that is done. */
@@ -166,4 +132,4 @@ export class OriginCommitConnection implements CommitConnection {
 }
 
 /** Of each commit: BEGIN, the position, COMMIT, COMMIT PREPARED. */
-const STATEMENTS = 4;
+const STATEMENTS = SET_UP + 1;

@@ -33,8 +33,6 @@ const FIRST_PAUSE = 5;
 const LAST_PAUSE = 1000;
 /** Milliseconds after a session could not be had. */
 const RETRY = 5000;
-/** Sessions that commit at once. */
-const MAX_LENT = 8;
 
 /** Replays transactions in parallel, in the order in which they became ready, on as many sessions as there are. */
 export class ApplyPool {
@@ -151,7 +149,7 @@ export class ApplyPool {
    */
   commitPrepared(names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> | undefined {
     const idle = this.#sessions.filter((session) => !this.#running.has(session) && !this.#lent.has(session));
-    const count = Math.min(idle.length, names.length, MAX_LENT);
+    const count = Math.min(idle.length, names.length);
     if (count === 0) return undefined;
     const shares = Array.from({ length: count }, (_, i) => names.filter((_name, at) => at % count === i));
     return allDone(shares.map((share, i) => this.#lend(idle[i], share, time, done)));

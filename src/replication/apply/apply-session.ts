@@ -6,7 +6,7 @@ import { literal } from '../../runtime/sql-text.ts';
 import { Backend } from '../../wire/codes.ts';
 import type { ConnectionOptions, ServerConnection } from '../../wire/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
-import { SET_POSITION } from '../origins.ts';
+import { CommitStatements, SET_UP } from '../commit-statements.ts';
 import { connectForText } from '../text-settings.ts';
 import type { Together } from './bulk/bulk-changes.ts';
 import { ClientSession, sessionsOf, toldSessions } from './client-session.ts';
@@ -87,8 +87,6 @@ const SCHEMA_CHANGED = new PgError('40001', 'the schema changed while a transact
 
 const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without the settings of its session');
 
-/** Statements before the first COMMIT PREPARED of a group's members. */
-const SET_UP = 3;
 const DUPLICATE_OBJECT = '42710';
 const QUERY_CANCELED = '57014';
 /** Integrity constraint violations, serialization failures and deadlocks, cancellations. */
@@ -108,6 +106,8 @@ export class ApplySession {
   readonly #connection: ServerConnection;
   readonly #pipeline: StatementPipeline;
   readonly #cache: TableCache = { statements: new Map(), lookups: 0 };
+  readonly #writer = new FrontendWriter();
+  readonly #commitStatements = new CommitStatements();
   #stale = false;
   /** A schema change is being committed: what is looked up now may be out of date at once. */
   #changePending = false;
@@ -342,18 +342,17 @@ export class ApplySession {
   }
 
   /**
-   * Commits own transactions one after the other, between two replays. The position of this session's origin is 0, which says that they belong to a
-   * log entry that is not committed yet (history/group-parts.ts). `time`: milliseconds of the decision. Without it PostgreSQL would give all that the session commits the
+   * Commits own transactions one after the other, between two replays.
+   * `time`: milliseconds of the decision. Without it PostgreSQL would give all that the session commits the
    * time of its first commit. `done` is called with each as it is committed.
    */
   commitPrepared(names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> {
-    const writer = new FrontendWriter();
-    const position = ['0/0', String(time / 1000)].map((text) => Buffer.from(text));
-    writer.run('BEGIN').run(`SELECT ${SET_POSITION}`, position).run('COMMIT');
-    for (const name of names) {
+    const writer = this.#writer;
+    this.#commitStatements.beforeMembers(writer, time);
+    for (const [at, name] of names.entries()) {
       writer.run(`COMMIT PREPARED ${literal(name)}`);
       // Without it the answers would wait for the Sync, and the first client for the last commit.
-      if (names.length > 1) writer.flush();
+      if (at < names.length - 1) writer.flush();
     }
     writer.sync();
     return new Promise((resolve, reject) => {

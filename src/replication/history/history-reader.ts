@@ -5,7 +5,7 @@ import { literal } from '../../runtime/sql-text.ts';
 import type { ConnectionOptions } from '../../wire/connection.ts';
 import { parseCommitOrigin } from '../commit-origins.ts';
 import { GID_PREFIX } from '../apply/transaction-replay.ts';
-import { GROUP_PREFIX } from '../commit-connection.ts';
+import { GROUP_PREFIX } from '../commit-statements.ts';
 import { isApplyOrigin } from '../origins.ts';
 import { Message, readLogicalMessage, readLsn } from '../pgoutput/messages.ts';
 import { ReplicationStream } from '../replication-stream.ts';
