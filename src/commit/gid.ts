@@ -20,7 +20,17 @@ const PREFIX = 'pgmm';
 /** `pgmm:<cluster>:<node>:<epoch>:<sequence>:<clock>`, the last three in base 36; well below the 200 bytes allowed. */
 export function formatGid(parts: GidParts): Gid {
   const { cluster, node, epoch, sequence, clock } = parts;
-  return `${PREFIX}:${cluster}:${node}:${epoch.toString(36)}:${sequence.toString(36)}:${clock.toString(36)}` as Gid;
+  const gid = [PREFIX, cluster, node, base36(epoch), base36(sequence), base36(clock)].join(':') as Gid;
+  remember(gid, { cluster, node, epoch, sequence, clock });
+  return gid;
+}
+
+/** Five digits, which V8 holds as a small integer. It takes any larger number for a fraction, and several times as long. */
+const SMALL = 36 ** 5;
+
+function base36(whole: number): string {
+  if (whole < SMALL) return whole.toString(36);
+  return base36(Math.floor(whole / SMALL)) + ((whole % SMALL) | 0).toString(36).padStart(5, '0');
 }
 
 /** Transactions are numbered from 1, groups from here on. */
@@ -45,7 +55,7 @@ export function readNames(text: string): { readonly gid: string; readonly member
   return { gid, members: members.length > 0 ? members : undefined };
 }
 
-/** Names that were taken apart lately: each is asked for at several steps of its commit. Begun anew when it is full. */
+/** Names that were made or taken apart lately: each is asked for at several steps of its commit. Begun anew when it is full. */
 const parsed = new Map<string, GidParts>();
 const MAX_PARSED = 4096;
 
@@ -54,10 +64,13 @@ export function parseGid(text: string): GidParts | undefined {
   const known = parsed.get(text);
   if (known !== undefined) return known;
   const parts = takeApart(text);
-  if (parts === undefined) return undefined;
+  if (parts !== undefined) remember(text, parts);
+  return parts;
+}
+
+function remember(text: string, parts: GidParts): void {
   if (parsed.size >= MAX_PARSED) parsed.clear();
   parsed.set(text, parts);
-  return parts;
 }
 
 function takeApart(text: string): GidParts | undefined {

@@ -13,23 +13,33 @@ import { isAsynchronous } from '../wire/server-stream.ts';
  */
 export abstract class Segment {
   /** The message that makes the server answer ReadyForQuery has been sent. */
-  closed = false;
-  done = false;
+  declare closed: boolean;
+  declare done: boolean;
   /** From its ReadyForQuery. */
-  status: TransactionStatus | undefined;
+  declare status: TransactionStatus | undefined;
   /** Its first ErrorResponse, as the server sent it. */
-  failed: Buffer | undefined;
+  declare failed: Buffer | undefined;
   /** Holds transaction control: until it is done nobody knows whether a transaction is open. */
-  control = false;
+  declare control: boolean;
   /** Parse and Close messages in it, in order, to be matched with ParseComplete and CloseComplete. */
-  readonly parses: Prepared[] = [];
-  readonly closes: (string | undefined)[] = [];
-  parsed = 0;
-  closedNames = 0;
+  declare readonly parses: Prepared[];
+  declare readonly closes: (string | undefined)[];
+  declare parsed: number;
+  declare closedNames: number;
   /** Takes effect when the segment succeeds. */
-  forgets: Forgets[] = [];
+  declare forgets: Forgets[];
   /** The client's own statement, whose errors it is told; false for what the session injects. */
   abstract readonly ofClient: boolean;
+
+  /** Assigns the fields: V8 defines those of a class with more than four subclasses in its slowest way. */
+  constructor() {
+    this.closed = this.done = this.control = false;
+    this.status = this.failed = undefined;
+    this.parses = [];
+    this.closes = [];
+    this.parsed = this.closedNames = 0;
+    this.forgets = [];
+  }
 
   /** Whether a message is to be had whole; errors, ReadyForQuery and parameters always are. */
   abstract wants(type: number): boolean;

@@ -1,4 +1,4 @@
-import { CommitQueue, type DecidedCommit } from '../../commit/core/commit-queue.ts';
+import { CommitQueue, dueCommit, type DecidedCommit } from '../../commit/core/commit-queue.ts';
 import { Coordinator, type CoordinatorEffect, type CoordinatorEvent } from '../../commit/core/coordinator.ts';
 import { LogState, type LogSnapshot } from '../../commit/core/log-state.ts';
 import { Participant, type ParticipantEffect, type ParticipantEvent } from '../../commit/core/participant.ts';
@@ -683,7 +683,7 @@ export class NodeCore {
       this.#coordinator.has(gid) || this.#participant.state(gid) === 'decided';
     let entry: DecidedCommit | undefined;
     while ((entry = this.#queue.next(isPrepared)) !== undefined)
-      this.#effects.push({ type: 'commit', entry: { ...entry, names: this.#namesOf(entry) } });
+      this.#effects.push({ type: 'commit', entry: dueCommit(entry, this.#namesOf(entry)) });
   }
 
   #namesOf({ gid, index }: DecidedCommit): readonly Gid[] {

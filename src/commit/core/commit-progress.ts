@@ -19,22 +19,20 @@ export class CommitProgress {
   readonly #sets: readonly LanePositions[];
   /** Every COMMIT up to here is committed. Nothing speaks against the next one: the entries between two commits bear none. */
   readonly contiguous: LogIndex;
+  /** The highest index that is committed. */
+  readonly highest: LogIndex;
 
   constructor(sets: readonly LanePositions[]) {
     this.#sets = sets;
     let index = Math.max(0, ...sets.map(reach));
     while (this.has((index + 1) as LogIndex)) index += 1;
     this.contiguous = index as LogIndex;
+    this.highest = Math.max(0, ...sets.flat()) as LogIndex;
   }
 
   /** Whether the COMMIT that stands at this index, if one does, is committed. */
   has(index: LogIndex): boolean {
     return this.#sets.some((positions) => positions[index % positions.length] >= index);
-  }
-
-  /** The highest index that is committed. */
-  get highest(): LogIndex {
-    return Math.max(0, ...this.#sets.flat()) as LogIndex;
   }
 
   /**

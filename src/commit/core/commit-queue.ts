@@ -20,6 +20,12 @@ export interface DueCommit extends DecidedCommit {
   readonly names: readonly Gid[];
 }
 
+/** Field by field, as V8 adds to a copy in its slowest way. */
+export function dueCommit(entry: DecidedCommit, names: readonly Gid[]): DueCommit {
+  const { index, gid, members, database, time, dependsOn, notify } = entry;
+  return { index, gid, members, database, time, dependsOn, notify, names };
+}
+
 /** Under which a COMMIT entry may be asked for: a group's own name, and those of its members. */
 export const namesIn = ({ gid, members }: { gid: Gid; members?: readonly Gid[] | undefined }): readonly Gid[] =>
   members === undefined ? [gid] : [gid, ...members];

@@ -62,6 +62,9 @@ export class LogState {
   /** How many entries these are. */
   #remembered = 0;
   #recentFrom = 0 as LogIndex;
+  /** Where forgetting has come to. A new iterator would step over all that was deleted, thousands of places each time. */
+  #oldestFirst: Iterator<[Gid, LogIndex]> | undefined;
+  #oldest: IteratorResult<[Gid, LogIndex]> | undefined;
   readonly #recentLimit: number;
 
   constructor(recentLimit = RECENT_COMMITS) {
@@ -298,13 +301,14 @@ export class LogState {
   /** A group has several names. */
   #forgetOldest(): void {
     this.#remembered -= 1;
-    let index: LogIndex | undefined;
-    for (const [name, its] of this.#recent) {
-      if (index !== undefined && its !== index) break;
-      this.#recent.delete(name);
-      index = its;
-    }
-    if (index !== undefined) this.#recentFrom = index;
+    const names = (this.#oldestFirst ??= this.#recent.entries());
+    let next = this.#oldest ?? names.next();
+    if (next.done !== true) this.#recentFrom = next.value[1];
+    for (; next.done !== true && next.value[1] === this.#recentFrom; next = names.next())
+      this.#recent.delete(next.value[0]);
+    // An iterator that has come to the end stays there, whatever is added.
+    if (next.done === true) this.#oldest = this.#oldestFirst = undefined;
+    else this.#oldest = next;
   }
 
   clone(): LogState {

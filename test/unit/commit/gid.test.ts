@@ -16,6 +16,16 @@ describe('the name of a transaction', () => {
     expect(parseGid('pgmm:c:1:2')).toBeUndefined();
     expect(parseGid('somebody else')).toBeUndefined();
   });
+
+  it.each([0, 35, 36 ** 5 - 1, 36 ** 5, 36 ** 5 + 1, 36 ** 10, 1_840_000_000_000_123, Number.MAX_SAFE_INTEGER])(
+    'has %d in base 36',
+    (clock) => {
+      const gid = formatGid(parts(clock));
+      expect(gid.split(':').at(-1)).toBe(clock.toString(36));
+      // Under another cluster's name, so that it is not one that was just made.
+      expect(parseGid(gid.replace(':', ':other'))?.clock).toBe(clock);
+    },
+  );
 });
 
 describe('priority', () => {
