@@ -17,7 +17,8 @@ export function curesFor(differences: readonly Difference[]): string[] {
   if (prepared.length > 0)
     cures.push(
       `${where(prepared)}: a running proxy ends its prepared transactions by itself, and "pgmm status" says what ` +
-        'they wait for; never end one by hand whose name begins with "pgmm:"',
+        'they wait for, except those that a client has prepared itself, which wait for its COMMIT PREPARED and ' +
+        'stand in pg_prepared_xacts of any proxy; never end one by hand whose name begins with "pgmm:"',
     );
   if (slots.length > 0) cures.push(`${where(slots)}: start the proxy, or see in its log why it does not read its slot`);
   return cures;
