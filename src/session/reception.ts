@@ -179,7 +179,9 @@ export class Reception {
     if (server === undefined) return;
     if (plan.type === 'relay') {
       server.write(startupMessage(packet.version, packet.parameters));
-      new Relay({ client: socket, server, authentication: authenticate(server), instead: plan.instead }).start(rest);
+      const { instead, who } = plan;
+      const authentication = authenticate(server);
+      new Relay({ client: socket, server, authentication, instead, isLogical: !who.physical }).start(rest);
       return;
     }
     // Maintenance may have begun meanwhile, or other clients may have taken the last places.

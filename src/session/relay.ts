@@ -1,10 +1,12 @@
 import type { Socket } from 'node:net';
+import { PassThrough, type Transform } from 'node:stream';
 import type { PgError } from '../runtime/errors.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
 import { ClientStream } from '../wire/client-stream.ts';
 import { Backend, Frontend, lengthAt } from '../wire/codes.ts';
 import { AUTHENTICATION_BYTES } from './engine.ts';
 import type { Authentication } from './access/authentication.ts';
+import { OwnChanges } from './own-changes.ts';
 
 const AUTHENTICATION_OK = 0;
 
@@ -14,6 +16,8 @@ export interface RelayOptions {
   readonly authentication: Authentication;
   /** What the client gets once it has shown who it is, in place of a session; PostgreSQL's own refusal goes before. Undefined: it gets its session. */
   readonly instead: PgError | undefined;
+  /** A walsender's of one database. */
+  readonly isLogical: boolean;
 }
 
 /**
@@ -25,13 +29,16 @@ export class Relay {
   readonly #fromClient = new ClientStream();
   #fromServer: Buffer = Buffer.alloc(0);
   #isAuthenticated = false;
+  #isJoined = false;
 
   constructor(options: RelayOptions) {
     this.#options = options;
     const { client, server } = options;
     client.on('close', () => server.destroy());
     server.on('error', () => client.destroy());
-    server.on('close', () => client.destroySoon());
+    server.on('close', () => {
+      if (!this.#isJoined || !server.readableEnded) client.destroySoon();
+    });
   }
 
   /** `rest` is what the client sent behind its StartupMessage, which the server has got. */
@@ -109,10 +116,17 @@ export class Relay {
     const { client, server } = this.#options;
     server.off('data', this.#onServer);
     client.off('data', this.#onClient);
-    if (this.#fromServer.length > 0) client.write(this.#fromServer);
-    const waiting = this.#fromClient.takeAll();
-    if (waiting.length > 0) server.write(waiting);
-    client.pipe(server);
-    server.pipe(client);
+    const own = this.#options.isLogical ? new OwnChanges() : undefined;
+    connect(server, this.#fromServer, own?.fromServer ?? new PassThrough(), client);
+    connect(client, this.#fromClient.takeAll(), own?.fromClient ?? new PassThrough(), server);
+    this.#isJoined = true;
   }
+}
+
+/** `first` has been read already. The end of `from` follows what is still on its way. */
+function connect(from: Socket, first: Buffer, filter: Transform, to: Socket): void {
+  filter.on('error', () => to.destroy());
+  filter.on('end', () => to.destroySoon());
+  filter.write(first);
+  from.pipe(filter).pipe(to);
 }
