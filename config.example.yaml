@@ -28,6 +28,8 @@ data_dir: /var/lib/pgmm
 listen:
   host: 0.0.0.0
   port: 6432
+  # Where to have a Unix-domain socket as well, named after `port` as PostgreSQL's is. Without: none.
+  #socket_directory: /var/run/postgresql
   # TLS for applications: a PEM file with the certificate chain and one with its private key. Without: no TLS is offered.
   # The optional `ca_file` holds the authorities of client certificates, for `require-certificate` under `access`.
   #tls: { cert_file: server.crt, key_file: server.key, ca_file: clients-ca.crt }

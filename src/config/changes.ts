@@ -16,6 +16,7 @@ export const DUE: Readonly<Record<string, Due>> = {
   data_dir: 'restart',
   'listen.host': 'restart',
   'listen.port': 'restart',
+  'listen.socket_directory': 'restart',
   'listen.tls.cert_file': 'reload',
   'listen.tls.key_file': 'reload',
   'listen.tls.ca_file': 'reload',

@@ -162,7 +162,7 @@ function finish(
   }
   const { referee: refereeInFile, ...others } = config;
   const referee = refereeInFile === undefined ? undefined : finishReferee(refereeInFile, at, read, readPassword);
-  const { tls } = config.listen;
+  const { tls, socket_directory: sockets } = config.listen;
   if (tls !== undefined) {
     read(['listen', 'tls', 'cert_file'], tls.cert_file);
     read(['listen', 'tls', 'key_file'], tls.key_file);
@@ -184,6 +184,7 @@ function finish(
     cluster: { name: config.cluster.name, secret: clusterSecret ?? '' },
     listen: {
       ...config.listen,
+      ...(sockets !== undefined && { socket_directory: at(sockets) }),
       ...(tls && { tls: { cert_file: at(tls.cert_file), key_file: at(tls.key_file), ...clientAuthority } }),
     },
     admin: finishAdmin(config.admin, at, complain),

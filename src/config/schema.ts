@@ -138,7 +138,11 @@ export const configSchema = group({
   node: id(),
   cluster,
   data_dir: text('the path of a directory').default(DEFAULTS.data_dir),
-  listen: group({ ...listenAt(DEFAULTS.listen), tls: tls.optional() }).prefault({}),
+  listen: group({
+    ...listenAt(DEFAULTS.listen),
+    socket_directory: text('the path of a directory').optional(),
+    tls: tls.optional(),
+  }).prefault({}),
   peer_listen: group(listenAt(DEFAULTS.peer_listen)).prefault({}),
   peer_tls: peerTls.optional(),
   admin: group({

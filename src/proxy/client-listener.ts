@@ -26,7 +26,7 @@ interface Observers extends Pick<Supervisor, 'failed'> {
 
 /** What takes this node's clients: with their sessions in workers, or in this process. */
 export function createClientListener(config: Config, { log, metrics, failed }: Observers, ports: CorePorts): Listener {
-  const listen = { host: config.listen.host, port: config.listen.port };
+  const { listen } = config;
   const tls = readTls(config);
   const counted = {
     count: (event: SessionEvent, times = 1): void => {

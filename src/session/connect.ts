@@ -16,8 +16,11 @@ export async function connectToServer(server: ServerAddress): Promise<Socket> {
   return server.tls === undefined ? socket : await secureServer(socket, server.host, server.tls);
 }
 
+/** Where libpq looks for a server's Unix-domain socket. */
+export const socketPath = (directory: string, port: number): string => join(directory, `.s.PGSQL.${port}`);
+
 function options({ host, port }: ServerAddress): NetConnectOpts {
-  return host.startsWith('/') ? { path: join(host, `.s.PGSQL.${port}`) } : { host, port, noDelay: true };
+  return host.startsWith('/') ? { path: socketPath(host, port) } : { host, port, noDelay: true };
 }
 
 function connected(socket: Socket): Promise<Socket> {

@@ -1,15 +1,14 @@
-import type { ListenOptions } from 'node:net';
 import type { PgError } from '../runtime/errors.ts';
 import { loadParser } from '../sql/parser.ts';
 import { CountedPlaces } from './access/limits.ts';
-import { ClientPort } from './client-port.ts';
+import { ClientPort, type ClientAddress } from './client-port.ts';
 import type { ListenerTls } from './client-tls.ts';
 import type { SessionEvent, Traffic } from './context.ts';
 import { Reception } from './reception.ts';
 import type { ReceptionOptions } from './reception.ts';
 
 export interface ListenerOptions extends Omit<ReceptionOptions, 'places' | 'count' | 'worker'> {
-  readonly listen: ListenOptions;
+  readonly listen: ClientAddress;
   readonly metrics?: { readonly count: (event: SessionEvent) => void; readonly sessions: (open: number) => void };
 }
 

@@ -1,9 +1,9 @@
-import type { ListenOptions, Socket } from 'node:net';
+import type { Socket } from 'node:net';
 import { deadline } from '../runtime/deadline.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import { CountedPlaces } from '../session/access/limits.ts';
-import { ClientPort } from '../session/client-port.ts';
+import { ClientPort, type ClientAddress } from '../session/client-port.ts';
 import { secureContext } from '../session/client-tls.ts';
 import type { ListenerTls } from '../session/client-tls.ts';
 import type { SessionEvent, Traffic } from '../session/context.ts';
@@ -18,7 +18,7 @@ import { WorkerProcess } from './worker-process.ts';
 export interface WorkerPoolOptions {
   readonly count: number;
   readonly program: WorkerProgram;
-  readonly listen: ListenOptions;
+  readonly listen: ClientAddress;
   readonly tls: ListenerTls | undefined;
   /** As they are now. */
   readonly settings: () => Omit<Settings, 'tls'>;
