@@ -138,6 +138,32 @@ describe.each(versions)('replay of large transactions, PostgreSQL $name', ({ nam
     expect(await expectSame('indexed')).toBeGreaterThan(0);
   });
 
+  it('changes rows without a key that have large values, generated columns and an identity', async () => {
+    await pair.both(`CREATE TABLE heavy (twice int GENERATED ALWAYS AS (2 * n) STORED, n int, large text, id int GENERATED ALWAYS AS IDENTITY);
+      ALTER TABLE heavy ALTER large SET STORAGE EXTERNAL, REPLICA IDENTITY FULL`);
+    await measure(
+      'fill',
+      `INSERT INTO heavy (n, large) SELECT NULLIF(g % 7, 0), repeat(md5(g::text), 200 * (g % 2)) FROM generate_series(1, 200) g`,
+    );
+    await measure(
+      'heavy',
+      'UPDATE heavy SET n = n + 1',
+      `INSERT INTO heavy (n, large) SELECT n, large FROM heavy WHERE id < 90`,
+      'UPDATE heavy SET n = n + 1 WHERE id % 3 > 0',
+      'DELETE FROM heavy WHERE id % 5 = 0',
+      'UPDATE heavy SET id = DEFAULT WHERE id < 30',
+    );
+    expect(await expectSame('heavy')).toBe(232);
+  });
+
+  it.each(['varchar(9)', 'numeric', 'int[]', 'uuid'])('deletes many rows by a key of type %s', async (type) => {
+    const key = { 'int[]': 'ARRAY[g]', uuid: 'md5(g::text)::uuid' }[type] ?? 'g';
+    await pair.both(`DROP TABLE IF EXISTS typed; CREATE TABLE typed (n int, id ${type} PRIMARY KEY)`);
+    await measure('fill', `INSERT INTO typed SELECT g, ${key} FROM generate_series(1, 2000) g`);
+    await measure(type, 'DELETE FROM typed WHERE n % 4 > 0');
+    expect(await expectSame('typed')).toBe(500);
+  });
+
   // By the plan from the beginning it would be minutes.
   it(
     'finds rows by their key though the table was small when it first looked for some',

@@ -83,7 +83,9 @@ export class ReplicationPair {
     this.control = new ControlClient(this.connection(this.target));
     this.control.on('error', () => undefined);
     await this.control.connect();
-    await this.a.query('CREATE PUBLICATION pgmm FOR ALL TABLES');
+    const is18 = await this.a.query(`SELECT WHERE current_setting('server_version_num')::int >= 180000`);
+    const generated = is18.rowCount === 1 ? 'WITH (publish_generated_columns = stored)' : '';
+    await this.a.query(`CREATE PUBLICATION pgmm FOR ALL TABLES ${generated}`);
     await this.a.query(`SELECT pg_create_logical_replication_slot('${SLOT}', 'pgoutput', false, true)`);
     this.spool = await TransactionSpool.open({
       directory: `${this.#directory}/spool`,

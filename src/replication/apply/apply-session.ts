@@ -79,6 +79,8 @@ export const APPLY_SETTINGS = {
   // Many rows in one statement are looked up one after the other, in the order of their origin.
   enable_hashjoin: 'off',
   enable_mergejoin: 'off',
+  // No key comes twice.
+  enable_memoize: 'off',
 };
 
 /** By attempt: what finds nothing because others have changed it meanwhile is worth the same again; in the end it is one by one. */

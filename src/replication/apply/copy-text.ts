@@ -1,7 +1,6 @@
 import { viewOf } from '../../runtime/bytes.ts';
 import { LARGE } from '../../wire/large-message.ts';
 import type { TuplePlaces } from '../pgoutput/tuple-places.ts';
-import type { Value } from '../pgoutput/tuples.ts';
 
 const BACKSLASH = 0x5c;
 const TAB = 0x09;
@@ -41,16 +40,6 @@ export class CopyText {
 
   get length(): number {
     return this.#length;
-  }
-
-  row(values: readonly Value[]): void {
-    for (let i = 0; i < values.length; i++) {
-      if (i > 0) this.#byte(TAB);
-      const value = values[i] ?? null;
-      if (value === null) this.#null();
-      else this.#value(value, 0, value.length);
-    }
-    this.#byte(NEWLINE);
   }
 
   /** These columns of a row, straight from its record. `view` is of the same bytes. */

@@ -40,7 +40,8 @@ export async function lockRows(pipeline: StatementPipeline, table: TableStatemen
     return array.take();
   });
   for (const sql of [MANY_VALUES, IN_ANY_ORDER]) pipeline.once(sql);
-  pipeline.once(lockByImage(table, indexedColumn(table, rows), mode), parameters);
+  const indexed = indexedColumn(table, (i) => !rows.every((row) => Buffer.isBuffer(row[i])));
+  pipeline.once(lockByImage(table, indexed, mode), parameters);
   for (const sql of [IN_ORDER, FEW_VALUES]) pipeline.once(sql);
   await pipeline.room();
 }

@@ -29,8 +29,9 @@ export class KeyedChanges implements Gathering {
   #sent: readonly number[] | undefined;
   #arrays: ArrayText[] = [];
   #size = 0;
-  /** One statement changes a row once. */
-  readonly #keys = new Set<string>();
+  #rows = 0;
+  /** One statement updates a row once. As hashes: two keys with the same one only end a statement early. */
+  readonly #keys = new Set<number>();
   #statement: { readonly written: string; readonly sql: string } | undefined;
 
   constructor(table: TableStatements, type: number, sink: BulkSink) {
@@ -57,7 +58,7 @@ export class KeyedChanges implements Gathering {
     // K: the key is another one; O: the old row as a whole.
     if (record[5] !== (this.type === Message.update ? 0x4e : 0x4b)) return false;
     if (this.#settable.length === 0 && this.type === Message.update) return false;
-    if (this.#keys.size > 0 && this.#gather(record)) return true;
+    if (this.#rows > 0 && this.#gather(record)) return true;
     this.#first.push(record);
     this.#size += record.length;
     if (this.#first.length < MANY) return true;
@@ -70,11 +71,16 @@ export class KeyedChanges implements Gathering {
     return true;
   }
 
-  #readKey(record: Buffer): string {
-    const { starts, ends } = this.#places;
+  /** FNV-1a, cut to what V8 holds as a small integer. */
+  #readKey(record: Buffer): number {
     this.#places.read(record, ROW);
-    if (this.#key.length === 1) return record.toString('latin1', starts[this.#key[0]], ends[this.#key[0]]);
-    return this.#key.map((i) => `${ends[i] - starts[i]}:${record.toString('latin1', starts[i], ends[i])}`).join();
+    const { starts, ends } = this.#places;
+    let hash = 0x811c9dc5 | 0;
+    for (const i of this.#key) {
+      for (let at = starts[i]; at < ends[i]; at++) hash = Math.imul(hash ^ record[at], 0x01000193);
+      hash = Math.imul(hash, 0x01000193);
+    }
+    return hash >> 1;
   }
 
   /** False, and nothing done but what was gathered sent, where the row is changed already. */
@@ -85,7 +91,8 @@ export class KeyedChanges implements Gathering {
       return false;
     }
     if (!this.#sendsTheSame()) this.#send();
-    this.#keys.add(key);
+    if (this.type === Message.update) this.#keys.add(key);
+    this.#rows += 1;
     this.#sent ??= this.#settable.filter((i) => this.#places.starts[i] !== NOT_SENT);
     let at = 0;
     for (const i of this.#written(this.#sent)) this.#value(at++, record, i);
@@ -120,13 +127,14 @@ export class KeyedChanges implements Gathering {
   }
 
   #send(): void {
-    const rows = this.#keys.size;
+    const rows = this.#rows;
     if (this.#sent === undefined || rows === 0) return;
     const written = this.#written(this.#sent);
     const parameters = this.#arrays.slice(0, written.length + this.#key.length).map((array) => array.take());
     const sql = this.#sql(written);
     this.#sink.many(this.table, { key: sql, sql, parameters }, rows, false);
     this.#keys.clear();
+    this.#rows = 0;
     this.#sent = undefined;
     this.#size = 0;
   }

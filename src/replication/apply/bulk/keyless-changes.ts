@@ -1,14 +1,18 @@
-import { readRowChange, type RowChange, type Tuple } from '../../pgoutput/tuples.ts';
+import { viewOf } from '../../../runtime/bytes.ts';
+import { Message } from '../../pgoutput/messages.ts';
+import { TuplePlaces } from '../../pgoutput/tuple-places.ts';
+import { readRowChange } from '../../pgoutput/tuples.ts';
 import { CopyText } from '../copy-text.ts';
-import { sameValue, type TableStatements } from '../statements.ts';
+import type { TableStatements } from '../statements.ts';
 import { ArrayText } from './array-text.ts';
 import { changeByImage, columnInfo, indexedColumn } from './many-rows.ts';
+import { openImage, RowImages, type RowImage } from './row-images.ts';
 import { MANY, type BulkSink, type Gathering } from './sink.ts';
 
 /** A row that was there before what is gathered here (`old`), and what has become of it. A new row has no old one, a deleted one is nothing now. */
 interface Fate {
-  readonly old: Tuple | undefined;
-  now: Tuple | undefined;
+  readonly old: RowImage | undefined;
+  now: RowImage | undefined;
 }
 
 /**
@@ -18,10 +22,11 @@ interface Fate {
 export class KeylessChanges implements Gathering {
   readonly table: TableStatements;
   readonly #sink: BulkSink;
-  readonly #first: RowChange[] = [];
-  readonly #fates = new Set<Fate>();
+  readonly #images: RowImages;
+  readonly #first: Buffer[] = [];
+  readonly #fates: Fate[] = [];
   /** Those with a row that was made here, by its image. */
-  readonly #made = new Map<string, Fate[]>();
+  readonly #made = new Map<RowImage, Fate[]>();
   /** Of GENERATED ALWAYS AS IDENTITY, which an UPDATE can't set. */
   readonly #fixed: readonly number[];
   size = 0;
@@ -29,84 +34,103 @@ export class KeylessChanges implements Gathering {
   constructor(table: TableStatements, sink: BulkSink) {
     this.table = table;
     this.#sink = sink;
+    this.#images = new RowImages(table.writtenColumns);
     this.#fixed = table.writtenColumns.filter((i) => columnInfo(table, i)?.identityAlways === true);
   }
 
   /** False for a change that only a statement of its own can carry out, after what was gathered. */
   add(record: Buffer): boolean {
-    const change = readRowChange(record);
-    const { type, old, row } = change;
-    if (type !== 'insert' && (old === undefined || change.oldIsKey)) return false;
-    if (type === 'update' && this.#fixed.some((i) => !sameValue(old?.[i], row?.[i]))) return false;
+    const images = this.#images;
+    if (!images.read(record)) return false;
+    if (record[0] === Message.update && this.#fixed.some((i) => images.changes(i))) return false;
     this.size += record.length;
-    if (this.#fates.size > 0) this.#apply(change);
-    else this.#first.push(change);
-    if (this.#first.length >= MANY) for (const held of this.#first.splice(0)) this.#apply(held);
+    if (this.#fates.length > 0) this.#apply();
+    else if (this.#first.push(record) >= MANY)
+      for (const held of this.#first.splice(0)) if (images.read(held)) this.#apply();
     return true;
   }
 
-  #apply({ old, row }: RowChange): void {
-    const made = old === undefined ? undefined : this.#made.get(this.#image(old))?.pop();
-    // A large value that stayed as it was is not sent again.
-    const now = row?.map((value, i) => (value === undefined ? old?.[i] : value));
+  /** The change that was read last. */
+  #apply(): void {
+    const { old, new: now } = this.#images;
+    const made = old === undefined || this.#made.size === 0 ? undefined : this.#made.get(old)?.pop();
     const fate = made ?? { old, now };
     fate.now = now;
-    if (made === undefined) this.#fates.add(fate);
-    else if (made.old === undefined && now === undefined) this.#fates.delete(made);
+    if (made === undefined) this.#fates.push(fate);
     if (now === undefined) return;
-    const image = this.#image(now);
-    const same = this.#made.get(image);
-    if (same === undefined) this.#made.set(image, [fate]);
+    const same = this.#made.get(now);
+    if (same === undefined) this.#made.set(now, [fate]);
     else same.push(fate);
   }
 
-  #image(row: Tuple): string {
-    let image = '';
-    for (const i of this.table.writtenColumns) {
-      const value = row[i] ?? null;
-      image += value === null ? 'n' : `${value.length}:${value.toString('latin1')}`;
-    }
-    return image;
-  }
-
   flush(): void {
-    for (const change of this.#first.splice(0)) this.#sink.one(this.table, change);
-    const fates = [...this.#fates];
-    this.#fates.clear();
+    for (const record of this.#first.splice(0)) this.#sink.one(this.table, readRowChange(record));
+    const fates = this.#fates.splice(0);
     this.#made.clear();
     this.size = 0;
     this.#change(fates.filter(({ old, now }) => old !== undefined && now === undefined));
     this.#change(fates.filter(({ old, now }) => old !== undefined && now !== undefined));
-    this.#insert(fates.filter(({ old }) => old === undefined));
+    this.#insert(fates.filter(({ old, now }) => old === undefined && now !== undefined));
   }
 
   #change(fates: readonly Fate[]): void {
     if (fates.length === 0) return;
     const { writtenColumns: columns } = this.table;
     const written = fates[0].now === undefined ? [] : columns.filter((i) => !this.#fixed.includes(i));
-    const arrays = [...written, ...columns, 0].map(() => new ArrayText());
-    const counts = new Map<string, number>();
-    for (const { old = [], now = [] } of fates) {
-      const image = this.#image(old);
-      const count = (counts.get(image) ?? 0) + 1;
-      counts.set(image, count);
-      written.forEach((i, at) => arrays[at].value(now[i] ?? null));
-      columns.forEach((i, at) => arrays[written.length + at].value(old[i] ?? null));
-      arrays[arrays.length - 1].value(Buffer.from(String(count)));
-    }
-    const indexed = indexedColumn(
-      this.table,
-      fates.map(({ old = [] }) => old),
-    );
+    const newValues = new ImageColumns(written.map((i) => columns.indexOf(i)));
+    const oldValues = new ImageColumns([...columns.keys()]);
+    const counts = new Map<RowImage, number>();
+    const ordinals = fates.map(({ old = '', now }) => {
+      if (now !== undefined) newValues.add(now);
+      oldValues.add(old);
+      const count = (counts.get(old) ?? 0) + 1;
+      counts.set(old, count);
+      return count;
+    });
+    const indexed = indexedColumn(this.table, (i) => oldValues.hasNulls(columns.indexOf(i)));
     const sql = changeByImage(this.table, written, indexed);
-    const parameters = arrays.map((array) => array.take());
+    const parameters = [...newValues.take(), ...oldValues.take(), Buffer.from(`{${ordinals.join()}}`)];
     this.#sink.many(this.table, { key: sql, sql, parameters }, fates.length, true);
   }
 
   #insert(fates: readonly Fate[]): void {
     if (fates.length === 0) return;
-    const text = new CopyText();
-    for (const { now = [] } of fates) text.row(this.table.writtenColumns.map((i) => now[i]));
+    const [text, places, all] = [new CopyText(), new TuplePlaces(), [...this.table.writtenColumns.keys()]];
+    for (const { now = '' } of fates) {
+      const bytes = openImage(now, places);
+      text.rowAt(bytes, viewOf(bytes), places, all);
+    }
     this.#sink.copy(this.table, text.take());
+  }
+}
+
+/** An array for each of some columns of images. */
+class ImageColumns {
+  readonly #columns: readonly number[];
+  readonly #arrays: readonly ArrayText[];
+  readonly #places = new TuplePlaces();
+  readonly #withNulls = new Set<number>();
+
+  constructor(columns: readonly number[]) {
+    this.#columns = columns;
+    this.#arrays = columns.map(() => new ArrayText());
+  }
+
+  add(image: RowImage): void {
+    const bytes = openImage(image, this.#places);
+    const { starts, ends } = this.#places;
+    this.#columns.forEach((column, at) => {
+      if (starts[column] >= 0) return this.#arrays[at].range(bytes, starts[column], ends[column]);
+      this.#arrays[at].null();
+      this.#withNulls.add(column);
+    });
+  }
+
+  hasNulls(column: number): boolean {
+    return this.#withNulls.has(column);
+  }
+
+  take(): Buffer[] {
+    return this.#arrays.map((array) => array.take());
   }
 }

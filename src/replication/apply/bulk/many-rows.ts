@@ -1,5 +1,4 @@
 import { quote } from '../../../runtime/sql-text.ts';
-import type { Tuple } from '../../pgoutput/tuples.ts';
 import type { TableStatements } from '../statements.ts';
 import type { ColumnInfo } from '../table-info.ts';
 
@@ -41,6 +40,10 @@ function assignments(table: TableStatements, written: readonly number[], from: s
  * plain join would compare every row with every key.
  */
 export function changeByKey(table: TableStatements, written: readonly number[], key: readonly number[]): string {
+  const { equals = '=', array = null } = columnInfo(table, key[0]) ?? {};
+  // In whichever order, and so by one pass through the index.
+  if (written.length === 0 && key.length === 1 && array !== null)
+    return `DELETE FROM ONLY ${table.name} t WHERE t.${quoted(table, key[0])} ${equals} ANY ($1::${array})`;
   const conditions = key.map(
     (i, at) => `k.${quoted(table, i)} ${columnInfo(table, i)?.equals ?? '='} ${value(table, i, written.length + at)}`,
   );
@@ -55,11 +58,11 @@ export function changeByKey(table: TableStatements, written: readonly number[], 
 const image = (values: readonly string[]): string =>
   `ROW(${values.join(', ')})::pg_catalog.text COLLATE pg_catalog."C"`;
 
-/** A column by which an index finds all these rows. It finds no NULLs by a list of values. */
-export function indexedColumn(table: TableStatements, rows: readonly Tuple[]): number | undefined {
+/** A column by which an index finds all of some rows. It finds no NULLs by a list of values. */
+export function indexedColumn(table: TableStatements, hasNulls: (column: number) => boolean): number | undefined {
   return table.writtenColumns.find((i) => {
     const info = columnInfo(table, i);
-    return info?.indexed === true && info.array !== null && rows.every((row) => Buffer.isBuffer(row[i]));
+    return info?.indexed === true && info.array !== null && !hasNulls(i);
   });
 }
 

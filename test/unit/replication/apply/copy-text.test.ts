@@ -35,27 +35,27 @@ const ROWS = fc.integer({ min: 1, max: 5 }).chain((columns) =>
   ),
 );
 
-it('gives back every row of any bytes', () => {
-  fc.assert(
-    fc.property(ROWS, (rows) => {
-      const copy = new CopyText();
-      for (const row of rows) copy.row(row.map((value) => (value === null ? null : Buffer.from(value, 'latin1'))));
-      expect(parse(copy.take().toString('latin1'))).toEqual(rows);
-      expect(copy.length).toBe(0);
-    }),
-  );
+/** `behind`: what follows the row's record. */
+function add(copy: CopyText, row: readonly (string | null)[], behind = ''): void {
+  const [bytes, places] = [Buffer.concat([insert(1, row), Buffer.from(behind)]), new TuplePlaces()];
+  places.read(bytes, 6);
+  copy.rowAt(bytes, viewOf(bytes), places, [...row.keys()]);
+}
+
+it('escapes what the format gives a meaning, and nothing else', () => {
+  const copy = new CopyText();
+  add(copy, ['a\tb\nc\rd\\e', null, '', '\\N', 'é\b\v']);
+  add(copy, ['\\.']);
+  expect(copy.take().toString()).toBe('a\\tb\\nc\\rd\\\\e\t\\N\t\t\\\\N\té\b\v\n\\\\.\n');
 });
 
-it('makes the same of a row in its record, whatever stands behind that', () => {
+it('gives back every row, whatever stands behind its record', () => {
   fc.assert(
     fc.property(ROWS, fc.string({ unit: fc.constantFrom(...CHARACTERS), maxLength: 5 }), (rows, behind) => {
-      const [copy, places] = [new CopyText(), new TuplePlaces()];
-      for (const row of rows) {
-        const bytes = Buffer.concat([insert(1, row), Buffer.from(behind)]);
-        places.read(bytes, 6);
-        copy.rowAt(bytes, viewOf(bytes), places, [...row.keys()]);
-      }
+      const copy = new CopyText();
+      for (const row of rows) add(copy, row, behind);
       expect(parse(copy.take().toString())).toEqual(rows);
+      expect(copy.length).toBe(0);
     }),
     { numRuns: 500 },
   );
@@ -65,7 +65,7 @@ it('grows with what it is given', () => {
   fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 200_000 }), { maxLength: 8 }), (lengths) => {
       const copy = new CopyText();
-      for (const length of lengths) copy.row([Buffer.alloc(length, length % 2 === 0 ? 'x' : '\\')]);
+      for (const length of lengths) add(copy, [(length % 2 === 0 ? 'x' : '\\').repeat(length)]);
       const sizes = lengths.map((length) => (length % 2 === 0 ? length : 2 * length) + 1);
       expect(copy.length).toBe(sizes.reduce((sum, size) => sum + size, 0));
       expect(copy.take()).toHaveLength(sizes.reduce((sum, size) => sum + size, 0));

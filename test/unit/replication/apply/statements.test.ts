@@ -1,5 +1,4 @@
 import { describe, expect, it } from 'vitest';
-import { CopyText } from '../../../../src/replication/apply/copy-text.ts';
 import { ForeignKeyChecks, foreignKeyViolation } from '../../../../src/replication/apply/foreign-key-checks.ts';
 import { TableStatements } from '../../../../src/replication/apply/statements.ts';
 import type { ColumnInfo, ForeignKey, TableInfo } from '../../../../src/replication/apply/table-info.ts';
@@ -172,17 +171,5 @@ describe('foreign key checks', () => {
       message: 'insert or update on table "t" violates foreign key constraint "fk"',
       detail: 'Key (a)=(5) is not present in table "p".',
     });
-  });
-});
-
-describe('COPY text', () => {
-  it('escapes what the format gives a meaning, and nothing else', () => {
-    const copy = new CopyText();
-    copy.row([Buffer.from('a\tb\nc\rd\\e'), null, Buffer.from(''), Buffer.from('\\N'), Buffer.from('é\b\v')]);
-    copy.row([Buffer.from('\\.')]);
-    expect(copy.take().toString()).toBe('a\\tb\\nc\\rd\\\\e\t\\N\t\t\\\\N\té\b\v\n\\\\.\n');
-    expect(copy.length).toBe(0);
-    copy.row([Buffer.alloc(300_000, '\\')]);
-    expect(copy.take()).toHaveLength(600_001);
   });
 });
