@@ -33,7 +33,12 @@ CREATE TABLE parents (id int PRIMARY KEY) PARTITION BY LIST (id);
 CREATE TABLE all_parents PARTITION OF parents DEFAULT;
 CREATE TABLE "Orphans" (a int REFERENCES plain DEFERRABLE, b int REFERENCES parents);
 ALTER TABLE "Orphans" ADD CONSTRAINT not_valid FOREIGN KEY (b) REFERENCES plain NOT VALID;
-SET session_replication_role = replica; INSERT INTO "Orphans" VALUES (-1, -1); RESET session_replication_role;
+CREATE TABLE scattered (a int REFERENCES plain ON DELETE CASCADE, b int REFERENCES parents) PARTITION BY LIST (a);
+CREATE TABLE scattered_one PARTITION OF scattered FOR VALUES IN (-1);
+CREATE TABLE scattered_rest PARTITION OF scattered DEFAULT PARTITION BY LIST (b);
+CREATE TABLE scattered_deep PARTITION OF scattered_rest DEFAULT;
+SET session_replication_role = replica; INSERT INTO "Orphans" VALUES (-1, -1);
+INSERT INTO scattered VALUES (-1, -1), (-2, -2); RESET session_replication_role;
 SELECT lo_from_bytea(99, decode(repeat('00ff', 3000), 'hex'));
 `;
 
@@ -157,6 +162,11 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     expect(await ask('SELECT a AS v FROM "Orphans"')).toEqual([-1]);
     expect(await ask('SELECT conname AS v FROM pg_constraint WHERE NOT convalidated')).toEqual(['not_valid']);
     await expect(ask('INSERT INTO "Orphans" VALUES (-2)')).rejects.toMatchObject({ code: '23503' });
+    expect(await ask('SELECT a AS v FROM scattered ORDER BY a')).toEqual([-2, -1]);
+    await expect(ask('INSERT INTO scattered VALUES (NULL, -3)')).rejects.toMatchObject({ code: '23503' });
+    const keys = `SELECT concat_ws(' ', conrelid::regclass, conname, confrelid::regclass, conislocal) AS v FROM pg_constraint
+      WHERE conrelid::regclass::text ~ '^scattered' AND confrelid <> 'all_parents'::regclass ORDER BY 1`;
+    expect(await ask(keys)).toEqual((await client.query<{ v: string }>(keys)).rows.map(({ v }) => v));
     expect(await ask('SELECT count AS v FROM stale')).toEqual(['1000']);
     expect(await ask('SELECT length(lo_get(99)) AS v')).toEqual([6000]);
     expect(await ask(`SELECT relkind AS v FROM pg_class WHERE relname = 'stale'`)).toEqual(['m']);

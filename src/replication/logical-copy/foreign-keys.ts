@@ -1,14 +1,22 @@
 import { literal } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../wire/connection.ts';
 
-/** With the statement by which a dump makes each. Those of partitioned tables can't be NOT VALID before PostgreSQL 18. */
-const VALID_KEYS = `
-SELECT pg_catalog.format(E'ALTER TABLE ONLY %s\\n    ADD CONSTRAINT %I %s', k.conrelid::pg_catalog.regclass, k.conname,
-    pg_catalog.pg_get_constraintdef(k.oid)), k.conrelid::pg_catalog.regclass, k.conname
-FROM pg_catalog.pg_constraint k JOIN pg_catalog.pg_class c ON c.oid = k.conrelid
-WHERE k.contype = 'f' AND k.convalidated AND k.conparentid = 0 AND c.relkind = 'r' AND c.relpersistence = 'p'`;
+/** The statement by which a dump makes constraint `k`. */
+const adds = (k: string): string => `pg_catalog.format(E'ALTER TABLE %s%s\\n    ADD CONSTRAINT %I %s',
+    (SELECT 'ONLY ' FROM pg_catalog.pg_class WHERE oid = ${k}.conrelid AND relkind = 'r'), ${k}.conrelid::pg_catalog.regclass,
+    ${k}.conname, pg_catalog.pg_get_constraintdef(${k}.oid))`;
 
-const ADDS_CONSTRAINT = /^(ALTER TABLE ONLY .+\n {4}ADD CONSTRAINT .+);$/gm;
+/** Each valid key with the tables that have its rows: its own, or the partitions of that. */
+const VALID_KEYS = `
+WITH RECURSIVE part (root, id) AS (
+  SELECT k.oid, k.oid FROM pg_catalog.pg_constraint k WHERE k.contype = 'f' AND k.convalidated AND k.conparentid = 0
+  UNION ALL SELECT part.root, k.oid FROM pg_catalog.pg_constraint k JOIN part ON k.conparentid = part.id)
+SELECT ${adds('r')}, ${adds('k')}, k.conrelid::pg_catalog.regclass, k.conname
+FROM part JOIN pg_catalog.pg_constraint r ON r.oid = part.root JOIN pg_catalog.pg_constraint k ON k.oid = part.id
+  JOIN pg_catalog.pg_class c ON c.oid = k.conrelid
+WHERE k.confrelid = r.confrelid AND c.relkind = 'r' AND c.relpersistence = 'p'`;
+
+const ADDS_CONSTRAINT = /^(ALTER TABLE (ONLY )?.+\n {4}ADD CONSTRAINT .+);$/gm;
 
 /** A key that refers to a partitioned table has a part for each partition. */
 const markValid = (table: string, name: string): string => `
@@ -22,7 +30,14 @@ UPDATE pg_catalog.pg_constraint SET convalidated = true WHERE oid IN (SELECT id 
  * were written while the checks were switched off may have no parents.
  */
 export async function withoutKeyChecks(connection: ServerConnection, script: string): Promise<string> {
-  const keys = (await connection.query(VALID_KEYS)) as [statement: string, table: string, name: string][];
-  const unchecked = new Map(keys.map(([adds, table, name]) => [adds, `${adds} NOT VALID;${markValid(table, name)}`]));
-  return script.replaceAll(ADDS_CONSTRAINT, (whole, adds: string) => unchecked.get(adds) ?? whole);
+  const keys = (await connection.query(VALID_KEYS)) as [whole: string, part: string, table: string, name: string][];
+  const unchecked = new Map<string, string>();
+  for (const [whole, part, table, name] of keys)
+    unchecked.set(whole, `${unchecked.get(whole) ?? ''}${part} NOT VALID;${markValid(table, name)}\n`);
+  return script.replaceAll(ADDS_CONSTRAINT, (statement, whole: string, only: string | undefined) => {
+    const parts = unchecked.get(whole);
+    if (parts === undefined) return statement;
+    // The key of a partitioned table can't be NOT VALID before PostgreSQL 18, but takes its partitions' without a check.
+    return only === undefined ? parts + statement : parts;
+  });
 }
