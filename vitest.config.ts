@@ -25,20 +25,24 @@ const PATIENT = ['logical-copy', 'retention', 'tablespace'].map((name) => `test/
 /** Long ones. CI runs one of these lists, chosen by the commit; `PGMM_TEST_ALL=1` runs all; a file runs when it is named. */
 const BY_TURNS = [
   [
-    ...['faults/amnesia', 'faults/referee-redis', 'faults/clocks', 'faults/retention', 'faults/logical-copy'],
-    ...['faults/referee', 'faults/groups', 'faults/join', 'faults/day', 'faults/large-row', 'postgres/row-locks'],
+    ...['faults/amnesia', 'faults/referee-redis', 'faults/clocks'],
+    ...['faults/retention', 'faults/logical-copy', 'faults/maintenance'],
   ],
+  ['faults/referee', 'faults/groups', 'faults/join', 'faults/day', 'faults/large-row', 'postgres/row-locks'],
+  ['faults/full-stop', 'faults/witness', 'faults/slot-lost', 'faults/commit-order', 'consistency/workloads'],
   [
-    ...['faults/full-stop', 'faults/witness', 'faults/slot-lost', 'faults/commit-order', 'consistency/workloads'],
-    ...['postgres/replay-large', 'faults/peer-tls', 'faults/two-phase', 'postgres/databases', 'faults/nemesis'],
+    ...['postgres/replay-large', 'faults/peer-tls', 'faults/two-phase'],
+    ...['postgres/databases', 'faults/nemesis', 'faults/slow-member'],
   ],
+  ['faults/vanish', 'faults/return', 'consistency/faults', 'consistency/scenarios/scenarios', 'faults/backup'],
   [
-    ...['faults/vanish', 'faults/return', 'consistency/faults', 'consistency/scenarios/scenarios', 'faults/backup'],
-    ...['postgres/replication-bulk', 'postgres/advisory-locks', 'postgres/cluster-pgbench', 'faults/lifecycle'],
+    ...['postgres/replication-bulk', 'postgres/advisory-locks', 'postgres/cluster-pgbench'],
+    ...['faults/lifecycle', 'faults/live-slot'],
   ],
+  ['faults/manual', 'faults/tablespace', 'postgres/reclone-sequences'],
   [
-    ...['faults/manual', 'faults/tablespace', 'postgres/dev-lifecycle', 'postgres/reclone-sequences'],
-    ...['faults/join-interrupted', 'faults/restore-third-vote', 'faults/planned-stop', 'faults/full-disk'],
+    ...['postgres/dev-lifecycle', 'faults/join-interrupted', 'faults/restore-third-vote'],
+    ...['faults/planned-stop', 'faults/full-disk', 'faults/missing-database'],
   ],
 ].map((names) => names.map((name) => `test/${name}.test.ts`));
 const commit = spawnSync('git', ['rev-parse', '--short=7', 'HEAD'], { encoding: 'utf8' }).stdout;
