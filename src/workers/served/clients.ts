@@ -1,4 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
+import type { Logger } from '../../runtime/log.ts';
 import type { Places } from '../../session/access/limits.ts';
 import type { ClientCalls, ToWorker } from '../calls.ts';
 import type { CorePorts } from './ports.ts';
@@ -7,6 +8,7 @@ export interface ServedClientsOptions {
   /** Of all workers. */
   readonly places: Places;
   readonly routeCancel: ClientCalls['routeCancel'];
+  readonly log: Logger;
 }
 
 /** The clients of one worker, as the core knows them: their places, and their backends. */
@@ -17,8 +19,9 @@ export class ServedClients {
   /** How many places it has, by their name. */
   readonly #taken = new Map<string, number>();
   readonly #backends = new Set<number>();
+  #isGone = false;
 
-  constructor(worker: ToWorker, ports: CorePorts, { places, routeCancel }: ServedClientsOptions) {
+  constructor(worker: ToWorker, ports: CorePorts, { places, routeCancel, log }: ServedClientsOptions) {
     this.#ports = ports;
     this.#places = places;
     this.calls = {
@@ -37,8 +40,13 @@ export class ServedClients {
       },
       victim: (pid, precedence, held) => {
         this.#backends.add(pid);
-        // A worker that is gone has taken its transactions with it.
-        const abort = (error: PgError) => worker.request('abort', pid, error).catch(() => false);
+        const abort = (error: PgError) =>
+          worker.request('abort', pid, error).catch((failure: unknown) => {
+            // A worker that is gone has taken its transactions with it.
+            if (!this.#isGone)
+              log.error({ err: failure, pid }, 'a worker could not roll back a transaction in the way');
+            return false;
+          });
         ports.registry.add(pid, { precedence, held, abort });
       },
       victimGone: (pid) => {
@@ -54,6 +62,7 @@ export class ServedClients {
 
   /** The worker is gone. A backend that still runs a statement is ended like any stranger's, if it is in the way. */
   settle(): void {
+    this.#isGone = true;
     for (const pid of this.#backends) this.#ports.registry.remove(pid);
     this.#backends.clear();
     for (const [name, count] of this.#taken) for (let left = count; left > 0; left--) this.#places.leave(name);
