@@ -574,6 +574,10 @@ export class Replica {
     return undefined;
   }
 
+  get lacksHistory(): boolean {
+    return this.#troubles.hopeless !== undefined;
+  }
+
   /** As Recloner does: nobody is left who has what this node lacks, or whoever has it is away for long. */
   #takeCopyIfHopeless(others: number): void {
     const { world, core, now, id } = this.#node;

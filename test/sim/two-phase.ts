@@ -57,7 +57,7 @@ export class TransactionManager {
     const statement = request.commit ? 'COMMIT PREPARED' : 'ROLLBACK PREPARED';
     const told = outcome.type === 'committed' ? 'done' : outcome.error.sqlstate;
     this.#world.count(`${statement} ${told}`);
-    const isDenied = told === '42704' || (told === '55000' && oracle.parked.isSomewhere(gid));
+    const isDenied = told === '42704' || (told === '55000' && oracle.parked.isWithHolder(gid));
     if (isDenied && oracle.parked.open.has(gid)) throw new Violation('I8', `${statement} ${gid} fails with ${told}`);
     if (outcome.type !== 'committed') return;
     if (oracle.parked.ended.get(gid) !== request.commit || this.#succeeded.has(gid))

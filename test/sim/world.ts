@@ -94,7 +94,12 @@ export class World {
       this.startProxy(node);
     }
     // Load goes on for a while: the nodes have to come back under it.
-    this.#until('all nodes are members', () => this.nodes.every((node) => node.core.state === 'member'));
+    const [healed, areMembers] = [this.loop.now, () => this.nodes.every((node) => node.core.state === 'member')];
+    this.#until(
+      'all nodes are members',
+      () => areMembers() || (this.loop.now - healed > PATIENCE / 4 && this.#isStranded),
+    );
+    if (!areMembers()) return this.count('stranded for want of history');
     this.#upgrade();
     if (this.settings.twoPhase > 0 && this.nodes.length > 1) this.#outliveMembers();
     this.#calm();
@@ -109,6 +114,15 @@ export class World {
     for (const node of this.nodes) this.#probe(node);
     this.#until('all is settled', () => this.nodes.every((node) => this.#isSettled(node)));
     this.oracle.checkEnd();
+  }
+
+  /**
+   * No node has all that the log commits, so none can give a copy, and one needs history that all others have lost. It
+   * may have the only copy of a held transaction; that takes an operator.
+   */
+  get #isStranded(): boolean {
+    if (this.nodes.some(({ postgres }) => this.oracle.hasAll(postgres, Infinity))) return false;
+    return this.nodes.some(({ replica }) => replica.lacksHistory);
   }
 
   /** The last proxies of an earlier version are replaced, one by one under load; then the log comes to the new one. */
