@@ -111,6 +111,14 @@ describe('what a write costs', () => {
     },
   );
 
+  it('is one more message from each peer under remote_apply, where the client would wait for a heartbeat', async () => {
+    const reports = async (): Promise<number> => (await metric(2, 'pgmm_peer_messages_total{type="committed"}')) || 0;
+    await on(1, 'SET synchronous_commit = remote_apply', updates(1)[0]);
+    const before = await reports();
+    await on(1, ...updates(1), 'SET synchronous_commit = remote_apply', ...updates(1));
+    expect((await reports()) - before).toBe(TRANSACTIONS);
+  });
+
   /** Bytes of WAL that each node writes for one of so many transactions: the least of some runs, as autovacuum writes too. */
   async function walOf(transactions: number, work: () => Promise<unknown>): Promise<number[]> {
     const position = `SELECT pg_current_wal_insert_lsn() - '0/0' AS bytes`;

@@ -339,6 +339,16 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [[COORDINATOR, 'if (t.everywhere && ', 'if (t.index === 0 && t.everywhere && ']],
   },
   {
+    name: 'reports a commit for remote_apply when it is decided',
+    edits: [
+      [
+        NODE,
+        'if (member) this.#reports.decided(index, command);',
+        "for (const to of this.#settings.nodes) if (to !== this.#settings.self) this.#send(to, { t: 'committed', index });",
+      ],
+    ],
+  },
+  {
     name: 'says committed when it only gave up waiting',
     edits: [
       [

@@ -10,6 +10,7 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
 import { Announcements, GROUP_LIMITS } from './announcements.ts';
 import { Admission } from './admission.ts';
+import { CommitReports } from './commit-reports.ts';
 import { Finisher } from './finisher.ts';
 import { HomeClaim } from './home-claim.ts';
 import { Inquiries } from './inquiries.ts';
@@ -34,6 +35,7 @@ export class NodeCore {
   readonly #participant: Participant;
   readonly #inquiries: Inquiries;
   readonly #announcements: Announcements;
+  readonly #reports: CommitReports;
   /** Groups that this run has named. */
   #groups = 0;
   readonly #proposals: Proposals;
@@ -89,6 +91,7 @@ export class NodeCore {
     this.#queue = new CommitQueue(this.#logState.lastCommit, this.#logState.index);
     this.#coordinator = new Coordinator(settings);
     this.#announcements = new Announcements(settings.groups ?? GROUP_LIMITS);
+    this.#reports = new CommitReports(settings.self);
     this.#proposals = this.#createProposals();
     this.#locks = this.#createLocks();
     this.#home = new HomeClaim(settings.self, {
@@ -390,6 +393,7 @@ export class NodeCore {
     const { gid, members, database, time, dependsOn, notify } = command;
     const entry = { index, gid, database, time, dependsOn, notify, ...(members !== undefined && { members }) };
     if (!this.#queue.add(entry)) return;
+    if (member) this.#reports.decided(index, command);
     if (this.#coordinator.isLost(gid)) this.#coordinate({ type: 'decided', gid, index });
     // What is prepared for others is not known while recovering: sorted out when it is.
     if (this.#state !== 'recovering' || this.#coordinator.has(gid)) this.#decide(entry, member);
@@ -674,6 +678,7 @@ export class NodeCore {
     this.#announcements.committed(index, this.#instant);
     this.#participate({ type: 'committed', index });
     this.#coordinate({ type: 'committed', node: this.#settings.self, index });
+    for (const node of this.#reports.due(index)) this.#send(node, { t: 'committed', index });
     this.#locks.onCommitted();
   }
 

@@ -1,0 +1,38 @@
+import type { LogCommand } from '../../commit/core/types.ts';
+import { parseGid } from '../../commit/gid.ts';
+import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+
+/**
+ * Under `remote_apply` a client waits until every member has committed its transaction. Beats say how far a node is, but
+ * only every `heartbeat.interval`: so the client's node is told at once. Where that is lost, the next beat does.
+ */
+export class CommitReports {
+  readonly #self: NodeId;
+  /** For each node, the entries that its clients wait for, oldest first. */
+  readonly #awaited = new Map<NodeId, LogIndex[]>();
+
+  constructor(self: NodeId) {
+    this.#self = self;
+  }
+
+  decided(index: LogIndex, { gid, notify, finishedBy }: Extract<LogCommand, { type: 'commit' }>): void {
+    const node = notify ? (finishedBy ?? parseGid(gid)?.node) : undefined;
+    if (node === undefined || node === this.#self) return;
+    const awaited = this.#awaited.get(node);
+    if (awaited === undefined) this.#awaited.set(node, [index]);
+    else awaited.push(index);
+  }
+
+  /** All up to `committed` is committed here: whom to tell so. */
+  due(committed: LogIndex): readonly NodeId[] {
+    const nodes: NodeId[] = [];
+    for (const [node, awaited] of this.#awaited) {
+      if (awaited[0] > committed) continue;
+      nodes.push(node);
+      const next = awaited.findIndex((index) => index > committed);
+      if (next === -1) this.#awaited.delete(node);
+      else awaited.splice(0, next);
+    }
+    return nodes;
+  }
+}
