@@ -249,6 +249,8 @@ export class SimNode implements Endpoint {
 
   /** Only what PostgreSQL has committed, and can be sure to prove, may be forgotten. */
   #compact(): void {
+    // Under that load a log this short would have nodes replaced by snapshots all the time, the one that stands too.
+    if (this.world.precedence !== undefined) return;
     const { logState } = this.core;
     const committed = this.replica.noted < logState.lastCommit ? this.replica.noted : this.core.committed;
     const since = logState.index - (this.raft.snapshot?.index ?? 0);
