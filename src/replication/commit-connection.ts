@@ -1,24 +1,19 @@
 import type { CommitConnection } from '../commit/committer.ts';
 import type { DueCommit } from '../commit/core/commit-queue.ts';
-import type { PgError } from '../runtime/errors.ts';
-import { namesText } from '../commit/gid.ts';
-import { lsn, type Gid, type LogIndex } from '../runtime/ids.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
-import { literal } from '../runtime/sql-text.ts';
-import { Backend } from '../wire/codes.ts';
-import type { ServerConnection } from '../wire/connection.ts';
+import { lsn, type Gid, type LogIndex } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../session/ports.ts';
-import { CommitStatements, SET_UP } from './commit-statements.ts';
+import type { ServerConnection } from '../wire/connection.ts';
+import { CommitDelay } from './commit-delay.ts';
+import { CommitStatements, type Members } from './commit-statements.ts';
 import type { HeldTransactions } from './held-transactions.ts';
 import { lendOrigin, reclaimOrigin } from './lent-origins.ts';
-import { FrontendWriter } from '../wire/frontend.ts';
 
-/** Commits transactions in any order on other connections, whose origins stand at 0, and calls `done` with each. Undefined: there is none to be had now. */
-export type CommitHelpers = (
-  names: readonly Gid[],
-  time: number,
-  done: (gid: Gid) => void,
-) => Promise<void> | undefined;
+/** Commits on another session, whose origin stands at 0. */
+export type CommitHelper = (members: Members) => Promise<void>;
+
+/** Those that have nothing to do now, to be called at once: waiting for another could last until the group is committed. */
+export type CommitHelpers = () => readonly CommitHelper[];
 
 export interface OriginCommitOptions {
   /** Holds the origin already. */
@@ -40,11 +35,12 @@ export class OriginCommitConnection implements CommitConnection {
   readonly #helpers: CommitHelpers;
   readonly #held: HeldTransactions;
   readonly #originLost: (error: Error) => void;
-  readonly #writer = new FrontendWriter();
-  readonly #statements = new CommitStatements();
+  readonly #statements: CommitStatements;
+  readonly #delay = new CommitDelay();
 
   constructor({ connection, origin, helpers, held, originLost }: OriginCommitOptions) {
     this.#connection = connection;
+    this.#statements = new CommitStatements(connection);
     this.#origin = origin;
     this.#helpers = helpers;
     this.#held = held;
@@ -73,8 +69,7 @@ export class OriginCommitConnection implements CommitConnection {
         from += 1;
         continue;
       }
-      const others = names.slice(0, -1);
-      await (this.#helpers(others, time, memberDone) ?? this.#commitOthers(others, time, memberDone));
+      await this.#commitOthers(names.slice(0, -1), time, memberDone);
       faultPoint('coordinator.group.begun');
     }
     if (from < entries.length) await this.#commitLast(entries.slice(from), done);
@@ -94,42 +89,20 @@ export class OriginCommitConnection implements CommitConnection {
     }
   }
 
-  #commitOthers(names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> {
-    this.#statements.beforeMembers(this.#writer, time);
-    for (const name of names) this.#writer.run(`COMMIT PREPARED ${literal(name)}`).flush();
-    return this.#send((statement) => {
-      if (statement >= STATEMENTS) done(names[statement - STATEMENTS]);
-    });
+  /** Side by side, so that PostgreSQL writes several to the disk at once. Nothing is under way any more when it rejects. */
+  async #commitOthers(names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> {
+    const own: CommitHelper = (members) => this.#statements.commitMembers(members);
+    const sessions = [own, ...this.#helpers()].slice(0, names.length);
+    const delay = sessions.length > 1 ? this.#delay.microseconds : 0;
+    const shares = sessions.map((commit, i) =>
+      commit({ names: names.filter((_name, at) => at % sessions.length === i), time, delay, done }),
+    );
+    for (const result of await Promise.allSettled(shares)) if (result.status === 'rejected') throw result.reason;
   }
 
-  /** One pipeline with a single Sync, so that the first error stops all that follows. */
-  #commitLast(entries: readonly DueCommit[], done: (index: LogIndex) => void): Promise<void> {
-    for (const { index, gid, members, names, time } of entries) {
-      const last = names[names.length - 1];
-      this.#statements.beforeEntry(this.#writer, index, time, last === gid ? undefined : namesText(gid, members));
-      this.#writer.run(`COMMIT PREPARED ${literal(last)}`);
-      // Without it the answers would wait for the Sync, and the first client for the last commit.
-      if (entries.length > 1) this.#writer.flush();
-    }
-    return this.#send((statement) => {
-      if (statement % STATEMENTS === 0) done(entries[statement / STATEMENTS - 1].index);
-    });
-  }
-
-  /** `completed` is called with the number of each statement that is done. */
-  #send(completed: (statement: number) => void): Promise<void> {
-    this.#writer.sync();
-    return new Promise((resolve, reject) => {
-      let statement = 0;
-      this.#connection.request(this.#writer.take(), {
-        message: (type) => {
-          if (type === Backend.commandComplete) completed(++statement);
-        },
-        done: (error: PgError | undefined) => (error === undefined ? resolve() : reject(error)),
-      });
-    });
+  async #commitLast(entries: readonly DueCommit[], done: (index: LogIndex) => void): Promise<void> {
+    const begun = performance.now();
+    await this.#statements.commitEntries(entries, done);
+    this.#delay.took((performance.now() - begun) / entries.length);
   }
 }
-
-/** Of each commit: BEGIN, the position, COMMIT, COMMIT PREPARED. */
-const STATEMENTS = SET_UP + 1;

@@ -288,7 +288,7 @@ export class DatabaseReplica {
       const connection = await this.#connect('committer');
       const origin = commitOrigin(oid, lane, lanes);
       await holdOrigin(connection, this.#control, origin);
-      const helpers: CommitHelpers = (names, time, done) => this.#pool.commitPrepared(names, time, done);
+      const helpers: CommitHelpers = () => this.#pool.helpers();
       const originLost = (error: Error): void => this.#onClosed(error);
       committers.push(
         new OriginCommitConnection({ connection, origin, helpers, originLost, held: this.#options.held }),

@@ -3,6 +3,7 @@ import type { DueCommit } from '../../src/commit/core/commit-queue.ts';
 import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
 import { HeldTransactions } from '../../src/replication/held-transactions.ts';
 import { OriginCommitConnection, type CommitHelpers } from '../../src/replication/commit-connection.ts';
+import { CommitStatements } from '../../src/replication/commit-statements.ts';
 import { ControlClient } from '../../src/replication/control-client.ts';
 import { holdOrigin } from '../../src/replication/origins.ts';
 import { logIndex, type Gid } from '../../src/runtime/ids.ts';
@@ -16,7 +17,7 @@ let control: ControlClient;
 let connection: ServerConnection;
 let options: ConnectionOptions;
 let committer: OriginCommitConnection;
-let helpers: CommitHelpers = () => undefined;
+let helpers: CommitHelpers = () => [];
 
 beforeAll(async () => {
   postgres = await startPostgres({ settings: { track_commit_timestamp: 'on' } });
@@ -28,7 +29,7 @@ beforeAll(async () => {
   await holdOrigin(connection, control, ORIGIN);
   committer = new OriginCommitConnection({
     ...{ connection, origin: ORIGIN, held: new HeldTransactions(), originLost: () => expect.unreachable() },
-    helpers: (...asked) => helpers(...asked),
+    helpers: () => helpers(),
   });
   await control.ask('CREATE TABLE t (name text)');
 });
@@ -89,7 +90,7 @@ it('its members are committed by idle apply sessions, all at the time of the dec
     },
     ...{ cancelBackend: unused, notGrown: unused, closed: () => undefined },
   });
-  helpers = (names, time, done) => pool.commitPrepared(names, time, done);
+  helpers = () => pool.helpers();
   const single: string[] = [];
   for (const [index, time] of [
     [8, 5000],
@@ -109,4 +110,21 @@ it('its members are committed by idle apply sessions, all at the time of the dec
     expect(rows).toEqual(names.map((name) => ({ name, time })));
   }
   pool.end();
+});
+
+it('a session that has waited for others to share its flushes does not go on to wait', async () => {
+  const session = await ServerConnection.connect({ ...options, settings: { commit_siblings: '3' } });
+  await holdOrigin(session, control, 'pgmm_apply_1_9');
+  const statements = new CommitStatements(session);
+  const settings = () => session.query(`SELECT current_setting('commit_delay'), current_setting('commit_siblings')`);
+  const done: Gid[] = [];
+  const commit = (names: Gid[]) =>
+    statements.commitMembers({ names, time: 0, delay: 700, done: (gid) => done.push(gid) });
+  for (const name of members) await prepare(name);
+  await commit(members);
+  expect([done, await settings()]).toEqual([members, [['0', '3']]]);
+  // The failure leaves them as they were meanwhile.
+  await expect(commit(members)).rejects.toThrow(/"a"/);
+  expect(await settings()).toEqual([['700', '0']]);
+  session.end();
 });

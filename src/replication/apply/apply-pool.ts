@@ -1,5 +1,7 @@
 import type { Gid } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
+import type { CommitHelper } from '../commit-connection.ts';
+import type { Members } from '../commit-statements.ts';
 import { ControlClient } from '../control-client.ts';
 import { dropTemporaryLeftovers, hasDependents } from '../temporary-leftovers.ts';
 import { ApplySession, type ApplyResult, type ApplySessionOptions, type RecordSource } from './apply-session.ts';
@@ -143,22 +145,16 @@ export class ApplyPool {
     if (this.#queue.length > 0) void this.#grow();
   }
 
-  /**
-   * Commits these in any order, shared out among sessions that have nothing to do, so that PostgreSQL writes several to the disk at once. Undefined when there
-   * is none: waiting for one could last until these are committed.
-   */
-  commitPrepared(names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> | undefined {
+  /** The sessions that have nothing to do, for the committer. */
+  helpers(): CommitHelper[] {
     const idle = this.#sessions.filter((session) => !this.#running.has(session) && !this.#lent.has(session));
-    const count = Math.min(idle.length, names.length);
-    if (count === 0) return undefined;
-    const shares = Array.from({ length: count }, (_, i) => names.filter((_name, at) => at % count === i));
-    return allDone(shares.map((share, i) => this.#lend(idle[i], share, time, done)));
+    return idle.map((session) => (members) => this.#lend(session, members));
   }
 
-  async #lend(session: ApplySession, names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> {
+  async #lend(session: ApplySession, members: Members): Promise<void> {
     this.#lent.add(session);
     try {
-      await session.commitPrepared(names, time, done);
+      await session.commitMembers(members);
     } finally {
       this.#lent.delete(session);
       this.#next();
@@ -223,11 +219,6 @@ export class ApplyPool {
     this.#stopping = this.#ended = true;
     for (const session of this.#sessions) session.end();
   }
-}
-
-/** Nothing is under way any more when it rejects. */
-async function allDone(promises: readonly Promise<void>[]): Promise<void> {
-  for (const result of await Promise.allSettled(promises)) if (result.status === 'rejected') throw result.reason;
 }
 
 export function cancelledResult(): ApplyResult {

@@ -3,10 +3,8 @@ import { namesText } from '../../commit/gid.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import { Backend } from '../../wire/codes.ts';
 import type { ConnectionOptions, ServerConnection } from '../../wire/connection.ts';
-import { FrontendWriter } from '../../wire/frontend.ts';
-import { CommitStatements, SET_UP } from '../commit-statements.ts';
+import { CommitStatements, type Members } from '../commit-statements.ts';
 import { connectForText } from '../text-settings.ts';
 import type { Together } from './bulk/bulk-changes.ts';
 import { ClientSession, sessionsOf, toldSessions } from './client-session.ts';
@@ -108,8 +106,7 @@ export class ApplySession {
   readonly #connection: ServerConnection;
   readonly #pipeline: StatementPipeline;
   readonly #cache: TableCache = { statements: new Map(), lookups: 0 };
-  readonly #writer = new FrontendWriter();
-  readonly #commitStatements = new CommitStatements();
+  readonly #commitStatements: CommitStatements;
   #stale = false;
   /** A schema change is being committed: what is looked up now may be out of date at once. */
   #changePending = false;
@@ -120,6 +117,7 @@ export class ApplySession {
   private constructor(options: ApplySessionOptions, connection: ServerConnection) {
     this.#options = options;
     this.#connection = connection;
+    this.#commitStatements = new CommitStatements(connection);
     this.#pipeline = new StatementPipeline(connection, options.statementCache);
   }
 
@@ -343,29 +341,9 @@ export class ApplySession {
     }
   }
 
-  /**
-   * Commits own transactions one after the other, between two replays.
-   * `time`: milliseconds of the decision. Without it PostgreSQL would give all that the session commits the
-   * time of its first commit. `done` is called with each as it is committed.
-   */
-  commitPrepared(names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> {
-    const writer = this.#writer;
-    this.#commitStatements.beforeMembers(writer, time);
-    for (const [at, name] of names.entries()) {
-      writer.run(`COMMIT PREPARED ${literal(name)}`);
-      // Without it the answers would wait for the Sync, and the first client for the last commit.
-      if (at < names.length - 1) writer.flush();
-    }
-    writer.sync();
-    return new Promise((resolve, reject) => {
-      let completed = 0;
-      this.#connection.request(writer.take(), {
-        message: (type) => {
-          if (type === Backend.commandComplete && ++completed > SET_UP) done(names[completed - SET_UP - 1]);
-        },
-        done: (error) => (error === undefined ? resolve() : reject(error)),
-      });
-    });
+  /** Commits own transactions one after the other, between two replays. */
+  commitMembers(members: Members): Promise<void> {
+    return this.#commitStatements.commitMembers(members);
   }
 
   end(): void {
