@@ -144,6 +144,7 @@ export class DatabaseReplica {
       changed: (isChanging) => this.#pool.schemaChanged(isChanging),
       safetyChanged: options.safetyChanged,
       isClosed,
+      log,
     });
     this.#locks = new LockCompletion({
       connection: {

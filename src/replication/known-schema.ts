@@ -1,6 +1,8 @@
+import { loadReach } from '../catalog/reach.ts';
 import { RememberedAnswers } from '../catalog/remembered-answers.ts';
 import { loadSafety } from '../catalog/safety.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
+import type { Logger } from '../runtime/log.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import type { ControlClient } from './control-client.ts';
 
@@ -13,7 +15,11 @@ export interface KnownSchemaOptions {
   /** `safety` is another object. Called before anything is sent to PostgreSQL that it has to allow for. */
   readonly safetyChanged?: (() => void) | undefined;
   readonly isClosed: () => boolean;
+  readonly log: Logger;
 }
+
+/** Milliseconds without a change of the schema, after which its reach is read: a migration need not pay for that. */
+const STILL = 500;
 
 /** What is known of one database's schema, and the transactions that make it out of date. */
 export class KnownSchema {
@@ -26,6 +32,7 @@ export class KnownSchema {
   #changes = 0;
   #looking: Promise<void> | undefined;
   #safety!: SafetyNames;
+  #still: NodeJS.Timeout | undefined;
 
   constructor(options: KnownSchemaOptions) {
     this.#options = options;
@@ -74,6 +81,21 @@ export class KnownSchema {
   #know(safety: SafetyNames): void {
     this.#safety = safety;
     this.#options.safetyChanged?.();
+    clearTimeout(this.#still);
+    if (safety.changingSince === undefined && !('reach' in safety))
+      this.#still = setTimeout(() => void this.#addReach(safety), STILL).unref();
+  }
+
+  /** Without it writes are only slower. */
+  async #addReach(safety: SafetyNames): Promise<void> {
+    const { control, isClosed, log } = this.#options;
+    if (isClosed()) return;
+    try {
+      const reach = await loadReach(control);
+      if (this.#safety === safety) this.#know({ ...safety, reach });
+    } catch (error) {
+      if (!isClosed()) log.warn({ err: error }, 'what statements can reach could not be read: commits take longer');
+    }
   }
 
   /** One look for all changes that came during the one before: a migration of hundreds of statements waits for none. */

@@ -3,6 +3,7 @@ import type { Logger } from '../runtime/log.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Classifier } from '../sql/classifier.ts';
+import type { Words } from '../sql/reach.ts';
 import { commandComplete, errorResponse, readyForQuery } from '../wire/backend-messages.ts';
 import type { ClientStream } from '../wire/client-stream.ts';
 import { SessionLocks } from './advisory/session-locks.ts';
@@ -25,6 +26,7 @@ export type SessionEvent =
   | 'read_only'
   | 'wrapped'
   | 'explicit'
+  | 'confined'
   | 'committed'
   | 'aborted'
   | 'unknown'
@@ -271,9 +273,15 @@ export class Context implements ContextParts {
     if (this.link.status !== 'E') this.doomed = undefined;
   }
 
-  /** To be called before a statement of a transaction is sent. `byText`: it looks as if it locked rows or tables. `sets`: it is a SET or RESET. */
-  mayLock(byText: boolean, sets = false): void {
-    if (!sets) this.transaction.hasRun = true;
+  /**
+   * To be called before a statement of a transaction is sent. `byText`: it looks as if it locked rows or tables. `sets`: it is a SET or RESET.
+   * Without its `words` it may reach anything.
+   */
+  willRun(byText: boolean, sets = false, words?: Words): void {
+    if (!sets) {
+      this.transaction.hasRun = true;
+      this.transaction.confinement.add(this.classifier.reach, words);
+    }
     if (byText || this.classifier.hidesLocks) this.transaction.mayHaveLocked = true;
     this.transaction.runsSince ??= this.locks.position(this.database);
   }

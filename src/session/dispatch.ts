@@ -23,7 +23,7 @@ import { asksForHome, becomeSerializable, noteDefaultLevel } from './procedures/
 import { Script } from './procedures/script.ts';
 import { checkOnly, lockingCall, wrapped } from './procedures/wrapped.ts';
 import { Questions } from './questions.ts';
-import { changesReads, isSetting, locksTables, serializesOf } from '../sql/kinds.ts';
+import { changesReads, isBeginOrCommit, isSetting, locksTables, serializesOf } from '../sql/kinds.ts';
 import type { StatementKind } from '../sql/kinds.ts';
 import { PassSegment } from './segments.ts';
 import type { Segment } from './segments.ts';
@@ -298,7 +298,10 @@ export class Dispatcher {
     const context = this.#context;
     const { bytes, start, end } = context.stream;
     tellBeforeChange(context, bytes.subarray(start + 5, end - 1));
-    context.mayLock(mayLock(judgement), judgement.type === 'local' && isSetting(judgement.statement.kind));
+    const sets = judgement.type === 'local' && isSetting(judgement.statement.kind);
+    const isControl = judgement.type === 'single' && isBeginOrCommit(judgement.statement.kind);
+    const words = isControl ? [] : context.classifier.words(bytes, start + 5, end - 1, context.link);
+    context.willRun(mayLock(judgement), sets, words);
     switch (judgement.type) {
       case 'plain': {
         const refusal = judgement.certain && context.link.status === 'T' ? context.commits.refusal() : undefined;
@@ -383,7 +386,7 @@ export class Dispatcher {
       });
     }
     if (takesLocks && link.status === 'T') return lockingCall(this.#context, this.#message);
-    this.#context.mayLock(false);
+    this.#context.willRun(false);
     this.#passQuery({ implicit: link.status === 'I' });
     return 'passed';
   }
@@ -433,7 +436,7 @@ export class Dispatcher {
         const prepared = statements.portal(readExecute(bytes, start, end));
         if (needsAttention(context, prepared) || isToldBefore(context, prepared))
           return new Batch(context, context.link.open).run(true);
-        context.mayLock(prepared.locks, isSetting(prepared.kind));
+        context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
         if (locksTables(prepared.kind)) context.stand();
         if (prepared.kind.type === 'local') this.#openSegment().forgets.push(prepared.kind.forgets);
         if (prepared.setsReads) context.reads.touch();

@@ -10,7 +10,7 @@ import { UNKNOWN, type Prepared } from './statements.ts';
 import { readParse } from '../wire/frontend-fields.ts';
 import type { ParseFields } from '../wire/frontend-fields.ts';
 import { withDenials } from '../sql/advisory.ts';
-import { changesReads, insteadOf, mayCommit } from '../sql/kinds.ts';
+import { changesReads, insteadOf, isBeginOrCommit, mayCommit } from '../sql/kinds.ts';
 
 export interface Announced {
   readonly prepared: Prepared;
@@ -54,6 +54,7 @@ function announce(
     kind,
     text: kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) ? context.clientText(kept ?? '') : undefined,
     locks,
+    words: isBeginOrCommit(kind) ? [] : context.classifier.words(bytes, textStart, textEnd, context.link),
     asks: asks(bytes, textStart, textEnd),
     asksPrepared: asksPrepared(bytes, textStart, textEnd),
     setsReads: setsReads === true || changesReads(kind),

@@ -2,6 +2,7 @@ import { namesCheckSetting } from './check-setting.ts';
 import type { ClientText } from './context.ts';
 import type { Forgets, StatementKind } from '../sql/kinds.ts';
 import { MAYBE } from '../sql/kinds.ts';
+import type { Words } from '../sql/reach.ts';
 
 /** A statement that the client prepared, as far as the session must know it. */
 export interface Prepared {
@@ -12,6 +13,8 @@ export interface Prepared {
   locks: boolean;
   /** Only where the text itself is needed later: schema statements, jobs and calls. */
   readonly text: ClientText | undefined;
+  /** Of a query that the lexer understands; none of BEGIN and COMMIT. */
+  readonly words?: Words | undefined;
   /** It calls a function that the proxy has to answer; see questions.ts. */
   readonly asks: boolean;
   /** Its text names pg_prepared_xacts. */

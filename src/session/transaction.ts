@@ -1,5 +1,6 @@
 import type { ClientName } from '../commit/core/types.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
+import { Confinement } from './confinement.ts';
 import type { InjectedSegment } from './segments.ts';
 
 /** What a session knows of its transaction in progress. Replaced whole at its end, so nothing reaches the next one. */
@@ -26,6 +27,9 @@ export class Transaction {
   runsSince: Lsn | undefined;
   /** It has run something else than SET, so that it may have written, and may have a snapshot. */
   hasRun = false;
+  readonly confinement = new Confinement();
+  /** The question whether it wrote has relied on that. */
+  isAskedAsConfined = false;
   /** A text looked as if it locked something, or there was what locks rows or tables without any text that shows it. */
   mayHaveLocked = false;
   /** A text may have switched the checks of foreign keys off and on again. */

@@ -27,14 +27,17 @@ const RESULT = 9;
 export class WrittenCall {
   #oid: number | undefined;
 
-  ask(context: Asker, style: Style): InjectedSegment {
+  /** `confinedTo`: the sequences of a transaction that is confined (sql/reach.ts). */
+  ask(context: Asker, style: Style, confinedTo: readonly number[] | undefined): InjectedSegment {
     const gid = context.transactionName();
     const looksAfterSequences = String(context.ddl.sequences !== undefined);
-    const call = (): string => `SELECT multimaster.written(${literal(gid)}, ${looksAfterSequences})`;
+    const sequences = confinedTo === undefined ? null : `{${confinedTo.join(',')}}`;
+    const call = (): string =>
+      `SELECT multimaster.probe(${literal(gid)}, ${looksAfterSequences}, ${sequences === null ? 'NULL' : literal(sequences)})`;
     if (context.gate !== undefined) return context.inject(style, call());
     if (this.#oid !== undefined)
-      return context.link.add(new Called(), functionCall(this.#oid, gid, looksAfterSequences));
-    const sql = `${call()}, 'multimaster.written'::pg_catalog.regproc::pg_catalog.oid`;
+      return context.link.add(new Called(), functionCall(this.#oid, gid, looksAfterSequences, sequences));
+    const sql = `${call()}, 'multimaster.probe'::pg_catalog.regproc::pg_catalog.oid`;
     return context.link.add(new Selected((oid) => (this.#oid = oid)), statement(style, sql));
   }
 }
@@ -67,8 +70,8 @@ class Called extends InjectedSegment {
 }
 
 /** "FunctionCall", with arguments that are ASCII; they and the result are in text format. */
-function functionCall(oid: number, ...values: readonly string[]): Buffer {
-  const length = values.reduce((sum, value) => sum + 4 + value.length, 14);
+function functionCall(oid: number, ...values: readonly (string | null)[]): Buffer {
+  const length = values.reduce((sum, value) => sum + 4 + (value?.length ?? 0), 14);
   const message = Buffer.allocUnsafe(1 + length);
   message[0] = Frontend.functionCall;
   message.writeUInt32BE(length, 1);
@@ -76,8 +79,8 @@ function functionCall(oid: number, ...values: readonly string[]): Buffer {
   // No format codes, and the number of arguments.
   let at = message.writeUInt32BE(values.length, 9);
   for (const value of values) {
-    at = message.writeUInt32BE(value.length, at);
-    at += message.write(value, at, 'latin1');
+    at = message.writeInt32BE(value?.length ?? -1, at);
+    if (value !== null) at += message.write(value, at, 'latin1');
   }
   message.writeUInt16BE(0, at);
   return message;

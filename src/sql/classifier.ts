@@ -6,10 +6,13 @@ import { classify } from './classify.ts';
 import type { Statement } from './classify.ts';
 import { GrammarFailure } from './grammar.ts';
 import type { Charset } from './grammar.ts';
+import { isSafe } from './encodings.ts';
 import { examine } from './lexer.ts';
 import type { Verdict } from './lexer.ts';
 import { hashNames } from './names.ts';
 import type { NameHashes, SafetyNames, SessionDependence } from './names.ts';
+import { HashedReach } from './reach.ts';
+import type { Words } from './reach.ts';
 import { charsetOf, lenient } from './reading.ts';
 import type { Reading } from './reading.ts';
 
@@ -77,6 +80,7 @@ export class Classifier {
   readonly #writing = new Lru<true>(MAX_CACHED);
   #hashedFrom: SafetyNames | undefined;
   #hashes: NameHashes | undefined;
+  #reach: HashedReach | undefined;
 
   /** `safety` may answer another object at any time; the same object means the same names. `followLocks`: advisory locks are the cluster's. */
   constructor(safety: () => SafetyNames, followLocks = false, cacheSize = MAX_CACHED) {
@@ -111,6 +115,21 @@ export class Classifier {
     if (verdict !== 'read' || this.#writing.size === 0) return verdict;
     // What it does is not to be seen in it.
     return this.#writing.get(bytes.toString('latin1', start, end)) === undefined ? 'read' : 'locking';
+  }
+
+  /** Of a short text that the lexer understands; else undefined. */
+  words(bytes: Buffer, start: number, end: number, { encoding, standardStrings }: Reading): Words | undefined {
+    if (end - start > MAX_EXAMINED || !standardStrings || !isSafe(encoding)) return undefined;
+    const words: number[] = [];
+    return examine(bytes, start, end, this.#names(), words) === 'parse' ? undefined : words;
+  }
+
+  /** The same object until the schema changes; undefined while it does. */
+  get reach(): HashedReach | undefined {
+    const { reach, changingSince } = this.#safety();
+    if (reach === undefined || changingSince !== undefined) return undefined;
+    if (this.#reach?.source !== reach) this.#reach = new HashedReach(reach);
+    return this.#reach;
   }
 
   /** To be called when the server refused a statement that was passed on as a read, because it tried to write. */

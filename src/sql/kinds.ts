@@ -192,6 +192,8 @@ export const insteadOf = (kind: StatementKind): Instead | undefined => ('instead
 export const serializesOf = (kind: StatementKind): Serializes | undefined =>
   'serializes' in kind ? kind.serializes : undefined;
 
+export const isBeginOrCommit = ({ type }: StatementKind): boolean => type === 'begin' || type === 'commit';
+
 export const mayCommit = (kind: StatementKind): boolean => 'mayCommit' in kind;
 
 export const isHarmlessLocal = (kind: StatementKind): boolean =>

@@ -55,9 +55,10 @@ const SHOW = hashName('show');
 
 /**
  * One pass over a query string by the rules of "Lexical Structure", in less than a microsecond for ordinary statements. It
- * must never call something a read that is not: whatever it is not sure of, the parser gets.
+ * must never call something a read that is not: whatever it is not sure of, the parser gets. `words` is given the hash
+ * of every name and key word; of all of them unless the verdict is `parse`.
  */
-export function examine(bytes: Uint8Array, start: number, end: number, names: NameHashes): Verdict {
+export function examine(bytes: Uint8Array, start: number, end: number, names: NameHashes, words?: number[]): Verdict {
   let at = start;
   let first = 0;
   let statements = 0;
@@ -110,6 +111,7 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
         reading = false;
       }
       if (!reading && CATALOG.has(hash) && BEFORE_TABLE.has(name)) return 'parse';
+      words?.push(hash);
       name = hash;
       afterDot = false;
       continue;
@@ -125,6 +127,7 @@ export function examine(bytes: Uint8Array, start: number, end: number, names: Na
       at++;
       if (!reading && CATALOG.has(hash | 0) && BEFORE_TABLE.has(name)) return 'parse';
       name = hash | 0;
+      words?.push(name);
       if (names.tainted.has(name) || (afterDot && names.volatile.has(name))) {
         if (names.locking.has(name)) return 'parse';
         reading = false;

@@ -1,6 +1,7 @@
 import type { Lsn } from '../runtime/ids.ts';
 import type { HiddenLocks } from './advisory.ts';
 import { LOCK_FUNCTIONS } from './advisory.ts';
+import type { Reach } from './reach.ts';
 
 /** What is computed with rows and depends on the session that writes them. */
 export interface SessionDependence {
@@ -24,6 +25,8 @@ export interface SafetyNames {
   readonly dependsOnSession?: SessionDependence | undefined;
   /** Some trigger of a user's can be put off until COMMIT. */
   readonly defersTriggers?: boolean;
+  /** Undefined until the schema has been still for a moment, and where no statement is confined. */
+  readonly reach?: Reach | undefined;
   /** A schema change is being committed, or has been and was not looked at yet: since this position in the WAL there may be more than is said here. */
   readonly changingSince?: Lsn;
 }

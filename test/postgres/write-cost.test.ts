@@ -54,7 +54,7 @@ describe('what a write costs', () => {
   function perTransaction(statements: readonly string[]): Record<string, number> {
     const counts: Record<string, number> = {};
     for (const one of statements)
-      if (/^(app (BEGIN|UPDATE|SELECT multimaster|written|PREPARE)|pgmm (apply|committer))/.test(one))
+      if (/^(app (BEGIN|UPDATE|SELECT multimaster|probe|PREPARE)|pgmm (apply|committer))/.test(one))
         counts[one] = (counts[one] ?? 0) + 1 / TRANSACTIONS;
     return counts;
   }
@@ -81,7 +81,7 @@ describe('what a write costs', () => {
     };
     const close = (counts: Record<string, number>): Record<string, unknown> =>
       Object.fromEntries(Object.entries(counts).map(([what, count]) => [what, expect.closeTo(count)]));
-    const asked = { 'app SELECT multimaster.written': 1 / TRANSACTIONS, 'app written': 1 - 1 / TRANSACTIONS };
+    const asked = { 'app SELECT multimaster.probe': 1 / TRANSACTIONS, 'app probe': 1 - 1 / TRANSACTIONS };
     const client = { 'app BEGIN READ': 1, 'app UPDATE t': 1, ...asked };
     expect(origin).toEqual(close({ ...client, 'app PREPARE TRANSACTION': 1, ...commit }));
     const replay = { 'pgmm apply BEGIN': 1, 'pgmm apply UPDATE ONLY': 1, 'pgmm apply PREPARE TRANSACTION': 1 };

@@ -49,7 +49,10 @@ END
 $function$;
 `;
 
-/** For PL/pgSQL, with any search_path. */
-export const REFUSE_LONG_ROWS = `IF pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '${LEAST_TIME}'::pg_catalog.interval) THEN
+/** With any search_path. */
+export const MAY_HAVE_LONG_ROWS = `pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '${LEAST_TIME}'::pg_catalog.interval)`;
+
+/** For PL/pgSQL. */
+export const REFUSE_LONG_ROWS = `IF ${MAY_HAVE_LONG_ROWS} THEN
     PERFORM multimaster.refuse_long_rows(${MOST}, ${LEAST_PIECES});
   END IF;`;

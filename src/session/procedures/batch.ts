@@ -183,7 +183,7 @@ export class Batch {
     noteDefaultLevel(this.#context, kind);
     if (asksForHome(prepared) && !(yield* this.#becomeSerializable())) return;
     this.#hasExecuted = true;
-    this.#context.mayLock(prepared.locks, isSetting(kind));
+    this.#context.willRun(prepared.locks, isSetting(kind), prepared.words);
     if (prepared.setsReads) this.#context.reads.touch();
     else if (!needsTransaction(kind)) this.#context.reads.control();
     const forward = (): void => this.#sender.forward(bytes, start, end, insteadOf(kind));

@@ -142,7 +142,7 @@ function* beginTransaction(context: Context, { style, locks, takesLocks }: CallO
   context.forgetTransaction();
   yield* settleLocks(context, style);
   yield* takesLocks ? beginUnforeseen(context) : followHidden(context);
-  context.mayLock(locks);
+  context.willRun(locks);
 }
 
 /** From gate to gate, until the procedure has ended. */

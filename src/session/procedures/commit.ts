@@ -26,10 +26,20 @@ export function askWhetherWritten(context: Context, style: Style, chain = false)
   const { sharedRows, savepoints, maySkipChecks } = context.transaction;
   const isOrdinary = !chain && !savepoints && !maySkipChecks && !context.setsSequences && sharedRows === undefined;
   const { dependsOnSession, defersTriggers } = context.classifier;
-  return isOrdinary && !mayHoldUnseen(context) && dependsOnSession === undefined && defersTriggers === false
-    ? context.written.ask(context, style)
-    : askClosely(context, style, chain);
+  if (!isOrdinary || mayHoldUnseen(context) || dependsOnSession !== undefined || defersTriggers !== false)
+    return askClosely(context, style, chain);
+  const { transaction } = context;
+  transaction.isAskedAsConfined = isConfined(context);
+  return context.written.ask(
+    context,
+    style,
+    transaction.isAskedAsConfined ? transaction.confinement.sequences : undefined,
+  );
 }
+
+/** The proxy does not know what temporary tables do. */
+const isConfined = ({ transaction, classifier, temporary }: Context): boolean =>
+  !temporary.any && transaction.confinement.holds(classifier.reach);
 
 /** Advisory locks, that is. */
 const mayHoldUnseen = ({ advisory, classifier }: Context): boolean =>
@@ -114,8 +124,10 @@ export function* commitTransaction(context: Context, style: Style, asked: Inject
 
 /** By the answer to the short question. */
 function* commitOrdinary(context: Context, style: Style, written: string | null): Procedure<CommitError> {
-  if (written === null) return yield* commitTransaction(context, style, askClosely(context, style));
   if (written === '') return yield* commitRead(context, style);
+  if (written === null || (context.transaction.isAskedAsConfined && !isConfined(context)))
+    return yield* commitTransaction(context, style, askClosely(context, style));
+  if (context.transaction.isAskedAsConfined) context.hooks.count('confined');
   context.isSerializable = false;
   const refusal = context.commits.refusal();
   if (refusal === undefined) return yield* commitWrite(context, style, written);

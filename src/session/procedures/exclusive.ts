@@ -60,7 +60,7 @@ function* lockTimeout(context: Context): Procedure<number> {
 
 function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { notices: number }): Procedure<Attempt> {
   context.injectBegin('simple');
-  context.mayLock(statement.locks);
+  context.willRun(statement.locks);
   const error = yield* begin(context, statement);
   if (context.aborted !== undefined) return yield* lose(context);
   if (error !== undefined) {

@@ -233,7 +233,7 @@ export class Script {
     this.#ensureBlock();
     if (switchesChecks(part.kind)) tellBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) noteSkippedChecks(this.#context);
-    this.#context.mayLock(part.locks, part.onlySets);
+    this.#context.willRun(part.locks, part.onlySets);
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
     const segment = this.#segment(part);
@@ -248,7 +248,7 @@ export class Script {
   *#lock(part: Part, statement: LockStatement): Procedure {
     const context = this.#context;
     this.#ensureBlock();
-    context.mayLock(part.locks);
+    context.willRun(part.locks);
     yield* this.#block.lock(statement, {
       forward: () => this.#forward(this.#segment(part), this.#sql(part)),
       askForKeys: () => askForKeys(context, 'simple', statement),
@@ -315,7 +315,7 @@ export class Script {
 
   *#ddl(part: Part, prelude?: string): Procedure {
     this.#ensureBlock();
-    this.#context.mayLock(part.locks);
+    this.#context.willRun(part.locks);
     const sql = this.#sqlToRun(part);
     yield* this.#block.ddl(this.#context.clientText(sql), () => this.#forward(this.#segment(part), sql), prelude);
   }

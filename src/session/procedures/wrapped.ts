@@ -44,7 +44,9 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   else yield* followHidden(context);
   const begin = context.injectBegin(style);
   if (maySkipChecks(message.subarray(5))) noteSkippedChecks(context);
-  context.mayLock(parts.locks);
+  const isQuery = message[0] === Frontend.query;
+  const words = isQuery ? context.classifier.words(message, 5, message.length - 1, context.link) : undefined;
+  context.willRun(parts.locks, false, words);
   const statement = context.clientSegment({ after: begin, skip });
   statement.closed = true;
   context.link.add(statement, message);
@@ -59,7 +61,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
 export function* lockingCall(context: Context, message: Buffer): Procedure {
   yield* settled(context);
   yield* beginUnforeseen(context);
-  context.mayLock(false);
+  context.willRun(false);
   const segment = context.clientSegment();
   segment.closed = true;
   context.link.add(segment, message);

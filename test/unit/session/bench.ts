@@ -189,6 +189,6 @@ export class Bench {
 
 /** The session's own statements under short names. */
 export function shorten(executed: readonly string[]): string[] {
-  const asks = /if_assigned|multimaster\.written\(/;
+  const asks = /if_assigned|multimaster\.probe\(/;
   return executed.map((sql) => (asks.test(sql) ? 'probe' : sql.startsWith('PREPARE') ? 'PREPARE' : sql));
 }

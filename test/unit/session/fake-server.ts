@@ -23,7 +23,7 @@ const field = (text: string): Buffer => Buffer.concat([Buffer.from([0, 0, 0, tex
 
 const WRITTEN_OID = 16_400;
 /** What a FunctionCall of it stands as among the statements. */
-const WRITTEN_CALL = 'SELECT multimaster.written()';
+const WRITTEN_CALL = 'SELECT multimaster.probe()';
 
 /** NotificationResponse: process 1, channel c, no payload. */
 const NOTIFICATION = Buffer.from('A\0\0\0\x0b\0\0\0\x01c\0\0', 'latin1');
@@ -244,7 +244,7 @@ export class FakeServer {
     if (sql.includes('multimaster.read_level')) return [READ_SETTINGS, commandComplete('SELECT 1')];
     const written = field(this.#wrote ? 'on' : '');
     if (sql === WRITTEN_CALL) return [message('V', written)];
-    if (sql.includes('multimaster.written('))
+    if (sql.includes('multimaster.probe('))
       return [message('D', Buffer.from([0, 2]), written, field(String(WRITTEN_OID))), commandComplete('SELECT 1')];
     if (!sql.includes('if_assigned')) {
       const { description, row } = textRow('c', 'value');

@@ -1,0 +1,89 @@
+import type { ClientBase } from 'pg';
+import type { Reach } from '../sql/reach.ts';
+
+/** Volatile functions of PostgreSQL's that change nothing. */
+const HARMLESS = 'random,random_normal,clock_timestamp,timeofday,gen_random_uuid,uuidv4,uuidv7,currval,lastval';
+/** Libraries of contrib with none but such. */
+const HARMLESS_LIBRARIES = '$libdir/uuid-ossp,$libdir/pgcrypto';
+
+/** In the tree of an expression: nextval() (1574) of a constant regclass (2205), whose sequence pg_depend knows. */
+const KNOWN_NEXTVAL = String.raw`:funcid 1574 [^{]*\{CONST :consttype 2205 `;
+
+/** In the place of a relation: it is a type's, which any statement may meet. */
+const ANYWHERE = 0;
+
+/** Reads catalogs only: to turn a definition into text would lock its table. */
+const REACH = String.raw`
+WITH RECURSIVE function AS (
+  SELECT p.oid, p.proname, l.lanname NOT IN ('c', 'internal') AS is_interpreted
+  FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang
+  WHERE CASE
+    -- Those for XML read views, and are declared stable.
+    WHEN p.oid < 16384 THEN (p.provolatile = 'v' OR p.proname ~ '_to_xml') AND p.proname <> ALL ('{${HARMLESS}}')
+    -- Whatever a user's function is declared to be, it may call one that writes.
+    ELSE l.lanname NOT IN ('c', 'internal') OR p.prokind = 'a'
+      OR p.provolatile = 'v' AND coalesce(p.probin, '') <> ALL ('{${HARMLESS_LIBRARIES}}') END
+), expression (relation, tree) AS (
+  SELECT adrelid, pg_catalog.regexp_replace(adbin::text, '${KNOWN_NEXTVAL}', '', 'g') FROM pg_catalog.pg_attrdef
+  UNION ALL SELECT conrelid, conbin::text FROM pg_catalog.pg_constraint
+  UNION ALL SELECT indrelid, pg_catalog.concat(indexprs, indpred) FROM pg_catalog.pg_index
+  UNION ALL SELECT partrelid, partexprs::text FROM pg_catalog.pg_partitioned_table
+  UNION ALL SELECT tgrelid, tgqual::text FROM pg_catalog.pg_trigger
+  UNION ALL SELECT ${ANYWHERE}, typdefaultbin::text FROM pg_catalog.pg_type WHERE typdefaultbin IS NOT NULL
+), sequence (relation, oid) AS (
+  SELECT a.adrelid, d.refobjid FROM pg_catalog.pg_attrdef a
+    JOIN pg_catalog.pg_depend d ON d.classid = a.tableoid AND d.objid = a.oid AND d.refclassid = 1259
+    JOIN pg_catalog.pg_sequence s ON s.seqrelid = d.refobjid
+  UNION SELECT d.refobjid, d.objid FROM pg_catalog.pg_sequence s
+    JOIN pg_catalog.pg_depend d ON d.classid = 1259 AND d.objid = s.seqrelid AND d.deptype = 'i'
+), leads (source, target) AS (
+  SELECT inhparent, inhrelid FROM pg_catalog.pg_inherits
+  UNION ALL SELECT inhrelid, inhparent FROM pg_catalog.pg_inherits
+  UNION ALL SELECT confrelid, conrelid FROM pg_catalog.pg_constraint WHERE confupdtype IN ('c', 'n') OR confdeltype IN ('c', 'n')
+), relation (oid) AS (
+  SELECT e.relation FROM expression e, pg_catalog.regexp_matches(e.tree, ':funcid (\d+)', 'g') m
+    WHERE m[1]::oid IN (SELECT oid FROM function)
+  UNION SELECT oid FROM pg_catalog.pg_class WHERE oid < 16384 OR relkind IN ('v', 'f') OR relhasrules OR relrowsecurity
+  UNION SELECT t.tgrelid FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid
+    WHERE p.oid >= 16384 AND (p.pronamespace::regnamespace::text, p.proname) <> ('multimaster', 'on_bypass')
+  UNION SELECT confrelid FROM pg_catalog.pg_constraint WHERE 'd' IN (confupdtype, confdeltype)
+  -- No counter tells that a cached value was used.
+  UNION SELECT u.relation FROM sequence u JOIN pg_catalog.pg_sequence s ON s.seqrelid = u.oid WHERE s.seqcache > 1
+  UNION SELECT ${ANYWHERE} FROM function f WHERE f.oid IN (
+    SELECT oprcode::oid FROM pg_catalog.pg_operator WHERE oid >= 16384
+    UNION ALL SELECT castfunc FROM pg_catalog.pg_cast WHERE oid >= 16384)
+  UNION SELECT ${ANYWHERE} FROM function f WHERE f.is_interpreted AND f.oid IN (
+    SELECT amproc::oid FROM pg_catalog.pg_amproc UNION ALL SELECT rngsubdiff::oid FROM pg_catalog.pg_range)
+  UNION SELECT l.source FROM relation r JOIN leads l ON l.target = r.oid
+), counted (relation, sequence) AS (
+  SELECT relation, oid FROM sequence
+  -- A partition has its parent's identity.
+  UNION SELECT i.inhrelid, c.sequence FROM counted c JOIN pg_catalog.pg_inherits i ON i.inhparent = c.relation
+)
+SELECT EXISTS (SELECT FROM relation WHERE oid = ${ANYWHERE}) AS is_anywhere,
+  ARRAY(
+    SELECT proname::text FROM function
+    UNION SELECT c.relname::text FROM relation r JOIN pg_catalog.pg_class c ON c.oid = r.oid
+    WHERE c.relnamespace::regnamespace::text NOT IN ('information_schema', 'multimaster')
+  ) AS unbounded,
+  ARRAY(
+    SELECT pg_catalog.json_build_array(c.relname, pg_catalog.array_agg(DISTINCT u.sequence::int8))
+    FROM counted u JOIN pg_catalog.pg_class c ON c.oid = u.relation GROUP BY c.relname
+  ) AS sequences`;
+
+interface Row {
+  readonly is_anywhere: boolean;
+  readonly unbounded: string[];
+  readonly sequences: [table: string, sequences: number[]][];
+}
+
+/** PostgreSQL cuts longer names, and folds other letters by the locale: a text can have those in more than one spelling. */
+const HAS_ONE_SPELLING = /^[ -~]{1,59}$/;
+
+/** Undefined where no statement of this database can be told to be confined. To be repeated after DDL. */
+export async function loadReach(client: ClientBase): Promise<Reach | undefined> {
+  const [{ is_anywhere: isAnywhere, unbounded, sequences }] = (await client.query<Row>(REACH)).rows;
+  const names = [...unbounded, ...sequences.map(([table]) => table)];
+  if (isAnywhere || !names.every((name) => HAS_ONE_SPELLING.test(name))) return undefined;
+  return { unbounded: [...unbounded, 'multimaster', 'pg_temp'], sequences };
+}

@@ -1,0 +1,99 @@
+import pg from 'pg';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { startCluster } from '../support/cluster.ts';
+import type { TestCluster } from '../support/cluster.ts';
+import { waitFor } from '../support/wait-for.ts';
+
+/** They are asked less before PREPARE TRANSACTION: nothing may get past by that. */
+describe('confined transactions', () => {
+  let cluster: TestCluster;
+  const nodes: pg.Client[] = [];
+
+  beforeAll(async () => {
+    cluster = await (await startCluster({ relays: false })).ready();
+    for (const node of [1, 2]) {
+      const client = new pg.Client({ connectionString: cluster.node(node).uri });
+      await client.connect();
+      await client.query('SET synchronous_commit = remote_apply');
+      nodes.push(client);
+    }
+    await nodes[0].query(`
+      CREATE TABLE plain (id int PRIMARY KEY, n bigint); INSERT INTO plain VALUES (1, 0);
+      CREATE TABLE counted (id smallserial PRIMARY KEY);
+      CREATE TABLE files (id int PRIMARY KEY REFERENCES plain ON DELETE CASCADE, content oid);
+      CREATE TABLE blanks (content oid DEFAULT lo_create(0));
+      CREATE FUNCTION unlink() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM lo_unlink(OLD.content); RETURN OLD; END';
+      CREATE TABLE other (id int PRIMARY KEY, n bigint); INSERT INTO other VALUES (1, 0)`);
+    await areConfined(1);
+    await areConfined(2);
+  });
+  afterAll(async () => {
+    for (const client of nodes) await client.end();
+    await cluster.stop();
+  });
+
+  async function confinedBy(node: number, work: () => Promise<unknown>): Promise<number> {
+    const count = async (): Promise<number> => {
+      const page = await (await fetch(cluster.node(node).metrics)).text();
+      return Number(/intercepted_statements_total\{kind="confined"\} (\d+)/.exec(page)?.[1] ?? 0);
+    };
+    const before = await count();
+    await work();
+    return (await count()) - before;
+  }
+
+  const areConfined = (node: number) =>
+    waitFor('the schema to be known', () => confinedBy(node, () => nodes[node - 1].query('UPDATE other SET n = 1')));
+
+  const run = async (...statements: string[]): Promise<void> => {
+    for (const sql of statements) await nodes[0].query(sql);
+  };
+  const objectsOnPeer = async (): Promise<number> =>
+    (await nodes[1].query('SELECT FROM pg_largeobject_metadata')).rows.length;
+
+  it('are those of plain rows, in either protocol, alone and in a block', async () => {
+    const update = () => nodes[0].query('UPDATE other SET n = $1', [2]);
+    const block = async (): Promise<void> => {
+      await run('BEGIN', `SET LOCAL lock_timeout = '1s'`, 'SELECT * FROM other FOR UPDATE');
+      await update();
+      await run('COMMIT');
+    };
+    expect([await confinedBy(1, update), await confinedBy(1, block)]).toEqual([1, 1]);
+  });
+
+  it.each([
+    ['a call', ['UPDATE other SET n = lo_create(0)']],
+    ['a default', ['INSERT INTO blanks DEFAULT VALUES']],
+    ['one statement of a block', ['BEGIN', 'SELECT lo_create(0)', 'UPDATE other SET n = 3', 'COMMIT']],
+    ['a DO block', ['BEGIN', 'UPDATE other SET n = 4', 'DO $$ BEGIN PERFORM lo_create(0); END $$', 'COMMIT']],
+  ])('are not those that make a large object by %s', async (_how, statements) => {
+    const before = await objectsOnPeer();
+    expect(await confinedBy(1, () => run(...statements))).toBe(0);
+    expect(await objectsOnPeer()).toBe(before + 1);
+  });
+
+  it('are no more those of a statement that was prepared before a trigger was made', async () => {
+    const remove = (id: number) =>
+      nodes[0].query({ name: 'remove', text: 'DELETE FROM plain WHERE id = $1', values: [id] });
+    await run('INSERT INTO plain VALUES (2, 0)', 'INSERT INTO files VALUES (2, lo_create(0))');
+    expect(await confinedBy(1, () => remove(1))).toBe(1);
+    await nodes[1].query('CREATE TRIGGER unlink BEFORE DELETE ON files FOR EACH ROW EXECUTE FUNCTION unlink()');
+    await areConfined(1);
+    const before = await objectsOnPeer();
+    await remove(2);
+    expect(await objectsOnPeer()).toBe(before - 1);
+  });
+
+  it('go on from one block of a sequence to the next, on two nodes', async () => {
+    await areConfined(2);
+    const rows = 200;
+    const insert = async (): Promise<void> => {
+      for (let i = 0; i < rows; i++)
+        for (const client of nodes) await client.query('INSERT INTO counted DEFAULT VALUES');
+    };
+    expect(await confinedBy(1, insert)).toBeGreaterThan(rows / 2);
+    const unheld = `SELECT id FROM counted WHERE NOT EXISTS (
+      SELECT FROM multimaster.sequence_block b WHERE b.node > 0 AND b.used AND b.held @> id::numeric)`;
+    expect((await nodes[1].query(unheld)).rows).toEqual([]);
+  });
+});

@@ -1,0 +1,71 @@
+import { beforeAll, describe, expect, it } from 'vitest';
+import { lsn } from '../../../src/runtime/ids.ts';
+import type { SafetyNames } from '../../../src/sql/names.ts';
+import { loadParser } from '../../../src/sql/parser.ts';
+import { send } from '../../postgres/session-raw.ts';
+import { Bench } from './bench.ts';
+
+beforeAll(loadParser);
+
+const known = (): SafetyNames => ({
+  ...{ volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false },
+  reach: {
+    unbounded: ['fired', 'Quoted'],
+    sequences: [
+      ['t', [1, 2]],
+      ['u', [2, 3]],
+    ],
+  },
+});
+
+function benchWithReach(): Bench {
+  const bench = new Bench();
+  bench.names = known();
+  return bench;
+}
+
+/** What the session's first question has for the sequences of a confined transaction. */
+const confinedTo = ({ server }: Bench): string | undefined =>
+  /multimaster\.probe\('.*?', \w+, (.*?)\)/.exec(server.executed.join('\n'))?.[1];
+
+describe('the question whether a transaction wrote', () => {
+  it.each([
+    [['UPDATE t SET n = 1'], `'{}'`],
+    [['UPDATE t SET n = DEFAULT'], `'{1,2}'`],
+    [['BEGIN', 'INSERT INTO T VALUES (1)', 'INSERT INTO s."u" VALUES (1)', 'COMMIT'], `'{1,2,3}'`],
+    [[`UPDATE t SET n = 'fired' -- fired`], `'{}'`],
+    [['UPDATE FIRED SET n = 1'], 'NULL'],
+    [['UPDATE "Quoted" SET n = 1'], 'NULL'],
+    [[String.raw`UPDATE U&"\0066ired" SET n = 1`], 'NULL'],
+    [['BEGIN', 'SELECT fired()', 'INSERT INTO t VALUES (1)', 'COMMIT'], 'NULL'],
+    [['BEGIN', 'INSERT INTO t VALUES (1)', 'SELECT 1 AS U&"x"', 'COMMIT'], 'NULL'],
+  ])('names the sequences of %j: %s', async (statements, sequences) => {
+    for (const say of [
+      statements.map((sql) => send.query(sql)),
+      [...statements.map((sql) => send.run(sql)), send.sync()],
+    ]) {
+      const bench = benchWithReach();
+      await bench.say(...say);
+      expect(confinedTo(bench)).toBe(sequences);
+    }
+  });
+
+  it('takes nothing for confined whose statements have met two schemas', async () => {
+    const bench = benchWithReach();
+    await bench.say(send.query('BEGIN'), send.query('INSERT INTO t VALUES (1)'));
+    bench.names = known();
+    await bench.say(send.query('COMMIT'));
+    expect(confinedTo(bench)).toBe('NULL');
+  });
+
+  it('is asked again, closely, where the schema has changed while the statement ran', async () => {
+    const bench = benchWithReach();
+    bench.server.held.push('INSERT');
+    await bench.say(send.query('INSERT INTO t VALUES (1)'));
+    bench.names = { ...bench.names, changingSince: lsn(1n) };
+    bench.proceed();
+    expect(await bench.say()).toEqual(['C INSERT 0 1', 'Z I']);
+    expect(confinedTo(bench)).toBe(`'{1,2}'`);
+    expect(bench.server.executed.at(-2)).toContain('multimaster.unseen_change');
+  });
+});
