@@ -227,6 +227,7 @@ export class LocalReplica {
       partlyDecoded: (gid) => events.partlyDecoded(gid, key),
       decoded: (gid, data) => {
         this.#own.onDecoded(gid);
+        if (data !== undefined) this.#replays.ownDecoded(gid, key, data);
         events.decoded(gid, key, data, data === undefined || goesAlone(data));
       },
       receivedBefore: this.#databases.lastKnown(key)?.received,
@@ -413,6 +414,7 @@ export class LocalReplica {
   cancelApply(gid: Gid): void {
     const replay = this.#requests.replays.get(gid);
     if (replay !== undefined) replay.isCancelled = true;
+    this.#replays.release(gid);
     if (this.#connector.mending === undefined) for (const { pool } of this.#databases.values()) pool.cancel(gid);
   }
 
@@ -483,6 +485,7 @@ export class LocalReplica {
 
   release(gid: Gid): void {
     this.#options.spool.release(gid);
+    this.#replays.release(gid);
     const database = this.#own.release(gid);
     if (database !== undefined) this.#connector.release(gid, database);
   }

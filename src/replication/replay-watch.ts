@@ -4,6 +4,7 @@ import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim } from '../session/ports.ts';
 import type { Blocked } from './apply/blockers.ts';
 import type { DatabaseReplica } from './database-replica.ts';
+import type { WantedTable } from './hot-rows.ts';
 
 /** Whoever stands in a replay's way, as the core is told: a backend that may be overruled, or another transaction of the cluster. */
 export type Blocker =
@@ -17,6 +18,8 @@ export interface ReplayWatchOptions {
   readonly databases: () => Iterable<DatabaseReplica>;
   readonly victim: (pid: number) => ConflictVictim | undefined;
   readonly blocked: (gid: Gid, blocker: Blocker, table: string | undefined) => void;
+  /** A replay was found waiting for a row of this table. */
+  readonly wanted: (database: string, table: WantedTable) => void;
   /** It gets on, or waits for something that takes its time and will come to its end. */
   readonly waits: (gid: Gid) => void;
   readonly log: Logger;
@@ -90,6 +93,7 @@ export class ReplayWatch {
         for (const { gid, blocked: found } of await blocked) {
           const { holder } = found;
           this.#inVain = 0;
+          if (found.wanted !== undefined) this.#options.wanted(database.key, found.wanted);
           this.#report(gid, found, database);
           this.#wait(gid, holder.type === 'prepared' ? holder.gid : String(holder.pid), before.get(gid), MAX_PATIENCE);
         }

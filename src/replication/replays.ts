@@ -2,6 +2,7 @@ import type { Gid, NodeId } from '../runtime/ids.ts';
 import { cancelledResult } from './apply/apply-pool.ts';
 import type { ApplyResult } from './apply/apply-session.ts';
 import type { DatabasesInUse } from './databases-in-use.ts';
+import { HotRows } from './hot-rows.ts';
 import type { Replay } from './open-requests.ts';
 import type { LocalReplicaOptions } from './replica-options.ts';
 import { ReplayWatch } from './replay-watch.ts';
@@ -20,6 +21,7 @@ export interface ReplaysOptions extends Pick<LocalReplicaOptions, 'conflictCheck
 export class Replays {
   readonly #options: ReplaysOptions;
   readonly #watch: ReplayWatch;
+  readonly #hot = new HotRows();
 
   constructor(options: ReplaysOptions) {
     this.#options = options;
@@ -29,13 +31,41 @@ export class Replays {
       databases: () => (isUp() ? databases.values() : []),
       victim,
       blocked: (gid, blocker, table) => events.blocked(gid, blocker, table),
+      wanted: (database, table) => this.#hot.heat(database, table, performance.now()),
       waits: (gid) => events.progress(gid),
       log,
     });
   }
 
-  /** Begins one that is open. */
+  /** Begins one that is open; where it has met another over a row, when the core has had its say. */
   begin(gid: Gid): void {
+    const { open, events, generation } = this.#options;
+    const replay = open.get(gid);
+    if (replay === undefined) return;
+    const { database, source, isCancelled } = replay;
+    const mayLose = source.type === 'inline' && source.isDecided !== true && !isCancelled;
+    const clashes = mayLose ? this.#hot.add(gid, database, source.data, performance.now()) : [];
+    if (clashes.length === 0) return this.#start(gid);
+    const before = generation();
+    for (const { gid: other, table } of clashes)
+      events.blocked(gid, { type: 'transaction', gid: other, between: [] }, table);
+    queueMicrotask(() => {
+      if (before === generation()) this.#start(gid);
+    });
+  }
+
+  /** A transaction of this node's has come out of the WAL: replays that want its rows wait for it. */
+  ownDecoded(gid: Gid, database: string, data: Uint8Array): void {
+    for (const { gid: replayed, table } of this.#hot.add(gid, database, data, performance.now()))
+      this.#options.events.blocked(replayed, { type: 'transaction', gid, between: [] }, table);
+  }
+
+  /** Nobody has to give way to it any more, if its locks are there at all. */
+  release(gid: Gid): void {
+    this.#hot.remove(gid);
+  }
+
+  #start(gid: Gid): void {
     const { open, databases, isUp, generation } = this.#options;
     const replay = open.get(gid);
     if (replay === undefined) return;
@@ -45,7 +75,7 @@ export class Replays {
     if (returning !== undefined) {
       const before = generation();
       void returning.then(() => {
-        if (before === generation()) this.begin(gid);
+        if (before === generation()) this.#start(gid);
       });
       return;
     }
@@ -61,11 +91,13 @@ export class Replays {
 
   #fail(gid: Gid, message: string): void {
     this.#options.open.delete(gid);
+    this.release(gid);
     queueMicrotask(() => this.#options.events.applied(gid, { sqlstate: '3D000', message }));
   }
 
   onApplied(gid: Gid, result: ApplyResult): void {
     this.#watch.forget(gid);
+    if (result.type !== 'prepared') this.release(gid);
     // Whether it is prepared is found out when PostgreSQL is looked at again.
     if (result.type === 'lost') return;
     const { open, events } = this.#options;

@@ -423,6 +423,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
       expect(byGid.get(gids[0])?.holder).toEqual({ type: 'backend', pid: clientPid });
       expect(byGid.get(gids[1])?.holder).toEqual({ type: 'prepared', gid: 'first' });
       expect(byGid.get(gids[0])?.table).toBe('pool');
+      for (const gid of gids) expect(byGid.get(gid)?.wanted).toEqual({ quoted: '"public"."pool"', shown: 'pool' });
       await client.query('ROLLBACK');
       await pair.control.ask(`ROLLBACK PREPARED 'first'`);
       await queued;

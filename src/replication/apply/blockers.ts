@@ -1,4 +1,5 @@
 import type { ControlClient } from '../control-client.ts';
+import type { WantedTable } from '../hot-rows.ts';
 import { waitsOf, type Wait } from './wait-graph.ts';
 
 /** A lock that a replay waits for, and who stands between. */
@@ -12,19 +13,27 @@ export interface Blocked {
   readonly between: readonly number[];
   /** The table whose row it wants, where that can be told. */
   readonly table: string | undefined;
+  /** The same, where the replay's statement has told it. */
+  readonly wanted: WantedTable | undefined;
 }
+
+/** How the statements begin that replay rows, with the table. */
+const REPLAYS_ROWS = String.raw`^(?:UPDATE|DELETE FROM|INSERT INTO|COPY) (?:ONLY )?((?:"[^"]*")+\.(?:"[^"]*")+) `;
 
 /**
  * Whom these backends wait for, if they do; 0 stands for a prepared transaction. Locks that are held for one step only, such as
  * the one to extend a table by a page, go by themselves: whoever holds one is in nobody's way. What all backends do is looked at last: it costs the most.
+ * Of apply sessions ($2) that wait for a row also its table, by their statement: each look at pg_locks goes through all room for locks that the server has.
  */
 const BLOCKERS = `
-SELECT pid, blockers
+SELECT b.pid, b.blockers, t.quoted, pg_catalog.to_regclass(t.quoted)::pg_catalog.text AS shown
 FROM (
   SELECT pid, pg_catalog.pg_blocking_pids(pid) AS blockers FROM pg_catalog.unnest($1::pg_catalog.int4[]) pid OFFSET 0
-) b
-WHERE pg_catalog.cardinality(blockers) > 0 AND EXISTS (SELECT FROM pg_catalog.pg_stat_get_activity(pid)
-  WHERE wait_event_type = 'Lock' AND wait_event NOT IN ('extend', 'page', 'frozenid', 'spectoken'))`;
+) b, pg_catalog.pg_stat_get_activity(b.pid) a, LATERAL (
+  SELECT CASE WHEN $2 AND a.wait_event IN ('transactionid', 'tuple') THEN pg_catalog.substring(a.query, '${REPLAYS_ROWS}') END OFFSET 0
+) t (quoted)
+WHERE pg_catalog.cardinality(b.blockers) > 0
+  AND a.wait_event_type = 'Lock' AND a.wait_event NOT IN ('extend', 'page', 'frozenid', 'spectoken')`;
 
 const ALL_WAITS = `
 SELECT w.pid, pg_catalog.pg_blocking_pids(w.pid) AS blockers
@@ -32,20 +41,21 @@ FROM (SELECT DISTINCT pid FROM pg_catalog.pg_locks WHERE NOT granted) w`;
 
 /** The gids of the prepared transactions that backends wait for: what holds the lock has no process, but a transaction. */
 const PREPARED_HOLDERS = `
+WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks WHERE pid IS NULL OR NOT granted)
 SELECT DISTINCT w.pid, p.gid
-FROM pg_catalog.pg_locks w
-JOIN pg_catalog.pg_locks h ON h.granted AND h.pid IS NULL AND h.locktype = w.locktype
+FROM locks w
+JOIN locks h ON h.granted AND h.locktype = w.locktype
   AND h.database IS NOT DISTINCT FROM w.database AND h.relation IS NOT DISTINCT FROM w.relation
   AND h.page IS NOT DISTINCT FROM w.page AND h.tuple IS NOT DISTINCT FROM w.tuple
   AND h.virtualxid IS NOT DISTINCT FROM w.virtualxid AND h.transactionid IS NOT DISTINCT FROM w.transactionid
   AND h.classid IS NOT DISTINCT FROM w.classid AND h.objid IS NOT DISTINCT FROM w.objid
   AND h.objsubid IS NOT DISTINCT FROM w.objsubid
-JOIN pg_catalog.pg_locks x ON x.virtualtransaction = h.virtualtransaction AND x.locktype = 'transactionid' AND x.granted
+JOIN locks x ON x.virtualtransaction = h.virtualtransaction AND x.locktype = 'transactionid' AND x.granted
 JOIN pg_catalog.pg_prepared_xacts p ON p.transaction = x.transactionid
 WHERE w.pid = ANY ($1::pg_catalog.int4[]) AND NOT w.granted`;
 
 /**
- * The table whose row a backend waits for: it has a place in the row's queue, or waits for the table itself. One that
+ * The same table where the statement does not tell: the backend has a place in the row's queue, or waits for the table itself. One that
  * waits for a unique key has neither, but has the table's indexes open for writing.
  */
 const TABLES = `
@@ -56,18 +66,19 @@ ORDER BY pid, locktype = 'tuple' DESC, granted, mode = 'RowExclusiveLock' DESC, 
 
 /**
  * Looks up what these apply sessions wait for. One short question when none of them waits; otherwise one for each link of the
- * longest chain, in which every backend is asked about once, however many wait for it, and two more.
+ * longest chain, in which every backend is asked about once, however many wait for it, and one where it ends at a prepared transaction.
  */
 export async function findBlockers(client: ControlClient, pids: readonly number[]): Promise<Blocked[]> {
-  const blockers = await readWaits(client, pids);
+  const { blockers, wanted } = await readWaits(client, pids);
   const waits = pids.flatMap((pid) => waitsOf(pid, blockers));
   if (waits.length === 0) return [];
   const prepared = await readPreparedHolders(
     client,
     waits.flatMap(({ end }) => (end.type === 'prepared' ? [end.waiter] : [])),
   );
-  const tables = await readTables(client, [...new Set(waits.map(({ root }) => root))]);
-  return waits.flatMap((wait) => describe(wait, prepared, tables.get(wait.root)));
+  const untold = [...new Set(waits.map(({ root }) => root))].filter((root) => !wanted.has(root));
+  const tables = await readTables(client, untold);
+  return waits.flatMap((wait) => describe(wait, prepared, wanted.get(wait.root), tables.get(wait.root)));
 }
 
 /** Every backend that waits for a lock, and for whom, as pg_blocking_pids tells it; 0 stands for a prepared transaction. */
@@ -76,19 +87,28 @@ export async function readAllWaits(client: ControlClient): Promise<Map<number, r
   return new Map(rows.map(({ pid, blockers }) => [pid, blockers]));
 }
 
-async function readWaits(client: ControlClient, roots: readonly number[]): Promise<Map<number, readonly number[]>> {
-  const blockers = new Map<number, readonly number[]>();
+interface Waits {
+  readonly blockers: Map<number, readonly number[]>;
+  /** Of the roots whose statements tell. */
+  readonly wanted: Map<number, WantedTable>;
+}
+
+async function readWaits(client: ControlClient, roots: readonly number[]): Promise<Waits> {
+  const { blockers, wanted }: Waits = { blockers: new Map(), wanted: new Map() };
   const asked = new Set<number>([0]);
-  let next = [...roots];
+  let next = roots;
   while (next.length > 0) {
     for (const pid of next) asked.add(pid);
-    const { rows } = await client.ask<{ pid: number; blockers: number[] }>({
-      ...{ name: 'pgmm_blockers', text: BLOCKERS, values: [next] },
+    const { rows } = await client.ask<{ pid: number; blockers: number[]; quoted: string; shown: string | null }>({
+      ...{ name: 'pgmm_blockers', text: BLOCKERS, values: [next, next === roots] },
     });
-    for (const row of rows) if (row.blockers.length > 0) blockers.set(row.pid, [...new Set(row.blockers)]);
+    for (const row of rows) {
+      blockers.set(row.pid, [...new Set(row.blockers)]);
+      if (row.shown !== null) wanted.set(row.pid, { quoted: row.quoted, shown: row.shown });
+    }
     next = [...new Set(rows.flatMap((row) => row.blockers))].filter((pid) => !asked.has(pid));
   }
-  return blockers;
+  return { blockers, wanted };
 }
 
 async function readPreparedHolders(client: ControlClient, waiters: readonly number[]): Promise<Map<number, string[]>> {
@@ -102,6 +122,7 @@ async function readPreparedHolders(client: ControlClient, waiters: readonly numb
 }
 
 async function readTables(client: ControlClient, pids: readonly number[]): Promise<Map<number, string>> {
+  if (pids.length === 0) return new Map();
   const { rows } = await client.ask<{ pid: number; table: string }>({
     ...{ name: 'pgmm_tables', text: TABLES, values: [pids] },
   });
@@ -111,9 +132,10 @@ async function readTables(client: ControlClient, pids: readonly number[]): Promi
 function describe(
   { root, end, between }: Wait,
   prepared: ReadonlyMap<number, readonly string[]>,
+  wanted: WantedTable | undefined,
   table: string | undefined,
 ): Blocked[] {
-  const common = { pid: root, between, table };
+  const common = { pid: root, between, table: wanted?.shown ?? table, wanted };
   if (end.type === 'backend') return [{ ...common, holder: end }];
   return (prepared.get(end.waiter) ?? []).map((gid) => ({ ...common, holder: { type: 'prepared', gid } }));
 }
