@@ -75,7 +75,12 @@ export function drawSettings(rng: Rng): SimSettings {
     lanes: rng.pick([[1], [1], [4], [1, 2, 4]]),
     exclusive: rng.pick([0, 0, 0.02, 0.1]),
     outdated: rng.pick([0, 0.4, 1]),
-    groups: { members: rng.pick([1, 2, 100, 100]), bytes: 1e9, patience: rng.pick([20, 100, 100]) },
+    groups: {
+      members: rng.pick([1, 2, 100, 100]),
+      bytes: 1e9,
+      patience: rng.pick([20, 100, 100]),
+      conflicts: rng.pick([0.15, 1, 1]),
+    },
     serializable: rng.pick([0, 0, 0.3, 1]),
     held: rng.pick([0, 0.05, 0.3]),
     twoPhase: rng.pick([0, 0, 0.05, 0.3]),

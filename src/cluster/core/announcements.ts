@@ -1,4 +1,5 @@
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import { ConflictShare } from './conflict-share.ts';
 import { ReturningClients } from './returning-clients.ts';
 
 export interface Announcement {
@@ -16,12 +17,14 @@ export interface GroupLimits {
   readonly bytes: number;
   /** Milliseconds for which what was sent holds back what comes after it. */
   readonly patience: number;
+  /** Share of lost conflicts above which each goes at once: whoever waits with its locks meets more of them. */
+  readonly conflicts: number;
 }
 
 /** Own entries that may wait for their commit when the next group goes. */
 const MAX_UNDONE = 1;
 
-export const GROUP_LIMITS: GroupLimits = { members: 128, bytes: 1024 * 1024, patience: 100 };
+export const GROUP_LIMITS: GroupLimits = { members: 128, bytes: 1024 * 1024, patience: 100, conflicts: 0.15 };
 
 interface Own {
   readonly dependsOn: LogIndex;
@@ -51,6 +54,7 @@ export class Announcements {
   /** When something was sent last. */
   #lastSent = -Infinity;
   readonly #returning: ReturningClients;
+  readonly #conflicts = new ConflictShare();
   #waitsUntil: number | undefined;
 
   constructor(limits: GroupLimits) {
@@ -95,7 +99,7 @@ export class Announcements {
   next(canJoin: ((gid: Gid) => boolean) | undefined, now: number): readonly Gid[] | undefined {
     this.#waitsUntil = undefined;
     if (this.#ready.length === 0) return undefined;
-    if (canJoin === undefined) return [this.#ready.shift()!];
+    if (canJoin === undefined || this.#conflicts.value > this.#limits.conflicts) return [this.#ready.shift()!];
     const alone = this.#ready.findIndex((gid) => this.#own.get(gid)?.alone === true || !canJoin(gid));
     if (alone !== -1) return this.#ready.splice(alone, 1);
     if (this.#isHeldBack(now)) return undefined;
@@ -162,11 +166,18 @@ export class Announcements {
   /** The log commits a transaction or a group of this node's with this entry. To be called before it is released. */
   decided(gid: Gid, index: LogIndex, now: number): void {
     this.#undone.add(index);
+    const members = this.#sent.get(gid)?.members?.length ?? 1;
+    this.#conflicts.committed(members);
     const sentAt = this.#underWay.get(gid);
     if (sentAt === undefined) return;
-    let count = this.#sent.get(gid)?.members?.length ?? 1;
+    let count = members;
     for (const { sent } of this.#own.values()) if (!sent) count += 1;
     this.#returning.decided(Math.min(count, this.#limits.members), sentAt, now);
+  }
+
+  /** A transaction of this node's has lost a conflict. */
+  lost(): void {
+    this.#conflicts.lost();
   }
 
   /** All entries up to this one are committed here. */

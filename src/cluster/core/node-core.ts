@@ -780,6 +780,9 @@ export class NodeCore {
         if (this.#state !== 'recovering') this.#effects.push(effect);
         return;
       case 'answer':
+        if (effect.outcome.type === 'aborted' && effect.outcome.error.sqlstate === '40001') this.#announcements.lost();
+        this.#effects.push(effect);
+        return;
       case 'confirm-held':
         this.#effects.push(effect);
         return;

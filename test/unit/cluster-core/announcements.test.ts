@@ -14,7 +14,7 @@ function decode(gid: Gid, database = 'app', alone = false): void {
 }
 
 beforeEach(() => {
-  own = new Announcements({ members: 3, bytes: 100, patience: 50 });
+  own = new Announcements({ members: 3, bytes: 100, patience: 50, conflicts: 0.15 });
   decode(a);
   expect(own.next(anyone, 0)).toEqual([a]);
   own.send(a, 0);
@@ -102,4 +102,16 @@ test('nothing waits where a node knows no groups', () => {
   decode(b);
   decode(c);
   expect([own.next(undefined, 0), own.next(undefined, 0), own.next(undefined, 0)]).toEqual([[b], [c], undefined]);
+});
+
+test('nothing waits while conflicts are frequent, and groups come back when they are over', () => {
+  for (const gid of [b, c, d]) decode(gid);
+  own.lost();
+  expect(own.next(anyone, 0)).toBeUndefined();
+  for (let i = 0; i < 8; i++) own.lost();
+  expect(own.next(anyone, 0)).toEqual([b]);
+  own.release(a);
+  for (let index = 1; index <= 32; index++) own.decided(b, logIndex(index), 0);
+  own.committed(logIndex(32), 0);
+  expect(own.next(anyone, 0)).toEqual([c, d]);
 });
