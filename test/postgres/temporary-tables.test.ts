@@ -483,10 +483,10 @@ describe('temporary tables', () => {
     );
     await run('CREATE TEMP VIEW pg_locks AS SELECT * FROM pg_catalog.pg_locks WHERE (SELECT pg_temp.who())');
     expect(await run('SELECT multimaster.changes_only_temporary()')).toEqual([true]);
-    // PostgreSQL searches pg_temp first unless it is named. written() says of each name where it is from.
+    // PostgreSQL searches pg_temp first unless it is named. These two say of each name where it is from.
     const unguarded = `SELECT proname::text FROM pg_proc WHERE pronamespace = 'multimaster'::regnamespace
-      AND (prosecdef OR proconfig IS NOT NULL) AND ('search_path=pg_catalog, pg_temp' = ANY (proconfig)) IS NOT TRUE`;
-    expect(await run(unguarded)).toEqual(['written']);
+      AND (prosecdef OR proconfig IS NOT NULL) AND ('search_path=pg_catalog, pg_temp' = ANY (proconfig)) IS NOT TRUE ORDER BY 1`;
+    expect(await run(unguarded)).toEqual(['probe', 'written']);
     await client.end();
   });
 
