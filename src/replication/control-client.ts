@@ -23,8 +23,13 @@ export class ControlClient extends pg.Client {
       application_name: applicationName,
       connectionTimeoutMillis: 10_000,
       // A look-up must not wait for a lock on the catalog that somebody holds for long. The planner takes
-      // some for costly enough to be compiled, which takes longer than they do.
-      options: startupOptions({ lock_timeout: '5s', default_transaction_read_only: 'off', jit: 'off' }),
+      // some for costly enough to be compiled, which takes longer than they do. Some have regular expressions.
+      options: startupOptions({
+        lock_timeout: '5s',
+        default_transaction_read_only: 'off',
+        jit: 'off',
+        standard_conforming_strings: 'on',
+      }),
     });
     // A connection that breaks while nothing is asked: the next question is answered with it. Whoever wants to know sooner listens, too.
     this.on('error', () => undefined);

@@ -14,6 +14,7 @@ it('nothing that a server is set to ends a connection of the proxy for its age',
     const values = `SELECT setting FROM pg_settings WHERE name ~ '^(idle_.*|statement|transaction|tcp_user)_timeout$' AND context = 'user'`;
     await client.query(`ALTER ROLE postgres SET lock_timeout = '1ms'; ALTER ROLE postgres SET lc_messages = 'POSIX'`);
     await client.query(`ALTER ROLE postgres SET wal_sender_timeout = '1ms'`);
+    await client.query('ALTER ROLE postgres SET standard_conforming_strings = off');
     const options = { ...{ host: server.host, port: server.port, user: 'postgres' }, database: 'postgres' };
     const connection = await ServerConnection.connect({ ...options, applicationName: 'pgmm test' });
     const control = new ControlClient({ ...options, applicationName: 'pgmm test' });
@@ -23,6 +24,8 @@ it('nothing that a server is set to ends a connection of the proxy for its age',
       // Who holds an origin is said in a message alone.
       expect(await connection.query('SHOW lc_messages; SHOW lock_timeout')).toEqual([['C'], ['0']]);
       expect((await control.ask('SHOW lc_messages')).rows).toEqual([{ lc_messages: 'C' }]);
+      // Its looks at the catalogs would find no call of a function.
+      expect((await control.ask(String.raw`SELECT '1' ~ '\d' AS finds`)).rows).toEqual([{ finds: true }]);
       expect(await walsender.query('SHOW wal_sender_timeout')).toEqual([['1min']]);
       const none = rows.map(() => '0');
       expect((await connection.query(values)).map(([value]) => value)).toEqual(none);
