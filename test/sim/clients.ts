@@ -242,11 +242,11 @@ class Client {
     this.#end();
   }
 
-  /** Whoever stands gets through, however steadily others write; but not before an older one whose changes still come out of the WAL. */
+  /** Whoever stands gets through, however steadily others write; but not before an older one that is held up. */
   #noteEnd(sqlstate: string): void {
     if (!this.#stands) return;
     const lost = LOST.has(sqlstate);
-    if (lost && this.#node.world.isDecodingMuch) return;
+    if (lost && this.#node.world.isHeldUp) return;
     if (lost && this.#node.world.oracle.parked.open.size > 0) return;
     this.#losses = lost ? this.#losses + 1 : 0;
     if (!lost) this.#again = undefined;
@@ -413,6 +413,7 @@ export class Clients {
     const backend = client?.pid === undefined ? undefined : this.#node.postgres.backend(client.pid);
     if (backend === undefined || backend.orphaned) return;
     if (client?.isPreparing === true) this.#node.world.count('connections lost at PREPARE');
+    this.#node.world.holdUp(hold);
     this.#node.postgres.loseConnection(backend, hold);
   }
 }

@@ -249,8 +249,8 @@ export class SimNode implements Endpoint {
 
   /** Only what PostgreSQL has committed, and can be sure to prove, may be forgotten. */
   #compact(): void {
-    // Under that load a log this short would have nodes replaced by snapshots all the time, the one that stands too.
-    if (this.world.precedence !== undefined) return;
+    // A log this short has nodes replaced by snapshots for being one entry behind, which is a fault of its own.
+    if (this.world.isCalm) return;
     const { logState } = this.core;
     const committed = this.replica.noted < logState.lastCommit ? this.replica.noted : this.core.committed;
     const since = logState.index - (this.raft.snapshot?.index ?? 0);
@@ -448,7 +448,7 @@ export class SimNode implements Endpoint {
     const alone = tx.held || pieces > 0 || tx.writes.size > settings.hotKeys + 3;
     const next = (left: number): void => {
       const latency = pieces === 0 ? rng.wait(settings.decodeLatency) : settings.voteTimeout * rng.between(0.2, 0.8);
-      if (pieces > 0) this.world.decodingMuch(latency);
+      if (pieces > 0) this.world.holdUp(latency);
       loop.in(this.postgres.process, latency, () => {
         loop.in(this.process, rng.between(0.05, 0.3), () => {
           if (!this.replica.isUp || !slot.handsOver(tx)) return;

@@ -45,7 +45,8 @@ export class World {
   readonly lockEnds: LockEnds = new Map();
   #partition = 0;
   #hasFaults = true;
-  #decodingUntil = 0;
+  #isCalm = false;
+  #heldUpUntil = 0;
 
   constructor(seed: number, verbose = false) {
     this.seed = seed;
@@ -102,9 +103,11 @@ export class World {
     if (!areMembers()) return this.count('stranded for want of history');
     this.#upgrade();
     if (this.settings.twoPhase > 0 && this.nodes.length > 1) this.#outliveMembers();
+    this.#isCalm = true;
     this.#calm();
     this.manager.isActive = false;
     this.#stand();
+    this.#isCalm = false;
     this.acceptsWork = false;
     this.#until('all clients are answered', () => this.nodes.every((node) => !node.clients.busy));
     this.#until('all locks are had and let go of', () => this.nodes.every((node) => !node.locks.busy));
@@ -302,13 +305,18 @@ export class World {
     return this.#hasFaults;
   }
 
-  /** Some server's WAL takes that long to tell a large transaction, or a part of it. */
-  decodingMuch(milliseconds: number): void {
-    this.#decodingUntil = Math.max(this.#decodingUntil, this.loop.now + milliseconds);
+  /** The run checks now that a cluster without faults keeps its members and lets everybody through. */
+  get isCalm(): boolean {
+    return this.#isCalm;
   }
 
-  get isDecodingMuch(): boolean {
-    return this.loop.now <= this.#decodingUntil;
+  /** A transaction keeps its locks that long: its server process is stalled, or the WAL takes its time to tell it. */
+  holdUp(milliseconds: number): void {
+    this.#heldUpUntil = Math.max(this.#heldUpUntil, this.loop.now + milliseconds);
+  }
+
+  get isHeldUp(): boolean {
+    return this.loop.now <= this.#heldUpUntil;
   }
 
   // ---- what is written down
