@@ -2,15 +2,10 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { Socket } from 'node:net';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { installedBin } from '../support/postgres.ts';
+import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { startSessionProxy } from './session-proxy.ts';
 import type { SessionProxy } from './session-proxy.ts';
-
-const servers = [
-  { name: 'the newest PostgreSQL', bin: undefined },
-  { name: 'the oldest PostgreSQL', bin: installedBin },
-].filter(({ bin }, index) => index === 0 || bin !== undefined);
 
 interface Caller {
   readonly user: string;
@@ -52,7 +47,7 @@ async function outcome(port: number, { from = '127.0.0.1', ...caller }: Caller):
   }
 }
 
-describe.each(servers)('whom $name lets in', ({ bin }) => {
+describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
   let proxy: SessionProxy;
   let admin: pg.Client;
   let file: string;

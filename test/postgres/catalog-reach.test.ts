@@ -1,19 +1,14 @@
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { loadReach } from '../../src/catalog/reach.ts';
-import { installedBin, startPostgres } from '../support/postgres.ts';
+import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
-
-const servers = [
-  { name: 'the newest PostgreSQL', bin: undefined },
-  { name: 'the oldest PostgreSQL', bin: installedBin },
-].filter(({ bin }, index) => index === 0 || bin !== undefined);
 
 const FIRES = 'BEFORE UPDATE ON u FOR EACH ROW EXECUTE FUNCTION fired()';
 const WITH_CHILD = (action: string): string =>
   `CREATE TABLE t (x int PRIMARY KEY); CREATE TABLE u (x int REFERENCES t ${action})`;
 
-describe.each(servers)('what statements can reach, on $name', ({ bin }) => {
+describe.each(BOTH_VERSIONS)('what statements can reach, on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   let client: pg.Client;
 

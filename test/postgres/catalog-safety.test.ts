@@ -2,15 +2,10 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type pg from 'pg';
 import { RememberedAnswers } from '../../src/catalog/remembered-answers.ts';
 import { loadSafety } from '../../src/catalog/safety.ts';
-import { installedBin, startPostgres } from '../support/postgres.ts';
+import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 
-const servers = [
-  { name: 'the newest PostgreSQL', bin: undefined },
-  { name: 'the oldest PostgreSQL', bin: installedBin },
-].filter(({ bin }, index) => index === 0 || bin !== undefined);
-
-describe.each(servers)('function safety on $name', ({ bin }) => {
+describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   let client: pg.Client;
 

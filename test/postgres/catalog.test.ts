@@ -1,18 +1,13 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import type pg from 'pg';
 import { installCatalog, uninstallCatalog } from '../../src/catalog/install.ts';
-import { installedBin, startPostgres } from '../support/postgres.ts';
+import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
-
-const servers = [
-  { name: 'the newest PostgreSQL', bin: undefined },
-  { name: 'the oldest PostgreSQL', bin: installedBin },
-].filter(({ bin }, index) => index === 0 || bin !== undefined);
 
 const STRIDE = 16;
 const NODE = 3;
 
-describe.each(servers)('the catalog on $name', ({ bin }) => {
+describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   let client: pg.Client;
   let count = 0;

@@ -8,15 +8,10 @@ import type { CheckResult } from '../../src/cli/check.ts';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { parseConfig } from '../../src/config/load.ts';
 import { nodeId } from '../../src/runtime/ids.ts';
-import { installedBin, startPostgres } from '../support/postgres.ts';
+import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
-
-const servers = [
-  { name: 'the newest PostgreSQL', bin: undefined },
-  { name: 'the oldest PostgreSQL', bin: installedBin },
-].filter(({ bin }, index) => index === 0 || bin !== undefined);
 
 /** The text of a configuration for a server. */
 function configFor(server: TestPostgres, more = '', user = 'postgres', databases = 'postgres'): string {
@@ -37,7 +32,7 @@ ${more}`;
 const byName = (results: CheckResult[]): Map<string, CheckResult> =>
   new Map(results.map((result) => [result.name, result]));
 
-describe.each(servers)('pgmm check on $name', ({ bin }) => {
+describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   let dir: string;
   let peer: Server;
@@ -281,7 +276,7 @@ describe.each(servers)('pgmm check on $name', ({ bin }) => {
   });
 });
 
-describe.each(servers)('pgmm check on $name without settings of its own', ({ bin }) => {
+describe.each(BOTH_VERSIONS)('pgmm check on $name without settings of its own', ({ postgresBin: bin }) => {
   it('names each setting and its cure', async () => {
     const settings = {
       ...{ wal_level: 'replica', max_prepared_transactions: '0', max_wal_senders: '1', max_replication_slots: '2' },

@@ -6,17 +6,12 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
-import { installedBin } from '../support/postgres.ts';
+import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
-const servers = [
-  { name: 'the newest PostgreSQL', postgresBin: undefined },
-  { name: 'the oldest PostgreSQL', postgresBin: installedBin },
-].filter(({ postgresBin }, index) => index === 0 || postgresBin !== undefined);
-
-describe.each(servers)('guard: on, $name', ({ postgresBin }) => {
+describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
   let cluster: TestCluster;
   const open: pg.Client[] = [];
 

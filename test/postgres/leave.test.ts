@@ -2,13 +2,8 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { parseConfig } from '../../src/config/load.ts';
 import { leave } from '../../src/proxy/leave.ts';
-import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
+import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
-
-const servers = [
-  { name: 'the newest PostgreSQL', bin: undefined },
-  { name: 'the oldest PostgreSQL', bin: installedBin },
-].filter(({ bin }, index) => index === 0 || bin !== undefined);
 
 const LEFT = `
   SELECT 'schema' AS what FROM pg_namespace WHERE nspname = 'multimaster'
@@ -18,7 +13,7 @@ const LEFT = `
   UNION ALL SELECT 'origin' FROM pg_replication_origin
   UNION ALL SELECT 'identity of ' || relname FROM pg_class WHERE relkind = 'r' AND relreplident <> 'd' AND oid >= 16384`;
 
-describe.each(servers)('pgmm leave on $name', ({ bin }) => {
+describe.each(BOTH_VERSIONS)('pgmm leave on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   let dir: string;
 

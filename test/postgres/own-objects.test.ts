@@ -4,16 +4,11 @@ import { promisify } from 'node:util';
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog, uninstallCatalog } from '../../src/catalog/install.ts';
-import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
-
-const servers = [
-  { name: 'the newest PostgreSQL', bin: undefined },
-  { name: 'the oldest PostgreSQL', bin: installedBin },
-].filter(({ bin }, index) => index === 0 || bin !== undefined);
+import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 
 const OPTIONS = { nodeId: 1, stride: 16 };
 
-describe.each(servers)('what belongs to the proxy, on $name', ({ bin }) => {
+describe.each(BOTH_VERSIONS)('what belongs to the proxy, on $name', ({ postgresBin: bin }) => {
   let server: TestPostgres;
   /** As a superuser's session through the proxy. */
   let client: pg.Client;

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { STATEMENT_SETTINGS } from '../../src/catalog/statement-settings.ts';
-import { installedBin, startPostgres } from '../support/postgres.ts';
+import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 
 /** Settings that a session can change and that need not travel with its schema statements, by the reason. */
 const STAY: Readonly<Record<string, string>> = {
@@ -45,21 +45,21 @@ const STAY: Readonly<Record<string, string>> = {
     debug_logical_replication_streaming logical_replication_mode`,
 };
 
-it.each([
-  { name: 'the newest PostgreSQL', bin: undefined },
-  { name: 'the oldest PostgreSQL', bin: installedBin },
-])('every setting of $name travels with schema statements or has a reason not to', async ({ bin }) => {
-  const server = await startPostgres({ bin });
-  try {
-    const client = await server.connect();
-    const { rows } = await client.query<{ name: string }>(
-      `SELECT name FROM pg_settings WHERE context IN ('user', 'superuser') AND name NOT LIKE '%.%' ORDER BY name`,
-    );
-    await client.end();
-    const judged = new Set([...STATEMENT_SETTINGS, ...Object.values(STAY).flatMap((names) => names.split(/\s+/))]);
-    expect(rows.length).toBeGreaterThan(100);
-    expect(rows.map(({ name }) => name).filter((name) => !judged.has(name))).toEqual([]);
-  } finally {
-    await server.stop();
-  }
-});
+it.each(BOTH_VERSIONS)(
+  'every setting of $name travels with schema statements or has a reason not to',
+  async ({ postgresBin: bin }) => {
+    const server = await startPostgres({ bin });
+    try {
+      const client = await server.connect();
+      const { rows } = await client.query<{ name: string }>(
+        `SELECT name FROM pg_settings WHERE context IN ('user', 'superuser') AND name NOT LIKE '%.%' ORDER BY name`,
+      );
+      await client.end();
+      const judged = new Set([...STATEMENT_SETTINGS, ...Object.values(STAY).flatMap((names) => names.split(/\s+/))]);
+      expect(rows.length).toBeGreaterThan(100);
+      expect(rows.map(({ name }) => name).filter((name) => !judged.has(name))).toEqual([]);
+    } finally {
+      await server.stop();
+    }
+  },
+);
