@@ -1,5 +1,6 @@
 import { parseGid } from '../commit/gid.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
+import { RecordReader } from './apply/record-reader.ts';
 import { tableName } from './apply/statements.ts';
 import { Message, readRelation, readRelationId } from './pgoutput/messages.ts';
 import { readRowChange } from './pgoutput/tuples.ts';
@@ -49,16 +50,11 @@ export class HotRows {
     this.#tables.set(`${database}\0${quoted}`, { shown, until: now + HOT_FOR });
   }
 
-  /** A transaction has its rows here, or is about to take them. */
+  /** A transaction has its rows here, or is about to take them. Throws where its changes are damaged. */
   add(gid: Gid, database: string, data: Uint8Array, now: number): readonly Clash[] {
     for (const [name, { until }] of this.#tables) if (until <= now) this.#tables.delete(name);
     if (this.#tables.size === 0 || data.length > LARGEST) return [];
-    let rows: Changes['rows'];
-    try {
-      rows = this.#rowsOf(database, Buffer.from(data.buffer, data.byteOffset, data.length));
-    } catch {
-      return []; // the changes are damaged, which their replay reports
-    }
+    const rows = this.#rowsOf(database, Buffer.from(data.buffer, data.byteOffset, data.length));
     if (rows.size === 0) return [];
     const origin = parseGid(gid)?.node;
     const clashes: Clash[] = [];
@@ -80,9 +76,7 @@ export class HotRows {
   #rowsOf(database: string, records: Buffer): Map<string, HotTable> {
     const rows = new Map<string, HotTable>();
     const relations = new Map<number, { name: string; table: HotTable; key: number[] }>();
-    for (let at = 0, end: number; at < records.length; at = end) {
-      end = at + 4 + records.readUInt32BE(at);
-      const record = records.subarray(at + 4, end);
+    for (const record of new RecordReader().push(records)) {
       if (record[0] === Message.relation) {
         const relation = readRelation(record);
         const name = `${database}\0${tableName(relation)}`;

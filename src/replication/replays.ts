@@ -2,7 +2,7 @@ import type { Gid, NodeId } from '../runtime/ids.ts';
 import { cancelledResult } from './apply/apply-pool.ts';
 import type { ApplyResult } from './apply/apply-session.ts';
 import type { DatabasesInUse } from './databases-in-use.ts';
-import { HotRows } from './hot-rows.ts';
+import { HotRows, type Clash } from './hot-rows.ts';
 import type { Replay } from './open-requests.ts';
 import type { LocalReplicaOptions } from './replica-options.ts';
 import { ReplayWatch } from './replay-watch.ts';
@@ -44,7 +44,7 @@ export class Replays {
     if (replay === undefined) return;
     const { database, source, isCancelled } = replay;
     const mayLose = source.type === 'inline' && source.isDecided !== true && !isCancelled;
-    const clashes = mayLose ? this.#hot.add(gid, database, source.data, performance.now()) : [];
+    const clashes = mayLose ? this.#clashes(gid, database, source.data) : [];
     if (clashes.length === 0) return this.#start(gid);
     const before = generation();
     for (const { gid: other, table } of clashes)
@@ -56,8 +56,18 @@ export class Replays {
 
   /** A transaction of this node's has come out of the WAL: replays that want its rows wait for it. */
   ownDecoded(gid: Gid, database: string, data: Uint8Array): void {
-    for (const { gid: replayed, table } of this.#hot.add(gid, database, data, performance.now()))
+    for (const { gid: replayed, table } of this.#clashes(gid, database, data))
       this.#options.events.blocked(replayed, { type: 'transaction', gid, between: [] }, table);
+  }
+
+  /** Without them a conflict is found later, by PostgreSQL; damaged changes fail in their replay. */
+  #clashes(gid: Gid, database: string, data: Uint8Array): readonly Clash[] {
+    try {
+      return this.#hot.add(gid, database, data, performance.now());
+    } catch (error) {
+      this.#options.log.warn({ err: error, gid, database }, 'the keys that a transaction changes could not be read');
+      return [];
+    }
   }
 
   /** Nobody has to give way to it any more, if its locks are there at all. */

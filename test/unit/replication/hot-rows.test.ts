@@ -39,7 +39,7 @@ describe('two transactions of different nodes', () => {
     ['another table', 'app', changes(table(1, 'u'), m.update(1, ['1', '23', 'x']))],
     ['a table without a key', 'app', changes(table(1, 't', 'f'), m.remove(1, 'O', ['1', '23', 'x']))],
     ['another database', 'other', FIRST],
-    ['damaged changes', 'app', FIRST.subarray(0, -3)],
+    ['changes that are cut short', 'app', FIRST.subarray(0, -3)],
   ])('do not with %s', (_what, database, data) => {
     const hot = withFirst();
     hot.heat('other', WANTED, 0);
@@ -63,7 +63,7 @@ describe('two transactions of different nodes', () => {
 
 it('a replay that is known to lose is not begun, once PostgreSQL has shown a conflict on its table', async () => {
   const open = new Map<Gid, Replay>();
-  const [begun, ended]: Gid[][] = [[], []];
+  const [begun, ended, logged]: Gid[][] = [[], [], []];
   let isLookedAt = false;
   const blocked = { holder: { type: 'backend', pid: 2 }, between: [], wanted: WANTED };
   const database = {
@@ -83,6 +83,7 @@ it('a replay that is known to lose is not begun, once PostgreSQL has shown a con
       values: () => [database],
       lost: { need: () => undefined },
     } as unknown as DatabasesInUse,
+    log: { warn: (fields: { gid: Gid }) => logged.push(fields.gid) },
     events: {
       blocked: (loser: Gid, { type }: { type: string }) => {
         isLookedAt = true;
@@ -91,8 +92,8 @@ it('a replay that is known to lose is not begun, once PostgreSQL has shown a con
       applied: (one: Gid) => ended.push(one),
     },
   } as unknown as ReplaysOptions);
-  const replay = async (one: Gid): Promise<void> => {
-    open.set(one, { database: 'app', source: { type: 'inline', data: FIRST }, since: 0, isCancelled: false });
+  const replay = async (one: Gid, data = FIRST): Promise<void> => {
+    open.set(one, { database: 'app', source: { type: 'inline', data }, since: 0, isCancelled: false });
     replays.begin(one);
     await Promise.resolve();
   };
@@ -103,5 +104,8 @@ it('a replay that is known to lose is not begun, once PostgreSQL has shown a con
   await replay(gid(2, 2));
   replays.release(gid(1));
   await replay(gid(3));
-  expect([begun, ended]).toEqual([[gid(2), gid(3)], [gid(2, 2)]]);
+  expect([begun, ended, logged]).toEqual([[gid(2), gid(3)], [gid(2, 2)], []]);
+  // Damaged changes go to their replay, which refuses them.
+  await replay(gid(4), changes(table(1), m.update(1, ['1', '23', 'x']).subarray(0, -1)));
+  expect([begun.at(-1), logged]).toEqual([gid(4), [gid(4)]]);
 });
