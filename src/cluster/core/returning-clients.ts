@@ -4,8 +4,8 @@ const WAIT = 2;
 const LONGEST_REST = 128;
 /** Waits that pay in a row, after which those in vain are forgotten. Clients that come by chance bring about two or three. */
 const STREAK = 8;
-/** Of so many that are awaited, one need not come. */
-const STRAGGLER = 8;
+/** Of so many that are awaited, one need not come. It then loses a whole turn, as it goes with the group after. */
+const STRAGGLER = 16;
 
 /**
  * Clients that write without a pause come back as soon as they are answered. If the next group went without them, they
@@ -47,7 +47,7 @@ export class ReturningClients {
   waitUntil(ready: number, now: number): number | undefined {
     const awaited = this.#awaited;
     if (awaited === undefined) return undefined;
-    const haveCome = ready >= awaited.count - Math.floor(awaited.count / STRAGGLER);
+    const haveCome = ready >= awaited.count - Math.round(awaited.count / STRAGGLER);
     if (!haveCome && now < awaited.until) {
       this.#hasWaited = true;
       return awaited.until;

@@ -36,10 +36,14 @@ test('waits in vain are forgotten when many have paid, and not before', () => {
   ]);
 });
 
-test('a large group does not wait for its last few', () => {
+test.each([
+  [7, 7],
+  [8, 7],
+  [32, 30],
+])('of %i clients, %i are enough for the next group', (awaited, enough) => {
   const clients = new ReturningClients(100);
-  clients.decided(32, 0, 5);
-  expect([clients.waitUntil(27, 6), clients.waitUntil(28, 7)]).toEqual([105, undefined]);
+  clients.decided(awaited, 0, 5);
+  expect([clients.waitUntil(enough - 1, 6), clients.waitUntil(enough, 7)]).toEqual([105, undefined]);
 });
 
 test('nobody is awaited for longer than the limit, whether the commit is slow or does not come', () => {
