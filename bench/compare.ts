@@ -9,6 +9,7 @@ import { BenchError, Pgbench } from './pgbench.ts';
 import { plotPhases } from './plot.ts';
 import { markdownReport, ratioToPlain, replaceBetweenMarks, SERIES, textReport } from './report.ts';
 import type { Report, Result, Series } from './report.ts';
+import { slowDisk } from './slow-disk.ts';
 import { startStandbys } from './standbys.ts';
 import { load, startPlain, startProxies } from './targets.ts';
 import type { Target } from './targets.ts';
@@ -32,6 +33,9 @@ export interface CompareOptions {
   readonly plot?: string;
   /** Also one server with prepared transactions, and one with synchronous standbys. */
   readonly baselines?: true;
+  /** Milliseconds more for every flush. */
+  readonly slowDisk?: number;
+  readonly applySessions?: number;
 }
 
 interface Targets {
@@ -49,14 +53,17 @@ const IDLE_SECONDS = 2;
 /** Everything from the first server to the last line. */
 export async function compare(options: CompareOptions): Promise<void> {
   const pgbench = await Pgbench.find(options.pgbench);
-  const { nodes, scale, seconds, repeats, postgresBin } = options;
+  const { nodes, scale, seconds, repeats, applySessions } = options;
+  const disk = options.slowDisk === undefined ? undefined : await slowDisk(options.slowDisk, options.postgresBin);
+  const postgresBin = disk?.postgresBin ?? options.postgresBin;
+  const settings = applySessions === undefined ? undefined : { apply: { sessions: applySessions } };
   const started: Target[] = [];
   const interrupts = new Interrupts();
   try {
     const plain = await startPlain({ postgresBin });
     started.push(plain);
     const on = conditions(plain.version, pgbench.version);
-    const cluster = await startProxies({ nodes, postgresBin });
+    const cluster = await startProxies({ nodes, postgresBin, settings, env: disk?.env });
     started.push(cluster);
     const standbys = options.baselines === true ? await startStandbys({ nodes, postgresBin }) : undefined;
     if (standbys !== undefined) started.push(standbys);
@@ -72,11 +79,12 @@ export async function compare(options: CompareOptions): Promise<void> {
       await measureAll({ plain, cluster, standbys }, pgbench, options, interrupts, results);
     } finally {
       // What was measured before a failure is told all the same.
-      if (results.length > 0)
-        tell({ conditions: on, settings: { nodes, scale, seconds, repeats }, idle, results }, options);
+      const given = { nodes, scale, seconds, repeats, applySessions, slowDisk: options.slowDisk };
+      if (results.length > 0) tell({ conditions: on, settings: given, idle, results }, options);
     }
   } finally {
     await Promise.all(started.map((target) => target.stop()));
+    disk?.remove();
     interrupts.end();
   }
 }

@@ -22,6 +22,7 @@ export interface Measurement {
   readonly transactions: number;
   readonly failed: number;
   readonly retried: number;
+  readonly retries: number;
   readonly latency: Latency | undefined;
   readonly cpu: CpuPerTransaction | undefined;
   /** Mean milliseconds by phase, and of the decision log's fsync; empty for plain PostgreSQL. */
@@ -59,6 +60,7 @@ export async function measure(target: Target, pgbench: Pgbench, options: Measure
     transactions,
     failed: total((result) => result.failed),
     retried: total((result) => result.retried),
+    retries: total((result) => result.retries),
     latency: latency(results.flatMap((result) => result.times)),
     cpu: cpuPerTransaction(target, cpuBefore, cpuAfter, transactions),
     phases: means(sumsBefore, sumsAfter),

@@ -26,7 +26,9 @@ export interface PgbenchResult {
   readonly transactions: number;
   readonly tps: number;
   readonly failed: number;
+  /** Transactions that were tried again, and how often in all. */
   readonly retried: number;
+  readonly retries: number;
   /** Milliseconds of each transaction that went through. */
   readonly times: readonly number[];
   /** What clients ended with before their time. */
@@ -122,6 +124,7 @@ export function parseResult(stdout: string, stderr: string): Omit<PgbenchResult,
     tps: number(/^tps = ([\d.]+)/m),
     failed: number(/number of failed transactions: (\d+)/),
     retried: number(/number of transactions retried: (\d+)/),
+    retries: number(/total number of retries: (\d+)/),
     errors: [...new Set(errors)],
   };
 }

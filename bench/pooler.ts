@@ -1,4 +1,6 @@
-import { execFile } from 'node:child_process';
+import { execFile, fork } from 'node:child_process';
+import { once } from 'node:events';
+import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { startCluster } from '../test/support/cluster.ts';
 import { CpuSnapshot } from './cpu.ts';
@@ -76,7 +78,11 @@ async function measureReads(options: PoolerOptions, interrupts: Interrupts): Pro
       const directory = (await psql(postgresPort, ['SHOW unix_socket_directories'])).trim();
       const server = { host: directory === '' ? '127.0.0.1' : directory, port: postgresPort };
       const pgbouncer = await startPgbouncer(options.pgbouncer, server);
-      await pairs.queries(pgbouncer).finally(() => pgbouncer.stop());
+      try {
+        await withBareRelay(server, (relay) => pairs.queries(pgbouncer, relay));
+      } finally {
+        await pgbouncer.stop();
+      }
     }
     if (parts.includes('results')) await pairs.results({ port: postgresPort });
   } finally {
@@ -84,7 +90,24 @@ async function measureReads(options: PoolerOptions, interrupts: Interrupts): Pro
   }
 }
 
-/** The same work on the proxy and on another side in turn. */
+/** `host` may be a directory with the server's socket. */
+async function withBareRelay(
+  { host, port }: { host: string; port: number },
+  use: (relay: Side) => Promise<void>,
+): Promise<void> {
+  const address = host.startsWith('/') ? { path: join(host, `.s.PGSQL.${port}`) } : { host, port };
+  const child = fork(new URL('bare-relay.ts', import.meta.url), [JSON.stringify(address)]);
+  const ended = new AbortController();
+  child.once('exit', () => ended.abort(new Error('the bare relay has ended')));
+  try {
+    const [listensOn] = (await once(child, 'message', { signal: ended.signal })) as [number];
+    await use({ port: listensOn, pid: child.pid! });
+  } finally {
+    child.kill();
+  }
+}
+
+/** The same work on the proxy and on other sides in turn. */
 class Pairs {
   readonly #options: PoolerOptions;
   readonly #pgbench: Pgbench;
@@ -98,14 +121,20 @@ class Pairs {
     this.#interrupts = interrupts;
   }
 
-  async queries(pgbouncer: Side): Promise<void> {
+  async queries(pgbouncer: Side, relay: Side): Promise<void> {
     const { clients, warmUp } = this.#options;
     const select = (mode: string): Workload => ({ ...workload('select'), args: ['-b', 'select-only', '-M', mode] });
     for (const mode of MODES) await this.#work(select(mode), 8, Math.ceil(warmUp / MODES.length))(this.#proxy.port);
-    const rows = [['protocol', 'clients', 'pgbouncer tps', 'proxy tps', 'ratio', 'pgbouncer CPU µs', 'proxy CPU µs']];
-    for (const mode of MODES)
-      for (const count of clients)
-        rows.push([mode, String(count), ...(await this.#compare(pgbouncer, this.#work(select(mode), count)))]);
+    await this.#work(select(MODES[0]), 8)(relay.port);
+    const names = ['pgbouncer', 'proxy', 'bare relay'];
+    const rows = [['protocol', 'clients', ...names.flatMap((name) => [`${name} tps`, 'ratio', 'CPU µs'])]];
+    for (const mode of MODES) {
+      for (const count of clients) {
+        const sides = await this.#compare([pgbouncer, this.#proxy, relay], this.#work(select(mode), count));
+        const cells = sides.flatMap(({ rate, ratio, cost }) => [rate.toFixed(0), ratio.toFixed(2), cost.toFixed(1)]);
+        rows.push([mode, String(count), ...cells]);
+      }
+    }
     console.log(`${aligned(rows).join('\n')}\n`);
   }
 
@@ -121,10 +150,14 @@ class Pairs {
       await psql(port, new Array<string>(COPIES).fill(String.raw`\copy pgbench_accounts TO '/dev/null'`));
       return { count: COPIES * size, rate: (COPIES * size * 1000) / (performance.now() - began) };
     };
+    const cells = async (work: Work): Promise<string[]> => {
+      const [theirs, ours] = await this.#compare([direct, this.#proxy], work);
+      return [theirs.rate.toFixed(0), ours.rate.toFixed(0), ours.ratio.toFixed(2)];
+    };
     const rows = [
       ['work', 'direct rows/s', 'proxy rows/s', 'ratio'],
-      [`SELECT of ${size} rows`, ...(await this.#compare(direct, result)).slice(0, 3)],
-      [`COPY of ${size} rows to the client`, ...(await this.#compare(direct, copyOut)).slice(0, 3)],
+      [`SELECT of ${size} rows`, ...(await cells(result))],
+      [`COPY of ${size} rows to the client`, ...(await cells(copyOut))],
     ];
     console.log(`${aligned(rows).join('\n')}\n`);
   }
@@ -138,15 +171,16 @@ class Pairs {
     };
   }
 
-  /** Both rates, the ratio, and both costs: medians. */
-  async #compare(other: Side, work: Work): Promise<string[]> {
-    const pairs: (readonly [Run, Run])[] = [];
-    while (pairs.length < this.#options.repeats)
-      pairs.push([await this.#run(other, work), await this.#run(this.#proxy, work)]);
-    const both = (field: keyof Run, digits: number): string[] =>
-      [0, 1].map((side) => median(pairs.map((pair) => pair[side][field])).toFixed(digits));
-    const ratio = median(pairs.map(([theirs, ours]) => ours.rate / theirs.rate));
-    return [...both('rate', 0), ratio.toFixed(2), ...both('cost', 1)];
+  /** Medians for each side; `ratio` is to the first one. */
+  async #compare(sides: readonly Side[], work: Work): Promise<(Run & { readonly ratio: number })[]> {
+    const runs = sides.map((): Run[] => []);
+    for (let repeat = 0; repeat < this.#options.repeats; repeat++)
+      for (const [at, side] of sides.entries()) runs[at].push(await this.#run(side, work));
+    return runs.map((its) => ({
+      rate: median(its.map(({ rate }) => rate)),
+      cost: median(its.map(({ cost }) => cost)),
+      ratio: median(its.map(({ rate }, repeat) => rate / runs[0][repeat].rate)),
+    }));
   }
 
   async #run({ port, pid }: Side, work: Work): Promise<Run> {

@@ -21,6 +21,9 @@ export interface Report {
     readonly scale: number;
     readonly seconds: number;
     readonly repeats: number;
+    /** Milliseconds more for every flush. */
+    readonly slowDisk?: number | undefined;
+    readonly applySessions?: number | undefined;
   };
   /** Processor time per second that the idle cluster takes, in microseconds. */
   readonly idle: { readonly postgres: number; readonly proxies: number } | undefined;
@@ -127,6 +130,8 @@ function conditionLines({ conditions: on, settings, idle }: Report): string[] {
       `${on.system}, Node.js ${on.node}, PostgreSQL ${on.postgres}, pgbench ${on.pgbench}.`,
     `fdatasync takes ${decimal(on.fdatasyncMs)} ms; load average before: ${decimal(on.load)}. ` +
       `Scale ${settings.scale}, ${settings.seconds} s a run, median of ${settings.repeats}.`,
+    ...(settings.slowDisk === undefined ? [] : [`Every flush is made ${settings.slowDisk} ms longer.`]),
+    ...(settings.applySessions === undefined ? [] : [`apply.sessions is ${settings.applySessions}.`]),
     ...(idle === undefined
       ? []
       : [

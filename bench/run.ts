@@ -10,6 +10,8 @@ import { pooler, POOLER_PARTS } from './pooler.ts';
 import type { PoolerOptions } from './pooler.ts';
 import { profile } from './profile.ts';
 import { ROOT } from './targets.ts';
+import { versus } from './versus.ts';
+import type { VersusOptions } from './versus.ts';
 import { WORKLOAD_NAMES } from './workloads.ts';
 import type { WorkloadName } from './workloads.ts';
 
@@ -30,6 +32,8 @@ interface Flags {
   readonly markdown?: string;
   readonly plot?: string;
   readonly baselines?: true;
+  readonly slowDisk?: number;
+  readonly applySessions?: number;
   readonly quick?: true;
 }
 
@@ -39,6 +43,8 @@ interface CommonFlags {
   /** Commander's name for `--no-build`. */
   readonly build: boolean;
 }
+
+type VersusFlags = Omit<VersusOptions, 'checkout' | 'workload'>;
 
 interface LoadingFlags {
   readonly rows: number;
@@ -78,6 +84,8 @@ function benchCommand(): Command {
     .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 20)
     .option('--quick', 'short runs at a small scale, to see that all works')
     .option('--baselines', 'also one server with prepared transactions, and one with synchronous standbys')
+    .option('--slow-disk <ms>', 'make every flush of servers and proxies so much longer (needs cc)', integer)
+    .option('--apply-sessions <n>', 'apply.sessions (default: that of the proxy)', integer)
     .option('--plot <file>', 'draw where the time of a write goes (*.svg)')
     .option('--json <file>', 'write all that was measured')
     .option('--markdown <file>', 'write the tables, between the marks of a file that has them')
@@ -144,6 +152,22 @@ function poolerCommand(): Command {
     });
 }
 
+function versusCommand(): Command {
+  return common(new Command('versus'))
+    .description("this build's cluster and that of another commit in turn, with clients on all nodes: tps and retries")
+    .argument('<checkout>', 'a directory with that commit, installed and built')
+    .argument('[workload]', 'what to run', workloadName, 'tpcb')
+    .option('--clients <list>', 'numbers of clients', integerList, [6, 24])
+    .option('--seconds <n>', 'length of one run', integer, 4)
+    .option('--repeats <n>', 'pairs of each kind; the median counts', integer, 5)
+    .option('--scale <n>', "pgbench's scale", integer, 10)
+    .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 15)
+    .action(async (checkout: string, name: WorkloadName, flags: VersusFlags & CommonFlags) => {
+      if (flags.build) build();
+      await versus({ ...flags, checkout, workload: name });
+    });
+}
+
 function catchUpCommand(): Command {
   return common(new Command('catch-up'))
     .description('how quickly a node that returns has the writes that it missed')
@@ -197,7 +221,8 @@ const program = new Command('bench')
   .addCommand(catchUpCommand())
   .addCommand(loadingCommand())
   .addCommand(poolerCommand())
-  .addCommand(profileCommand());
+  .addCommand(profileCommand())
+  .addCommand(versusCommand());
 try {
   await program.parseAsync();
 } catch (error) {

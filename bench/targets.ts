@@ -38,7 +38,11 @@ export interface Target {
 export interface TargetOptions {
   readonly nodes: number;
   readonly postgresBin: string | undefined;
-  readonly env?: NodeJS.ProcessEnv;
+  readonly env?: NodeJS.ProcessEnv | undefined;
+  /** Of the proxies, where they differ from the playground's. */
+  readonly settings?: Readonly<Record<string, unknown>> | undefined;
+  /** The program of another build. */
+  readonly main?: string;
 }
 
 export interface ClusterTarget extends Target {
@@ -74,16 +78,11 @@ export async function startPlain({
 }
 
 /** The proxies run the build: what tsx makes of the sources is slower. */
-export async function startProxies({ nodes, postgresBin, env }: TargetOptions): Promise<ClusterTarget> {
-  if (!existsSync(MAIN)) throw new BenchError('there is no build to measure: npm run build');
-  const command = JSON.stringify([process.execPath, MAIN, 'run']);
+export async function startProxies(options: TargetOptions): Promise<ClusterTarget> {
+  const { nodes, postgresBin, env, settings, main = MAIN } = options;
+  if (!existsSync(main)) throw new BenchError(`${main} is missing, so there is nothing to measure: npm run build`);
   const ids = Array.from({ length: nodes }, (_, index) => index + 1);
-  const cluster = await startCluster({
-    nodes,
-    postgresBin,
-    relays: false,
-    env: { ...env, PGMM_DEV_PROXY_COMMAND: command },
-  });
+  const cluster = await startCluster({ nodes, postgresBin, relays: false, env, settings, main });
   const metrics = async (): Promise<string[]> => Promise.all(ids.map((id) => page(cluster.node(id).metrics)));
   const areWritable = async (): Promise<boolean> =>
     (await metrics()).every((text) => values(text, 'pgmm_writable').includes(1));

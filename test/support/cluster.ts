@@ -30,9 +30,11 @@ export interface ClusterOptions {
   /** A directory that was used before; by default a fresh one, which `stop` removes. */
   readonly dir?: string;
   readonly firstPort?: number;
-  readonly env?: NodeJS.ProcessEnv;
+  readonly env?: NodeJS.ProcessEnv | undefined;
   /** Settings of the proxies that differ from the playground's. */
-  readonly settings?: Readonly<Record<string, unknown>>;
+  readonly settings?: Readonly<Record<string, unknown>> | undefined;
+  /** The program of another build, which then runs the playground and its proxies. */
+  readonly main?: string | undefined;
   /** The words before its command, such as those that run it in a network namespace. */
   readonly within?: readonly string[];
 }
@@ -90,12 +92,12 @@ export class TestCluster {
     const other = options.settings !== undefined && {
       PGMM_DEV_PROXY_COMMAND: JSON.stringify([process.execPath, ...TSX, inRoot('test/support/proxy-with.ts'), 'run']),
       PGMM_TEST_CONFIG: JSON.stringify(options.settings),
-      PGMM_TEST_MAIN: program(false).at(-1),
+      PGMM_TEST_MAIN: options.main ?? program(false).at(-1),
     };
     const [command, ...words] = [
       ...(options.within ?? []),
       process.execPath,
-      ...program(options.stub === true),
+      ...(options.main === undefined ? program(options.stub === true) : [options.main]),
       ...args,
     ];
     const child = spawn(command, words, {

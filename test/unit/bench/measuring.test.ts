@@ -36,7 +36,14 @@ tps = 88.856726 (without initial connection time)
 `;
 
   it('is read', () => {
-    expect(parseResult(stdout, '')).toEqual({ transactions: 444, tps: 88.856726, failed: 2, retried: 5, errors: [] });
+    expect(parseResult(stdout, '')).toEqual({
+      transactions: 444,
+      tps: 88.856726,
+      failed: 2,
+      retried: 5,
+      retries: 9,
+      errors: [],
+    });
   });
 
   it('names what clients gave up for, once', () => {
