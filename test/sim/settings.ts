@@ -79,7 +79,7 @@ export function drawSettings(rng: Rng): SimSettings {
       members: rng.pick([1, 2, 100, 100]),
       bytes: 1e9,
       patience: rng.pick([20, 100, 100]),
-      conflicts: rng.pick([0.15, 1, 1]),
+      conflicts: rng.pick([0.15, Infinity, Infinity]),
     },
     serializable: rng.pick([0, 0, 0.3, 1]),
     held: rng.pick([0, 0.05, 0.3]),

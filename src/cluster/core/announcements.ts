@@ -23,6 +23,8 @@ export interface GroupLimits {
 
 /** Own entries that may wait for their commit when the next group goes. */
 const MAX_UNDONE = 1;
+/** Own transactions under way from which on all of `GroupLimits.conflicts` is put up with. */
+const MANY_CLIENTS = 8;
 
 export const GROUP_LIMITS: GroupLimits = { members: 128, bytes: 1024 * 1024, patience: 100, conflicts: 0.15 };
 
@@ -99,12 +101,17 @@ export class Announcements {
   next(canJoin: ((gid: Gid) => boolean) | undefined, now: number): readonly Gid[] | undefined {
     this.#waitsUntil = undefined;
     if (this.#ready.length === 0) return undefined;
-    if (canJoin === undefined || this.#conflicts.value > this.#limits.conflicts) return [this.#ready.shift()!];
+    if (canJoin === undefined || this.#hasManyConflicts) return [this.#ready.shift()!];
     const alone = this.#ready.findIndex((gid) => this.#own.get(gid)?.alone === true || !canJoin(gid));
     if (alone !== -1) return this.#ready.splice(alone, 1);
     if (this.#isHeldBack(now)) return undefined;
     this.#waitsUntil = this.#returning.waitUntil(this.#ready.length, now);
     return this.#waitsUntil === undefined ? this.#takeGroup() : undefined;
+  }
+
+  /** Few clients gain little by a group, so for them fewer conflicts are too many. */
+  get #hasManyConflicts(): boolean {
+    return this.#conflicts.value > this.#limits.conflicts * Math.min(1, this.#own.size / MANY_CLIENTS);
   }
 
   /** Where commits take longer than decisions, as on a slow disk, many small groups would only stand in line. */

@@ -111,7 +111,17 @@ test('nothing waits while conflicts are frequent, and groups come back when they
   for (let i = 0; i < 8; i++) own.lost();
   expect(own.next(anyone, 0)).toEqual([b]);
   own.release(a);
-  for (let index = 1; index <= 32; index++) own.decided(b, logIndex(index), 0);
-  own.committed(logIndex(32), 0);
+  for (let index = 1; index <= 64; index++) own.decided(b, logIndex(index), 0);
+  own.committed(logIndex(64), 0);
   expect(own.next(anyone, 0)).toEqual([c, d]);
+});
+
+test('the fewer clients write, the fewer conflicts end the waiting', () => {
+  for (let i = 0; i < 3; i++) own.lost();
+  const others = Array.from({ length: 6 }, (_, i) => `other ${i}` as Gid);
+  for (const gid of others) own.begin(gid, logIndex(3));
+  decode(b);
+  expect(own.next(anyone, 0)).toBeUndefined();
+  for (const gid of others) own.release(gid);
+  expect(own.next(anyone, 0)).toEqual([b]);
 });
