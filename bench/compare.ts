@@ -113,10 +113,14 @@ async function warmUp(
   interrupts: Interrupts,
 ): Promise<void> {
   console.log('warming up');
-  const run = { placement: 'spread', clients: WARM_UP_CLIENTS, seconds, scale, maxTries } as const;
+  const run = { placement: 'spread', seconds, scale, maxTries } as const;
   for (const target of targets) {
-    interrupts.check();
-    await measure(target, pgbench, { ...run, workload: workload('update') });
+    // Many clients share few decisions, whose code would stay cold: one client on each node makes the most.
+    const crowds = target.proxies.length > 0 ? [target.proxies.length, WARM_UP_CLIENTS] : [WARM_UP_CLIENTS];
+    for (const clients of crowds) {
+      interrupts.check();
+      await measure(target, pgbench, { ...run, clients, workload: workload('update') });
+    }
   }
 }
 
