@@ -24,26 +24,21 @@ const PATIENT = ['logical-copy', 'retention', 'tablespace'].map((name) => `test/
 
 /** Long ones. CI runs one of these lists, chosen by the commit; `PGMM_TEST_ALL=1` runs all; a file runs when it is named. */
 const BY_TURNS = [
-  [
-    ...['faults/amnesia', 'faults/referee-redis', 'faults/clocks'],
-    ...['faults/retention', 'faults/logical-copy', 'faults/maintenance'],
-  ],
-  ['faults/referee', 'faults/groups', 'faults/join', 'faults/day', 'faults/large-row', 'postgres/row-locks'],
-  ['faults/full-stop', 'faults/witness', 'faults/slot-lost', 'faults/commit-order', 'consistency/workloads'],
-  [
-    ...['postgres/replay-large', 'faults/peer-tls', 'faults/two-phase'],
-    ...['postgres/databases', 'faults/nemesis', 'faults/slow-member'],
-  ],
-  ['faults/vanish', 'faults/return', 'consistency/faults', 'consistency/scenarios/scenarios', 'faults/backup'],
-  [
-    ...['postgres/replication-bulk', 'postgres/advisory-locks', 'postgres/cluster-pgbench'],
-    ...['faults/lifecycle', 'faults/live-slot'],
-  ],
-  ['faults/manual', 'faults/tablespace', 'postgres/reclone-sequences'],
-  [
-    ...['postgres/dev-lifecycle', 'faults/join-interrupted', 'faults/restore-third-vote'],
-    ...['faults/planned-stop', 'faults/full-disk', 'faults/missing-database'],
-  ],
+  ['faults/amnesia', 'faults/referee-redis', 'faults/clocks'],
+  ['faults/retention', 'faults/logical-copy', 'faults/maintenance'],
+  ['faults/referee', 'faults/groups', 'faults/join'],
+  ['faults/day', 'faults/large-row', 'postgres/row-locks'],
+  ['faults/full-stop', 'faults/witness', 'faults/slot-lost'],
+  ['faults/commit-order', 'consistency/workloads'],
+  ['postgres/replay-large', 'faults/peer-tls', 'faults/two-phase'],
+  ['postgres/databases', 'faults/nemesis', 'faults/slow-member'],
+  ['faults/vanish', 'faults/return', 'faults/backup'],
+  ['consistency/faults', 'consistency/scenarios/scenarios'],
+  ['postgres/replication-bulk', 'postgres/advisory-locks', 'faults/tablespace'],
+  ['postgres/cluster-pgbench', 'faults/lifecycle', 'faults/live-slot'],
+  ['faults/manual'],
+  ['postgres/dev-lifecycle', 'faults/join-interrupted', 'faults/restore-third-vote'],
+  ['faults/planned-stop', 'faults/full-disk', 'faults/missing-database', 'postgres/reclone-sequences'],
 ].map((names) => names.map((name) => `test/${name}.test.ts`));
 const commit = spawnSync('git', ['rev-parse', '--short=7', 'HEAD'], { encoding: 'utf8' }).stdout;
 const turn = process.env['CI'] === undefined ? undefined : (Number.parseInt(commit, 16) || 0) % BY_TURNS.length;
