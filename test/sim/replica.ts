@@ -8,6 +8,9 @@ import type { SimNode } from './node.ts';
 import { DATABASE, type Backend, type HistoryEntry, type PostgresModel, type Reply } from './postgres.ts';
 import { Violation } from './trace.ts';
 
+/** Parked transactions of one run's catch-up that take a donor long to find. */
+const SLOW_FETCHES = 20;
+
 interface CatchUp {
   readonly gid: Gid;
   readonly index: LogIndex;
@@ -47,6 +50,7 @@ export class Replica {
   readonly #held = new Map<Gid, Backend>();
   /** When the committer's origin was taken. */
   #origin = 0;
+  #parkedFetches = 0;
   readonly #troubles: CatchUpTroubles;
   #order: CommitLanes;
   readonly #lanes: { commits: DueCommit[]; committing: boolean }[];
@@ -515,8 +519,8 @@ export class Replica {
 
   #fetch(one: CatchUp): void {
     const { world, postgres } = this.#node;
-    // A donor reads its WAL from where a parked transaction began.
-    const latency = world.oracle.parked.asked.has(one.gid) ? 40 : 2;
+    // A donor reads its WAL from where a parked transaction began. Later in a long catch-up it has read ahead.
+    const latency = world.oracle.parked.asked.has(one.gid) && this.#parkedFetches++ < SLOW_FETCHES ? 40 : 2;
     world.loop.in(this.#node.process, world.rng.wait(latency), () => {
       if (one.cancelled || postgres.process.life !== this.#life) return;
       const found = this.#fromDonors(one.index, ({ history }) => history.find(({ index }) => index === one.index));
