@@ -175,7 +175,8 @@ advisory_locks: cluster
 guard: off
 
 apply:
-  # Connections per database that replay the other nodes' transactions: 1 to 256.
+  # Connections per database that replay the other nodes' transactions: 1 to 256. They also commit this node's own in
+  # parallel, so a slow disk wants more of them: see docs/performance.md.
   sessions: 8
   # Prepared statements kept on each of them: 0 to 100000.
   statement_cache: 200
