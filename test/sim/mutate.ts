@@ -54,8 +54,8 @@ async function passes(mutation: Mutation, tests: string): Promise<boolean> {
   }
 }
 
-/** Runs seeds with the mutated sources until a rule is broken. */
-export async function judge(mutation: Mutation, seeds: number, steps: number): Promise<Verdict> {
+/** Runs seeds with the mutated sources until a rule is broken, and one that is `wanted`: a fault may break several. */
+export async function judge(mutation: Mutation, seeds: number, steps: number, wanted = /./): Promise<Verdict> {
   const directory = await copyWith(mutation);
   const loader = pathToFileURL(createRequire(import.meta.url).resolve('tsx')).href;
   const main = join(directory, 'test/sim/main.ts');
@@ -69,8 +69,10 @@ export async function judge(mutation: Mutation, seeds: number, steps: number): P
     createInterface({ input: child.stdout }).on('line', (line) => {
       if (rule !== undefined) return;
       runs++;
-      rule = (JSON.parse(line) as { rule?: string }).rule;
-      if (rule !== undefined) child.kill();
+      const broken = (JSON.parse(line) as { rule?: string }).rule;
+      if (broken === undefined || !wanted.test(broken)) return;
+      rule = broken;
+      child.kill();
     });
     await new Promise<void>((resolve) => child.once('close', () => resolve()));
     if (runs === 0) throw new Error(`mutation "${mutation.name}" does not run: ${complaint}`);

@@ -28,5 +28,6 @@ test('every deliberate fault names text that is there, once', () => {
 test.each(SAMPLE)('%s: noticed as %s', { timeout: 120_000 }, async (name, rule) => {
   const mutation = MUTATIONS.find((one) => one.name === name);
   if (mutation === undefined) throw new Error(`no mutation is named "${name}"`);
-  expect((await judge(mutation, 300, 3000)).rule).toMatch(new RegExp(`^(?:${rule})$`));
+  const wanted = new RegExp(`^(?:${rule})$`);
+  expect((await judge(mutation, 300, 3000, wanted)).rule).toMatch(wanted);
 });
