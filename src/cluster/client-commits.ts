@@ -9,14 +9,9 @@ import { PgError } from '../runtime/errors.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type {
-  CommitLevel,
-  CommitOutcome,
-  Commits,
-  HeldTransaction,
-  PendingCommit,
-  ReadLevel,
-} from '../session/ports.ts';
+import type { CommitLevel } from '../ports/commit-level.ts';
+import type { CommitOutcome, Commits, HeldTransaction, PendingCommit } from '../ports/commits.ts';
+import type { ReadLevel } from '../ports/reads.ts';
 import type { CatchUp } from './catch-up/catch-up.ts';
 import { ClientTwoPhase } from './client-two-phase.ts';
 import type { CommitCourse, CommitEnded } from './commit-course.ts';

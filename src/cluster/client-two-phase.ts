@@ -3,7 +3,7 @@ import { PARKED_SINCE } from '../commit/core/protocol-version.ts';
 import * as reports from '../commit/core/reports.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
-import type { Finish, PreparedXact, TwoPhase } from '../session/ports.ts';
+import type { Finish, PreparedXact, TwoPhase } from '../ports/two-phase.ts';
 import type { Finished } from './core/finisher.ts';
 import { toPgError } from './error-reports.ts';
 import type { ClusterNode } from './node.ts';

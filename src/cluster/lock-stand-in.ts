@@ -1,7 +1,7 @@
 import type { LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { heldLocks, LOCK_TEXT } from '../session/advisory/held.ts';
-import type { HeldLock } from '../session/ports.ts';
+import type { HeldLock } from '../ports/locks.ts';
 
 /** A connection to this node's PostgreSQL. */
 export interface LockConnection {

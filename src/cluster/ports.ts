@@ -3,7 +3,7 @@ import type { ErrorReport } from '../commit/core/types.ts';
 import type { RecordSource } from '../replication/apply/apply-session.ts';
 import type { Notifications } from '../replication/notifications.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
-import type { HeldTransaction } from '../session/ports.ts';
+import type { HeldTransaction } from '../ports/commits.ts';
 import type { Chunk, HistoryMessage, PeerMessage } from './messages.ts';
 
 /** This node's PostgreSQL, as the cluster node uses it. Results come back as events of the node core. */

@@ -1,6 +1,6 @@
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
-import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../session/ports.ts';
+import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../ports/reads.ts';
 import { OutcomeUnavailable } from './outcomes.ts';
 
 export interface ReadBarrierOptions {

@@ -3,7 +3,7 @@ import { GID_PREFIX } from '../replication/apply/transaction-replay.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
-import type { Commits } from '../session/ports.ts';
+import type { Commits } from '../ports/commits.ts';
 import { ServerConnection, type ConnectionOptions } from '../wire/connection.ts';
 import { NO_TIMEOUTS } from '../wire/own-session.ts';
 import type { ServerObjects } from './server-objects.ts';

@@ -1,7 +1,7 @@
 import type { ControlClient } from '../replication/control-client.ts';
 import { PgError } from '../runtime/errors.ts';
 import { quote } from '../runtime/sql-text.ts';
-import type { AnnouncedDdl } from '../session/ports.ts';
+import type { AnnouncedDdl } from '../ports/schema.ts';
 import { onOtherTable, withIndexName, type JobStatement } from '../sql/jobs.ts';
 import { asPgError } from './work-session.ts';
 

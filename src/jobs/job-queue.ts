@@ -2,7 +2,7 @@ import type { ControlClient } from '../replication/control-client.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { VictimRegistry } from '../session/ports.ts';
+import type { VictimRegistry } from '../ports/conflicts.ts';
 import { actionOf } from './actions.ts';
 import { leads, nextStep, type JobFailure } from './core/next-step.ts';
 import type { CoordinatedWriter } from './coordinated-writer.ts';

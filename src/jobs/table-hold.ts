@@ -1,6 +1,6 @@
 import type { ControlClient } from '../replication/control-client.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { ConflictVictim, VictimRegistry } from '../session/ports.ts';
+import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 
 /**
  * Keeps schema changes away from a table, as the job did that is done here, until the other nodes are done as well: a client that drops the new index would

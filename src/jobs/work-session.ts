@@ -3,7 +3,7 @@ import { SHOW_WORK_SQL } from '../catalog/sql/jobs.ts';
 import type { ControlClient } from '../replication/control-client.ts';
 import { PgError } from '../runtime/errors.ts';
 import { literal, quote } from '../runtime/sql-text.ts';
-import type { ConflictVictim, VictimRegistry } from '../session/ports.ts';
+import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import { UNLIMITED } from './coordinated-writer.ts';
 import type { JobCommand } from './job.ts';
 import type { ServerObjects } from './server-objects.ts';

@@ -1,7 +1,7 @@
 import type { ControlClient } from '../replication/control-client.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { VictimRegistry } from '../session/ports.ts';
+import type { VictimRegistry } from '../ports/conflicts.ts';
 import { actionOf } from './actions.ts';
 import type { InvalidIndex, JobFailure, JobGoal } from './core/next-step.ts';
 import { invalidate, leaveInvalid } from './invalid-indexes.ts';

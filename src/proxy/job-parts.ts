@@ -6,7 +6,7 @@ import { homeDatabase } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import { JobCenter } from '../jobs/job-center.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { ConflictVictim, VictimRegistry } from '../session/ports.ts';
+import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import { Subscriptions, type SubscriptionsOptions } from '../subscriptions/subscriptions.ts';
 import type { ConnectionOptions } from '../wire/connection.ts';
 import type { Databases } from './databases.ts';

@@ -1,5 +1,5 @@
 import type { ControlClient } from '../replication/control-client.ts';
-import type { Mailbox } from '../session/ports.ts';
+import type { Mailbox } from '../ports/schema.ts';
 
 /** Hands out the files by which procedures that commit hear from their sessions (catalog/sql/gate.ts). */
 export class Mailboxes {

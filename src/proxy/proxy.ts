@@ -34,7 +34,7 @@ import { armFaultPoints } from '../runtime/fault-points.ts';
 import { formatLsn, ZERO_LSN, type LogIndex, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { HbaDoorkeeper } from '../session/access/doorkeeper.ts';
-import type { ConflictVictim, VictimRegistry } from '../session/ports.ts';
+import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import type { JobCenter } from '../jobs/job-center.ts';
 import type { Listener } from '../session/listener.ts';
 import { loadParser } from '../sql/parser.ts';

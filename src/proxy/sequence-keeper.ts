@@ -8,7 +8,8 @@ import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { periodically } from '../runtime/periodic.ts';
 import { literal } from '../runtime/sql-text.ts';
-import type { Commits, Sequences } from '../session/ports.ts';
+import type { Commits } from '../ports/commits.ts';
+import type { Sequences } from '../ports/schema.ts';
 
 /** Milliseconds between two looks for sequences that count in steps, and between those that expect none: only sessions from before the upgrade make more. */
 const INTERVAL = 1000;

@@ -1,5 +1,5 @@
 import type { ControlClient } from '../replication/control-client.ts';
-import type { SharedObjects } from '../session/ports.ts';
+import type { SharedObjects } from '../ports/schema.ts';
 
 const FIND = `SELECT o AS objects, multimaster.seal_of(o) AS seal FROM (SELECT multimaster.shared_objects()::pg_catalog.text) found (o)`;
 

@@ -1,6 +1,6 @@
 import { DdlMessages } from '../catalog/ddl-message.ts';
 import { encodeHeld } from '../catalog/held-message.ts';
-import type { DdlAnnouncer } from '../session/ports.ts';
+import type { DdlAnnouncer } from '../ports/schema.ts';
 import { withoutRows } from '../sql/without-rows.ts';
 
 /** The parts of `DdlAnnouncer` that take nothing but the cluster's secret. */

@@ -1,7 +1,7 @@
 import type { ErrorReport } from '../commit/core/types.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { ConflictVictim } from '../session/ports.ts';
+import type { ConflictVictim } from '../ports/conflicts.ts';
 import type { DatabaseReplica } from './database-replica.ts';
 
 export interface BackendsInTheWayOptions {

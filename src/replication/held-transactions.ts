@@ -1,5 +1,5 @@
 import type { Gid } from '../runtime/ids.ts';
-import type { HeldTransaction, LentOrigin } from '../session/ports.ts';
+import type { HeldTransaction, LentOrigin } from '../ports/commits.ts';
 
 /** Transactions of this node that PostgreSQL does not prepare: their sessions hold them open until they are told to commit or to roll back (docs/held.md). */
 export class HeldTransactions {

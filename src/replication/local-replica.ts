@@ -4,7 +4,7 @@ import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { parseGid } from '../commit/gid.ts';
 import type { Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
-import type { HeldTransaction } from '../session/ports.ts';
+import type { HeldTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
 import type { RecordSource } from './apply/apply-session.ts';
 import { goesAlone } from './alone.ts';

@@ -1,7 +1,7 @@
 import { comparePriority, parseGid } from '../commit/gid.ts';
 import type { Gid } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { ConflictVictim } from '../session/ports.ts';
+import type { ConflictVictim } from '../ports/conflicts.ts';
 import type { Blocked } from './apply/blockers.ts';
 import type { DatabaseReplica } from './database-replica.ts';
 import type { WantedTable } from './hot-rows.ts';

@@ -2,7 +2,7 @@ import type { CommitProgress } from '../commit/core/commit-progress.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { ConflictVictim } from '../session/ports.ts';
+import type { ConflictVictim } from '../ports/conflicts.ts';
 import type { ServerCheck, DatabaseReplicaOptions } from './database-replica.ts';
 import type { KnownDatabase } from './known-databases.ts';
 import type { Blocker } from './replay-watch.ts';

@@ -2,7 +2,7 @@ import { GATE_SQLSTATE } from '../catalog/sql/gate.ts';
 import { PgError } from '../runtime/errors.ts';
 import { readErrorFields, readSqlState } from '../wire/backend-messages.ts';
 import { Backend } from '../wire/codes.ts';
-import type { Mailbox } from './ports.ts';
+import type { Mailbox } from '../ports/schema.ts';
 import { InjectedSegment, Segment } from './segments.ts';
 
 interface Injected {

@@ -1,7 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
-import { READ_LEVELS } from './ports.ts';
-import type { ReadLevel, ReadNeeds, Reads, ReadWait } from './ports.ts';
+import { READ_LEVELS } from '../ports/reads.ts';
+import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../ports/reads.ts';
 
 export const LEVEL_SETTING = 'multimaster.read_level';
 export const AFTER_SETTING = 'multimaster.read_after';

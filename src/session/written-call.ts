@@ -2,7 +2,7 @@ import { literal } from '../runtime/sql-text.ts';
 import { Backend, Frontend } from '../wire/codes.ts';
 import type { Gid } from '../runtime/ids.ts';
 import { statement, type Style } from './injected.ts';
-import type { DdlAnnouncer } from './ports.ts';
+import type { DdlAnnouncer } from '../ports/schema.ts';
 import { InjectedSegment } from './segments.ts';
 import type { ServerLink } from './server-link.ts';
 

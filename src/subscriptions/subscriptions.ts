@@ -7,7 +7,7 @@ import { asPgError, WorkSession } from '../jobs/work-session.ts';
 import { ControlClient } from '../replication/control-client.ts';
 import { APPLICATION_NAME } from '../replication/origins.ts';
 import { PgError } from '../runtime/errors.ts';
-import type { AnnouncedDdl, ClusterJobs, JobWait } from '../session/ports.ts';
+import type { AnnouncedDdl, ClusterJobs, JobWait } from '../ports/schema.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import { SubscriptionCommand, type CommandOptions } from './command.ts';
 import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts';

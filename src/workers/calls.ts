@@ -7,23 +7,12 @@ import type { Doorkeeper } from '../session/access/doorkeeper.ts';
 import type { Places } from '../session/access/limits.ts';
 import type { ListenerTls } from '../session/client-tls.ts';
 import type { SessionEvent, Traffic } from '../session/context.ts';
-import type {
-  AcquireOptions,
-  AnnouncedDdl,
-  CommitLevel,
-  CommitOutcome,
-  Commits,
-  HeldLock,
-  JobWait,
-  LentOrigin,
-  LockCarrier,
-  LockWait,
-  Reads,
-  ReadNeeds,
-  Sequences,
-  SharedObjects,
-  TwoPhase,
-} from '../session/ports.ts';
+import type { CommitLevel } from '../ports/commit-level.ts';
+import type { CommitOutcome, Commits, LentOrigin, LockCarrier } from '../ports/commits.ts';
+import type { AcquireOptions, HeldLock, LockWait } from '../ports/locks.ts';
+import type { Reads, ReadNeeds } from '../ports/reads.ts';
+import type { AnnouncedDdl, JobWait, Sequences, SharedObjects } from '../ports/schema.ts';
+import type { TwoPhase } from '../ports/two-phase.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import type { Channel } from './channel.ts';

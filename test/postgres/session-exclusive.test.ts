@@ -1,7 +1,8 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import type pg from 'pg';
 import { PgError } from '../../src/runtime/errors.ts';
-import type { CommitOutcome, ConflictVictim } from '../../src/session/ports.ts';
+import type { CommitOutcome } from '../../src/ports/commits.ts';
+import type { ConflictVictim } from '../../src/ports/conflicts.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { startSessionProxy } from './session-proxy.ts';
 import type { SessionProxy } from './session-proxy.ts';

@@ -8,16 +8,10 @@ import type { SessionEvent } from '../../src/session/context.ts';
 import { HbaDoorkeeper } from '../../src/session/access/doorkeeper.ts';
 import { createListener } from '../../src/session/listener.ts';
 import type { Listener, ListenerOptions } from '../../src/session/listener.ts';
-import type {
-  AnnouncedDdl,
-  CommitOutcome,
-  Commits,
-  ConflictVictim,
-  ReadLevel,
-  ReadNeeds,
-  Reads,
-  ReadWait,
-} from '../../src/session/ports.ts';
+import type { CommitOutcome, Commits } from '../../src/ports/commits.ts';
+import type { ConflictVictim } from '../../src/ports/conflicts.ts';
+import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../../src/ports/reads.ts';
+import type { AnnouncedDdl } from '../../src/ports/schema.ts';
 import type { SafetyNames } from '../../src/sql/names.ts';
 import { Turns, type Turn } from '../../src/commit/turns.ts';
 import { ServerConnection } from '../../src/wire/connection.ts';

@@ -3,7 +3,7 @@ import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { Turns } from '../../src/commit/turns.ts';
 import { PgError } from '../../src/runtime/errors.ts';
-import type { CommitOutcome } from '../../src/session/ports.ts';
+import type { CommitOutcome } from '../../src/ports/commits.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { NO_NAMES, startSessionProxy } from './session-proxy.ts';
 import type { SessionProxy } from './session-proxy.ts';

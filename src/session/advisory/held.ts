@@ -1,4 +1,4 @@
-import type { HeldLock } from '../ports.ts';
+import type { HeldLock } from '../../ports/locks.ts';
 
 /** One advisory lock `l` of pg_locks, as text. */
 export const LOCK_TEXT = `pg_catalog.concat_ws(' ', l.classid, l.objid, l.objsubid, l.mode)`;

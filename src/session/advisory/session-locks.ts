@@ -1,13 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
-import type {
-  AcquireOptions,
-  ClusterLocks,
-  HeldLock,
-  LockSession,
-  LockWait,
-  UnforeseenLocks,
-  UnforeseenOptions,
-} from '../ports.ts';
+import type { AcquireOptions, ClusterLocks, HeldLock, LockSession, LockWait, UnforeseenLocks, UnforeseenOptions } from '../../ports/locks.ts';
 
 /** The session ends because others may be given its locks. */
 export const LOCKS_LOST = new PgError(

@@ -1,4 +1,4 @@
-import type { AcquireOptions } from '../ports.ts';
+import type { AcquireOptions } from '../../ports/locks.ts';
 import type { LockCall, LockStatement } from '../../sql/kinds.ts';
 import { DENIED_SETTING, keysSql } from '../../sql/advisory.ts';
 import { PgError } from '../../runtime/errors.ts';
@@ -11,7 +11,7 @@ import type { Style } from '../injected.ts';
 import { readParameterTypes, readParameters } from '../../wire/frontend-fields.ts';
 import { InjectedSegment } from '../segments.ts';
 import { failureOf } from '../procedures/commit.ts';
-import type { HeldLock } from '../ports.ts';
+import type { HeldLock } from '../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { beginUnforeseen, giveBackDisowned } from './unforeseen.ts';
 

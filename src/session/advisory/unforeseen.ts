@@ -2,7 +2,7 @@ import { PgError } from '../../runtime/errors.ts';
 import { answered, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../injected.ts';
-import type { HeldLock } from '../ports.ts';
+import type { HeldLock } from '../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 
 /** Before a statement whose text says nothing of locks, but which may run a trigger that takes some. */

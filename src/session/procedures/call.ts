@@ -8,7 +8,7 @@ import { answered, CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { Gate } from '../gate.ts';
 import type { Style } from '../injected.ts';
-import type { Mailbox } from '../ports.ts';
+import type { Mailbox } from '../../ports/schema.ts';
 import { askWhetherWritten, commitTransaction, rollBack, takeAbort, type CommitError } from './commit.ts';
 import { rearm } from './fail.ts';
 

@@ -5,7 +5,7 @@ import { answered, answeredOrLost, awaited, refused, settled, uncancelled } from
 import type { Context, Procedure } from '../context.ts';
 import { HOLDABLE_CURSOR, probeSql, SHARED_OBJECTS, TEMPORARY_TABLES } from '../injected.ts';
 import type { Style } from '../injected.ts';
-import type { CommitOutcome } from '../ports.ts';
+import type { CommitOutcome } from '../../ports/commits.ts';
 import type { InjectedSegment } from '../segments.ts';
 import { heldExpression, heldLocks } from '../advisory/held.ts';
 import { claimLocks } from '../advisory/unforeseen.ts';

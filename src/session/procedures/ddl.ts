@@ -8,7 +8,7 @@ import { GrammarFailure } from '../../sql/grammar.ts';
 import { renamesWithoutLock } from '../../sql/renames.ts';
 import { readyForBounds } from '../../sql/sequence-bounds.ts';
 import type { Style } from '../injected.ts';
-import type { AnnouncedDdl } from '../ports.ts';
+import type { AnnouncedDdl } from '../../ports/schema.ts';
 import { sessionValues } from '../../sql/session-values.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { failureOf } from './commit.ts';

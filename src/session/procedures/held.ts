@@ -4,7 +4,7 @@ import { literal } from '../../runtime/sql-text.ts';
 import { answered, answeredOrLost } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../injected.ts';
-import type { HeldTransaction, LentOrigin, PendingCommit } from '../ports.ts';
+import type { HeldTransaction, LentOrigin, PendingCommit } from '../../ports/commits.ts';
 
 const SESSION_GONE = new PgError('57P01', 'the session that held a transaction is gone');
 

@@ -6,7 +6,7 @@ import { Backend } from '../../wire/codes.ts';
 import { answered, uncancelled } from '../context.ts';
 import type { ClientText, Context, Procedure } from '../context.ts';
 import { statement, type Style } from '../injected.ts';
-import type { JobWait } from '../ports.ts';
+import type { JobWait } from '../../ports/schema.ts';
 import { InjectedSegment } from '../segments.ts';
 
 interface Ordered {

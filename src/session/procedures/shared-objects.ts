@@ -3,7 +3,7 @@ import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../injected.ts';
-import type { SharedObjects } from '../ports.ts';
+import type { SharedObjects } from '../../ports/schema.ts';
 
 const NOT_TOLD = refused(
   'roles, databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement',

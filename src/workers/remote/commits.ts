@@ -4,18 +4,11 @@ import { seniority } from '../../commit/seniority.ts';
 import type { Turn } from '../../commit/turns.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
-import type {
-  ClusterLocks,
-  CommitLevel,
-  CommitOutcome,
-  Commits,
-  HeldTransaction,
-  PendingCommit,
-  Reads,
-  ReadNeeds,
-  ReadWait,
-  TwoPhase,
-} from '../../session/ports.ts';
+import type { CommitLevel } from '../../ports/commit-level.ts';
+import type { CommitOutcome, Commits, HeldTransaction, PendingCommit } from '../../ports/commits.ts';
+import type { ClusterLocks } from '../../ports/locks.ts';
+import type { Reads, ReadNeeds, ReadWait } from '../../ports/reads.ts';
+import type { TwoPhase } from '../../ports/two-phase.ts';
 import { CANCELLED } from '../../session/context.ts';
 import type { ToCore } from '../calls.ts';
 import { toMachineTime } from '../machine-clock.ts';

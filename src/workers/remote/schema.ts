@@ -1,5 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
-import type { ClusterJobs, DdlAnnouncer, JobWait, Sequences } from '../../session/ports.ts';
+import type { ClusterJobs, DdlAnnouncer, JobWait, Sequences } from '../../ports/schema.ts';
 import type { ToCore, WorkerCalls } from '../calls.ts';
 import type { Mirror } from './mirror.ts';
 

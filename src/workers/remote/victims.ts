@@ -1,5 +1,5 @@
 import type { Gid } from '../../runtime/ids.ts';
-import type { ConflictVictim, VictimRegistry } from '../../session/ports.ts';
+import type { ConflictVictim, VictimRegistry } from '../../ports/conflicts.ts';
 import type { ToCore } from '../calls.ts';
 
 interface Told {

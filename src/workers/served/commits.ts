@@ -1,7 +1,7 @@
 import type { TurnEnd } from '../../commit/turns.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
-import type { ReadNeeds, ReadWait } from '../../session/ports.ts';
+import type { ReadNeeds, ReadWait } from '../../ports/reads.ts';
 import type { Begin, CommitCalls, StateCalls, ToWorker } from '../calls.ts';
 import { toOwnTime } from '../machine-clock.ts';
 import type { CorePorts } from './ports.ts';

@@ -1,5 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
-import type { ClusterLocks, HeldLock, LockSession, LockWait, UnforeseenLocks } from '../../session/ports.ts';
+import type { ClusterLocks, HeldLock, LockSession, LockWait, UnforeseenLocks } from '../../ports/locks.ts';
 import type { LockAsker, LockCalls, LockResult, ToWorker } from '../calls.ts';
 
 /** The advisory locks of one worker's sessions. */

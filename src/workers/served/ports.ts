@@ -1,5 +1,6 @@
 import type { ListenerOptions } from '../../session/listener.ts';
-import type { Commits, DdlAnnouncer } from '../../session/ports.ts';
+import type { Commits } from '../../ports/commits.ts';
+import type { DdlAnnouncer } from '../../ports/schema.ts';
 import type { SafetyNames } from '../../sql/names.ts';
 import type { Epoch } from '../../runtime/ids.ts';
 

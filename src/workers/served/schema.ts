@@ -1,4 +1,4 @@
-import type { JobWait, Mailbox } from '../../session/ports.ts';
+import type { JobWait, Mailbox } from '../../ports/schema.ts';
 import type { SchemaCalls, ToWorker } from '../calls.ts';
 import type { CorePorts } from './ports.ts';
 

@@ -1,6 +1,6 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
-import type { CommitOutcome, Commits, HeldTransaction, PendingCommit } from '../../session/ports.ts';
+import type { CommitOutcome, Commits, HeldTransaction, PendingCommit } from '../../ports/commits.ts';
 import type { Begin, ToWorker } from '../calls.ts';
 
 /** Class 08: the transaction may or may not be prepared. */

@@ -6,7 +6,7 @@ import type { Turn } from '../../../src/commit/turns.ts';
 import { Authentication } from '../../../src/session/access/authentication.ts';
 import { Engine } from '../../../src/session/engine.ts';
 import type { SessionEvent } from '../../../src/session/context.ts';
-import type { CommitOutcome } from '../../../src/session/ports.ts';
+import type { CommitOutcome } from '../../../src/ports/commits.ts';
 import { Classifier } from '../../../src/sql/classifier.ts';
 import type { SafetyNames } from '../../../src/sql/names.ts';
 import { describe as lines } from '../../postgres/session-raw.ts';

@@ -1,0 +1,122 @@
+import type { ClientName } from '../commit/core/types.ts';
+import type { Turn } from '../commit/turns.ts';
+import type { PgError } from '../runtime/errors.ts';
+import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
+import type { CommitLevel } from './commit-level.ts';
+import type { ClusterLocks } from './locks.ts';
+import type { Reads } from './reads.ts';
+import type { TwoPhase } from './two-phase.ts';
+
+/** The end of one coordinated transaction, as its client must be told. */
+export type CommitOutcome =
+  | { readonly type: 'committed'; readonly index: LogIndex }
+  /** Rolled back on every node; the error is ready to be sent. */
+  | { readonly type: 'aborted'; readonly error: PgError }
+  /** The decision could not be learned; the error is 08007 with the gid in DETAIL. */
+  | { readonly type: 'unknown'; readonly error: PgError };
+
+export interface Commits {
+  readonly reads: Reads;
+  /** Undefined where advisory locks are each node's own. */
+  readonly advisoryLocks?: ClusterLocks | undefined;
+  /** Undefined when writes can be coordinated now; otherwise why not, ready to be sent (57P03-like). */
+  refusal(): PgError | undefined;
+  /** Undefined when this node may answer reads now; otherwise why not, ready to be sent. Asked before every message: must cost nothing. */
+  readRefusal(): PgError | undefined;
+  /**
+   * Why a SERIALIZABLE transaction that has written must not commit on this node; else what `begin` is to be told of it. `after`: it began later than that, in
+   * monotonic milliseconds.
+   */
+  admitSerializable(after: number): LogIndex | PgError;
+  /**
+   * Before a SERIALIZABLE transaction: it may begin when `granted`, as this node takes those that write then, or can't have them. `wake` is called when that comes
+   * later. Undefined where there is nothing to wait for.
+   */
+  serializableHome(wake: () => void): { readonly granted: boolean } | undefined;
+  /**
+   * Names a transaction that is about to be asked whether it wrote. A name that is not used after all costs nothing.
+   * `senior`: the name under which this session lost a conflict and has not committed since. Its priority is kept, so that who retries
+   * wins in the end (as in wound-wait: Rosenkrantz, Stearns, Lewis, 1978).
+   */
+  allocate(database: string, senior?: Gid): Gid;
+  /**
+   * A client that lost a conflict is about to try again: when `granted`, its transaction may begin (commit/turns.ts). `wake` is called when that comes
+   * later. Undefined when the loss is too long ago to count.
+   */
+  turn(senior: Gid, wake: () => void): Turn | undefined;
+  /** The client has been told this name: until the transaction begins to commit, or `withdraw`, it counts as under way. */
+  reveal(gid: Gid): void;
+  withdraw(gid: Gid): void;
+  /** What became of the transaction of that name (multimaster.outcome). Rejects with a PgError. */
+  outcome(name: string): Promise<string>;
+  /** What is neither committed nor rolled back on this node (multimaster.in_doubt), as plain data. */
+  inDoubt(): readonly object[];
+  /** Nodes, conflicts and events, as plain data (catalog/sql/cluster-views.ts). */
+  overview(): object;
+  /**
+   * To be called just before PREPARE TRANSACTION is sent; see `PendingCommit.known`.
+   * From then on only the coordinator decides.
+   * `prepared` must be called with the server's answer: undefined on success. The promise never rejects.
+   * An error of class 08 means that the connection broke before the answer: the transaction may or may not be prepared.
+   * `held`: it is not prepared, but held by its session. `parkAs`: its client has prepared it, and `committed` says
+   * that it is parked.
+   */
+  begin(
+    gid: Gid,
+    database: string,
+    level: CommitLevel,
+    serializable?: LogIndex,
+    held?: HeldTransaction,
+    parkAs?: ClientName,
+  ): PendingCommit;
+  /** Before `begin`: the session listens to other channels from this commit on, which counts for what it notifies. */
+  holdNotifications?(database: string, gid: Gid): void;
+  /** It does now, or never will. Resolves when this node's PostgreSQL has the notifications; never rejects. */
+  releaseNotifications?(database: string, gid: Gid): Promise<void>;
+  /** Another node takes part, which would have a held transaction if this one lost it. */
+  canHold?(): boolean;
+  readonly twoPhase?: TwoPhase;
+}
+
+/** Takes the locks that a transaction has taken on this node, other than by changing rows, to the other nodes. */
+export interface LockCarrier {
+  /** A position in the WAL before anything that is written from now on. */
+  position(database: string): Lsn;
+  /** To be called before PREPARE TRANSACTION is sent: locks taken since `since` belong to the transaction's changes. */
+  carry(gid: Gid, since: Lsn): void;
+}
+
+/** The replication origin by which PostgreSQL knows what is committed, lent to a session for one COMMIT. */
+export interface LentOrigin {
+  readonly name: string;
+  readonly position: Lsn;
+  /** Seconds. */
+  readonly time: number;
+  /** See multimaster.take_origin. */
+  readonly seal: string;
+}
+
+/** A transaction that its session holds open until the outcome is known, as PostgreSQL does not prepare it (docs/held.md). */
+export interface HeldTransaction {
+  /** Its id in PostgreSQL, by which an origin is sealed for it. */
+  readonly xid: bigint;
+  /** Calls back when PostgreSQL, asked from now on, has shown it to be still open; never if it is not. */
+  confirm(isOpen: () => void): void;
+  /** Resolves when it is committed, and the origin free again. Rejects where it may not be. */
+  commit(origin: LentOrigin): Promise<void>;
+  /** Resolves when nothing is left of it. */
+  rollBack(): Promise<void>;
+}
+
+/** A transaction that is being committed. */
+export interface PendingCommit {
+  /**
+   * Where the coordinator is in another process, PREPARE TRANSACTION must wait for this: what comes out of the WAL
+   * under a name that the coordinator does not know is taken for a leftover. Never rejects.
+   */
+  readonly known?: Promise<void>;
+  prepared(error: PgError | undefined): void;
+  /** The session that held it is gone. */
+  lost(error: PgError): void;
+  readonly outcome: Promise<CommitOutcome>;
+}
