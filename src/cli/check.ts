@@ -1,6 +1,6 @@
 import { Command } from 'commander';
 import pg from 'pg';
-import { clientConfig } from '../config/client-config.ts';
+import { clientConfig } from '../postgres/client-config.ts';
 import { namedDatabases } from '../config/databases.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';

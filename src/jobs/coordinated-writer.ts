@@ -4,8 +4,8 @@ import type { PgError } from '../runtime/errors.ts';
 import type { Gid } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
 import type { Commits } from '../ports/commits.ts';
-import { ServerConnection, type ConnectionOptions } from '../wire/connection.ts';
-import { NO_TIMEOUTS } from '../wire/own-session.ts';
+import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
+import { NO_TIMEOUTS } from '../postgres/own-session.ts';
 import type { ServerObjects } from './server-objects.ts';
 
 export interface CoordinatedWriterOptions {

@@ -1,4 +1,4 @@
-import type { ControlClient } from '../replication/control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { PgError } from '../runtime/errors.ts';
 import { quote } from '../runtime/sql-text.ts';
 import type { AnnouncedDdl } from '../ports/schema.ts';

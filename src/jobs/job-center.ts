@@ -1,6 +1,6 @@
 import type { DdlMessages } from '../catalog/ddl-message.ts';
 import { INVALID_INDEXES_SINCE } from '../commit/core/protocol-version.ts';
-import { ControlClient } from '../replication/control-client.ts';
+import { ControlClient } from '../postgres/control-client.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
@@ -10,7 +10,7 @@ import type { AnnouncedDdl, ClusterJobs, JobWait } from '../ports/schema.ts';
 import { newKey } from '../replication/known-databases.ts';
 import { isOfServer } from '../sql/databases.ts';
 import type { JobStatement } from '../sql/jobs.ts';
-import type { ConnectionOptions } from '../wire/connection.ts';
+import type { ConnectionOptions } from '../postgres/connection.ts';
 import type { JobFailure } from './core/next-step.ts';
 import { CoordinatedWriter } from './coordinated-writer.ts';
 import { nameIndex } from './index-name.ts';

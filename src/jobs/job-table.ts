@@ -1,6 +1,6 @@
 import { nodeId } from '../runtime/ids.ts';
 import { plainLiteral as literal } from '../runtime/sql-text.ts';
-import type { ControlClient } from '../replication/control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import type { JobFailure, JobGoal } from './core/next-step.ts';
 import type { Job, JobCommand, JobNote } from './job.ts';
 

@@ -1,6 +1,6 @@
 import pg from 'pg';
 import { SHOW_WORK_SQL } from '../catalog/sql/jobs.ts';
-import type { ControlClient } from '../replication/control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { PgError } from '../runtime/errors.ts';
 import { literal, quote } from '../runtime/sql-text.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';

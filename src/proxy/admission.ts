@@ -4,7 +4,7 @@ import type { Refusal } from '../cluster/identity/identity.ts';
 import { IdentityError, type NodeIdentity } from '../cluster/identity/node-identity.ts';
 import { REQUEST_FILE } from '../cluster/reclone/recloner.ts';
 import type { Config } from '../config/schema.ts';
-import type { ControlClient } from '../replication/control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import type { ServerCheck } from '../replication/database-replica.ts';
 import { MissingDatabase } from '../replication/known-databases.ts';
 import { maintenanceDatabase } from '../replication/logical-copy/names.ts';

@@ -1,7 +1,7 @@
 import { homeDatabase, isPattern } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
-import type { ControlClient } from '../replication/control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import {
   chooseDatabases,
   findDatabases,

@@ -1,12 +1,12 @@
 import { IdentityFile } from '../cluster/identity/identity.ts';
-import { clientConfig } from '../config/client-config.ts';
+import { clientConfig } from '../postgres/client-config.ts';
 import { encryptsSessions, type Config } from '../config/schema.ts';
 import type { Logger } from '../runtime/log.ts';
 import { adviseOnRules } from '../session/access/advice.ts';
 import type { Advice } from '../session/access/advice.ts';
 import { HbaDoorkeeper } from '../session/access/doorkeeper.ts';
 import type { Unlisted } from '../session/access/verdict.ts';
-import { ServerConnection } from '../wire/connection.ts';
+import { ServerConnection } from '../postgres/connection.ts';
 
 /** What judges clients by the setting `access` and this node's pg_hba.conf. */
 export function createDoorkeeper(config: Config, log: Logger): HbaDoorkeeper {

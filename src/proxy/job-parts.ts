@@ -1,14 +1,14 @@
 import { DdlMessages } from '../catalog/ddl-message.ts';
 import type { ClientCommits } from '../cluster/client-commits.ts';
 import type { ClusterNode } from '../cluster/node.ts';
-import { clientConfig } from '../config/client-config.ts';
+import { clientConfig } from '../postgres/client-config.ts';
 import { homeDatabase } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import { JobCenter } from '../jobs/job-center.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import { Subscriptions, type SubscriptionsOptions } from '../subscriptions/subscriptions.ts';
-import type { ConnectionOptions } from '../wire/connection.ts';
+import type { ConnectionOptions } from '../postgres/connection.ts';
 import type { Databases } from './databases.ts';
 
 /** How the proxy's own connections reach the PostgreSQL beside it. */

@@ -1,6 +1,6 @@
 import pg from 'pg';
 import { uninstallCatalog } from '../catalog/install.ts';
-import { clientConfig } from '../config/client-config.ts';
+import { clientConfig } from '../postgres/client-config.ts';
 import type { Config } from '../config/schema.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
 import { endPrepared, findPrepared } from './prepared.ts';

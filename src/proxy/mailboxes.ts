@@ -1,4 +1,4 @@
-import type { ControlClient } from '../replication/control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import type { Mailbox } from '../ports/schema.ts';
 
 /** Hands out the files by which procedures that commit hear from their sessions (catalog/sql/gate.ts). */

@@ -1,5 +1,5 @@
 import type { Config } from '../config/schema.ts';
-import type { ControlClient } from '../replication/control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { connect } from './adopt.ts';
 
 /** Runs an operator's command on a connection of its own to this node's PostgreSQL. */

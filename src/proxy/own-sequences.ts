@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { z } from 'zod';
-import type { ControlClient } from '../replication/control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import type { KnownDatabase } from '../replication/known-databases.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { readNoted } from '../runtime/noted.ts';

@@ -11,7 +11,7 @@ import type { BypassRecord } from '../cluster/bypass-record.ts';
 import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
-import { clientConfig } from '../config/client-config.ts';
+import { clientConfig } from '../postgres/client-config.ts';
 import { namedDatabases } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import { BaseBackup } from '../replication/base-backup/base-backup.ts';
@@ -25,7 +25,7 @@ import { maintenanceDatabase } from '../replication/logical-copy/names.ts';
 import type { LibpqEnvironment } from '../replication/logical-copy/schema-dump.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { Logger } from '../runtime/log.ts';
-import { ServerConnection, type ConnectionOptions } from '../wire/connection.ts';
+import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import type { Databases } from './databases.ts';
 import { otherNodes } from './parts.ts';
 

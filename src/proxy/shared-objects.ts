@@ -1,4 +1,4 @@
-import type { ControlClient } from '../replication/control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import type { SharedObjects } from '../ports/schema.ts';
 
 const FIND = `SELECT o AS objects, multimaster.seal_of(o) AS seal FROM (SELECT multimaster.shared_objects()::pg_catalog.text) found (o)`;

@@ -3,7 +3,7 @@ import type { DueCommit } from '../commit/core/commit-queue.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import { lsn, type Gid, type LogIndex } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../ports/commits.ts';
-import type { ServerConnection } from '../wire/connection.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
 import { CommitDelay } from './commit-delay.ts';
 import { CommitStatements, type Members } from './commit-statements.ts';
 import type { HeldTransactions } from './held-transactions.ts';

@@ -1,6 +1,6 @@
 import type { LanePositions } from '../commit/core/commit-progress.ts';
 import { formatLsn, logIndex, lsn, parseLsn, type LogIndex } from '../runtime/ids.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { takeOver } from './origins.ts';
 
 const PREFIX = 'pgmm_commit_';

@@ -3,7 +3,7 @@ import { namesText } from '../commit/gid.ts';
 import { formatLsn, lsn, type Gid, type LogIndex } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
 import { Backend } from '../wire/codes.ts';
-import type { ServerConnection } from '../wire/connection.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
 import { FrontendWriter } from '../wire/frontend.ts';
 import { SET_POSITION } from './origins.ts';
 

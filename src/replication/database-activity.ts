@@ -1,4 +1,4 @@
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 
 const IS_WRITTEN = `SELECT FROM pg_catalog.pg_stat_activity
   WHERE datname = pg_catalog.current_database() AND backend_xid IS NOT NULL LIMIT 1`;

@@ -2,8 +2,8 @@ import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { formatLsn, type LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { ServerConnection } from '../wire/connection.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { HistorySlot } from './history/history-slot.ts';
 import { findSlot, isUsable, judgeLiveSlot, SlotMaker, type SlotWaits, type UnseenWal } from './slots.ts';
 

@@ -1,6 +1,6 @@
 import { parseLsn, type Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 
 /** How far a walsender has read, and how far it could. */
 export interface SenderPosition {

@@ -2,7 +2,7 @@ import { DDL_PREFIX } from '../catalog/ddl-message.ts';
 import { decodeHeld, HELD_PREFIX, STREAM_FROM } from '../catalog/held-message.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../runtime/ids.ts';
 import { PgError } from '../runtime/errors.ts';
-import type { ConnectionOptions } from '../wire/connection.ts';
+import type { ConnectionOptions } from '../postgres/connection.ts';
 import { isApplyOrigin } from './origins.ts';
 import {
   hasPrefix,
@@ -18,7 +18,7 @@ import {
 } from './pgoutput/messages.ts';
 import { ReplicationStream } from './replication-stream.ts';
 import { firmLength, hasGid, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
-import { connectForText } from './text-settings.ts';
+import { connectForText } from '../postgres/text-settings.ts';
 import { TransactionRecords } from './transaction-records.ts';
 
 export interface DecoderHandlers {

@@ -1,6 +1,6 @@
 import { isChosen, isPattern } from '../config/databases.ts';
 import type { Gid } from '../runtime/ids.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 
 /**
  * A database of the cluster. What the decision log calls it, its _key_, stays the same for as long as the database exists, under whatever name: so a node that was

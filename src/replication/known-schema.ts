@@ -4,7 +4,7 @@ import { loadSafety } from '../catalog/safety.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { SafetyNames } from '../sql/names.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 
 export interface KnownSchemaOptions {
   readonly control: ControlClient;

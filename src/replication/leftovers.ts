@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { CommitProgress } from '../commit/core/commit-progress.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import { furthest, isInUse, positionsByLanes, toIndex } from './commit-origins.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 
 interface Origin {
   readonly name: string;

@@ -1,7 +1,7 @@
 import { formatLsn, type Lsn } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
-import type { ServerConnection } from '../wire/connection.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { takeOver } from './origins.ts';
 
 /** The committer lets go of its origin for the session that holds a transaction. Answers the seal by which that takes it. */

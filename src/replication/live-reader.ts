@@ -1,7 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import { ZERO_LSN, type Gid, type Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import type { Decoder } from './decoder.ts';
 import { DecoderWatch, readSenderPosition } from './decoder-watch.ts';
 import { takeOver } from './origins.ts';

@@ -1,5 +1,5 @@
 import { formatLsn, lsn, type Lsn } from '../runtime/ids.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { LONG_HEADER, SHORT_HEADER, WAL_PAGE } from './row-locks/wal-reader.ts';
 
 const SEGMENT = `SELECT pg_catalog.pg_size_bytes(pg_catalog.current_setting('wal_segment_size')) AS bytes`;

@@ -3,7 +3,7 @@ import { SENDER_CHANNEL } from '../catalog/sql/notifications.ts';
 import type { Gid } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { literal } from '../runtime/sql-text.ts';
-import type { ServerConnection } from '../wire/connection.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
 
 /** Bytes that are too many for PostgreSQL, in the encoding of the database: so characters that are too many in any. */
 const LONGEST_CHANNEL = 64;

@@ -1,5 +1,5 @@
 import type { Gid } from '../runtime/ids.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 
 /** What transactions say of one database's jobs: which of these are still to be done, as far as it is committed here. */
 export class OpenJobs {

@@ -1,8 +1,8 @@
 import pg from 'pg';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { PgError } from '../runtime/errors.ts';
 import { literal } from '../runtime/sql-text.ts';
-import type { ServerConnection } from '../wire/connection.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
 
 /** Every connection of this program's own says so in its application_name; nobody else's backend is ever ended. */
 export const APPLICATION_NAME = 'pgmm';

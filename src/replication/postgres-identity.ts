@@ -1,6 +1,6 @@
 import type { FoundPostgres } from '../cluster/identity/identity.ts';
 import { logIndex, parseLsn } from '../runtime/ids.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 
 interface Row {
   readonly in_recovery: boolean;

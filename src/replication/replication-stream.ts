@@ -1,7 +1,7 @@
 import { ZERO_LSN, type Lsn } from '../runtime/ids.ts';
 import { PgError } from '../runtime/errors.ts';
 import { Backend } from '../wire/codes.ts';
-import type { ServerConnection } from '../wire/connection.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
 import { FrontendWriter } from '../wire/frontend.ts';
 import { Message, readLsn } from './pgoutput/messages.ts';
 

@@ -1,8 +1,8 @@
 import type { Logger } from '../runtime/log.ts';
 import { parseLsn, ZERO_LSN, type Lsn } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
-import type { ServerConnection } from '../wire/connection.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { takeOver } from './origins.ts';
 
 /** A logical slot as pg_replication_slots shows it. */

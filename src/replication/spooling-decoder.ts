@@ -3,8 +3,8 @@ import { FIRING_SINCE, LARGE_OBJECTS, NESTED_DDL } from '../commit/core/protocol
 import { PgError } from '../runtime/errors.ts';
 import type { Gid, Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { ConnectionOptions } from '../wire/connection.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ConnectionOptions } from '../postgres/connection.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { Decoder, type DecoderOptions } from './decoder.ts';
 import type { KnownSchema } from './known-schema.ts';
 import type { Notifications } from './notifications.ts';

@@ -1,5 +1,5 @@
 import { PgError } from '../runtime/errors.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { APPLICATION_NAME } from './origins.ts';
 
 /**

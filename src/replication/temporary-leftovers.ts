@@ -1,6 +1,6 @@
 import type { PgError } from '../runtime/errors.ts';
 import { literal } from '../runtime/sql-text.ts';
-import type { ControlClient } from './control-client.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
 import { APPLICATION_NAME } from './origins.ts';
 
 /** Backends that may have temporary schema `one.nspname`. Only from PostgreSQL 16 on does its number tell which one. */

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { PgError } from '../runtime/errors.ts';
-import type { ConnectionOptions } from '../wire/connection.ts';
+import type { ConnectionOptions } from '../postgres/connection.ts';
 
 type Parameters = Partial<Record<string, string>>;
 

@@ -1,7 +1,7 @@
 import { ReplicationStream } from '../replication/replication-stream.ts';
 import { ZERO_LSN, type Lsn } from '../runtime/ids.ts';
 import { quote } from '../runtime/sql-text.ts';
-import type { ServerConnection } from '../wire/connection.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
 import type { Definition } from './definition.ts';
 
 /** Bytes that are read ahead of whoever applies them. */

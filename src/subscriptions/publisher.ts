@@ -1,9 +1,9 @@
 import { tableName } from '../replication/apply/statements.ts';
-import { connectForText } from '../replication/text-settings.ts';
+import { connectForText } from '../postgres/text-settings.ts';
 import { parseLsn, type Lsn } from '../runtime/ids.ts';
 import type { KeepaliveSettings } from '../runtime/sockets.ts';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
-import type { ServerConnection } from '../wire/connection.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
 import { invalidPort, readConninfo } from './conninfo.ts';
 import { cannotConnect, requireSuperuser, type Definition } from './definition.ts';
 

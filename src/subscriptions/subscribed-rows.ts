@@ -4,7 +4,7 @@ import { TableStatements } from '../replication/apply/statements.ts';
 import { loadTableInfo } from '../replication/apply/table-info.ts';
 import type { Relation } from '../replication/pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../replication/pgoutput/tuples.ts';
-import type { ServerConnection } from '../wire/connection.ts';
+import type { ServerConnection } from '../postgres/connection.ts';
 
 const STATEMENT_CACHE = 200;
 

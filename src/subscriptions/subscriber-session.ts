@@ -3,7 +3,7 @@ import type { ServerObjects } from '../jobs/server-objects.ts';
 import { APPLY_SETTINGS } from '../replication/apply/apply-session.ts';
 import { GID_PREFIX, SEQUENCES_PREFIX, UNCHECKED_PREFIX } from '../replication/apply/transaction-replay.ts';
 import { APPLICATION_NAME } from '../replication/origins.ts';
-import { connectForText } from '../replication/text-settings.ts';
+import { connectForText } from '../postgres/text-settings.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import { plainLiteral } from '../runtime/sql-text.ts';
@@ -11,7 +11,7 @@ import type { Commits } from '../ports/commits.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import type { Sequences } from '../ports/schema.ts';
 import { readClaims, valuesLost } from '../session/procedures/sequences.ts';
-import type { ConnectionOptions, ServerConnection } from '../wire/connection.ts';
+import type { ConnectionOptions, ServerConnection } from '../postgres/connection.ts';
 import { definitionSql, type Definition } from './definition.ts';
 
 /** What subscriptions need of the node that they run on. */

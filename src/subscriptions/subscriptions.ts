@@ -4,7 +4,7 @@ import { Waiting } from '../jobs/job-center.ts';
 import type { JobCommand } from '../jobs/job.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import { asPgError, WorkSession } from '../jobs/work-session.ts';
-import { ControlClient } from '../replication/control-client.ts';
+import { ControlClient } from '../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../replication/origins.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { AnnouncedDdl, ClusterJobs, JobWait } from '../ports/schema.ts';

@@ -4,10 +4,10 @@ import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
 import { HeldTransactions } from '../../src/replication/held-transactions.ts';
 import { OriginCommitConnection, type CommitHelpers } from '../../src/replication/commit-connection.ts';
 import { CommitStatements } from '../../src/replication/commit-statements.ts';
-import { ControlClient } from '../../src/replication/control-client.ts';
+import { ControlClient } from '../../src/postgres/control-client.ts';
 import { holdOrigin } from '../../src/replication/origins.ts';
 import { logIndex, type Gid } from '../../src/runtime/ids.ts';
-import { ServerConnection, type ConnectionOptions } from '../../src/wire/connection.ts';
+import { ServerConnection, type ConnectionOptions } from '../../src/postgres/connection.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 
 const ORIGIN = 'pgmm_commit_1_0';

@@ -7,7 +7,7 @@ import {
   prepareLanes,
   readCommitPositions,
 } from '../../src/replication/commit-origins.ts';
-import { ControlClient } from '../../src/replication/control-client.ts';
+import { ControlClient } from '../../src/postgres/control-client.ts';
 import { dropUnusedOrigins } from '../../src/replication/leftovers.ts';
 import { logIndex } from '../../src/runtime/ids.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';

@@ -2,9 +2,9 @@ import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
 import { decodeLocks, type Locks } from '../../src/replication/row-locks/lock-record.ts';
 import { LockSurvey } from '../../src/replication/row-locks/lock-survey.ts';
-import { connectForText } from '../../src/replication/text-settings.ts';
+import { connectForText } from '../../src/postgres/text-settings.ts';
 import { lsn, parseLsn, type Lsn } from '../../src/runtime/ids.ts';
-import type { ServerConnection } from '../../src/wire/connection.ts';
+import type { ServerConnection } from '../../src/postgres/connection.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 

@@ -4,7 +4,7 @@ import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { OwnSequences } from '../../src/proxy/own-sequences.ts';
-import { ControlClient } from '../../src/replication/control-client.ts';
+import { ControlClient } from '../../src/postgres/control-client.ts';
 import { startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';

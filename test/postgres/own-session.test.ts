@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
-import { ControlClient } from '../../src/replication/control-client.ts';
-import { ServerConnection } from '../../src/wire/connection.ts';
+import { ControlClient } from '../../src/postgres/control-client.ts';
+import { ServerConnection } from '../../src/postgres/connection.ts';
 import { startPostgres } from '../support/postgres.ts';
 
 it('nothing that a server is set to ends a connection of the proxy for its age', async () => {

@@ -1,7 +1,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ReplicationStream } from '../../src/replication/replication-stream.ts';
-import { connectForText } from '../../src/replication/text-settings.ts';
+import { connectForText } from '../../src/postgres/text-settings.ts';
 import type { PgError } from '../../src/runtime/errors.ts';
 import { ZERO_LSN } from '../../src/runtime/ids.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';

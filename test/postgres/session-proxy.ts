@@ -14,7 +14,7 @@ import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../../src/ports/read
 import type { AnnouncedDdl } from '../../src/ports/schema.ts';
 import type { SafetyNames } from '../../src/sql/names.ts';
 import { Turns, type Turn } from '../../src/commit/turns.ts';
-import { ServerConnection } from '../../src/wire/connection.ts';
+import { ServerConnection } from '../../src/postgres/connection.ts';
 import { createCatalog } from '../../src/catalog/install.ts';
 import { startPostgres } from '../support/postgres.ts';
 import type { TestPostgres, TestPostgresOptions } from '../support/postgres.ts';

@@ -3,7 +3,7 @@ import { expect } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
 import { Backend } from '../../src/wire/codes.ts';
-import { ServerConnection } from '../../src/wire/connection.ts';
+import { ServerConnection } from '../../src/postgres/connection.ts';
 import { FrontendWriter } from '../../src/wire/frontend.ts';
 import { startCluster } from './cluster.ts';
 import type { ClusterOptions, TestCluster } from './cluster.ts';

@@ -1,5 +1,5 @@
 import pg from 'pg';
-import { clientConfig } from '../../config/client-config.ts';
+import { clientConfig } from '../../postgres/client-config.ts';
 import { findFiringOnReplay, findLoginTriggers } from '../../catalog/firing.ts';
 import type { Config } from '../../config/schema.ts';
 import { connectionCure, hbaLine, quoteIdentifier } from './connection.ts';

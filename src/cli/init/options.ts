@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { type Command, InvalidArgumentError } from 'commander';
 import pg from 'pg';
-import { clientConfig } from '../../config/client-config.ts';
+import { clientConfig } from '../../postgres/client-config.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
 import type { PostgresConfig } from '../../config/schema.ts';
 

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { ClientConfig } from 'pg';
-import { clientConfig } from '../../config/client-config.ts';
+import { clientConfig } from '../../postgres/client-config.ts';
 import { loadConfig } from '../../config/load.ts';
 
 /** A PostgreSQL server to compare, as it can be connected to without going through a proxy. */

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { z } from 'zod';
-import { ControlClient } from '../../replication/control-client.ts';
+import { ControlClient } from '../../postgres/control-client.ts';
 import { CopyLoader, type TargetServer } from '../../replication/logical-copy/loader.ts';
 import type { CopyHeader } from '../../replication/logical-copy/frames.ts';
 import { timeOf } from '../../replication/logical-copy/names.ts';

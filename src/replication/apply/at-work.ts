@@ -1,4 +1,4 @@
-import type { ControlClient } from '../control-client.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
 
 /** What the kernel tells of a process ("proc_pid_stat"), as PostgreSQL itself sees it; NULL where it has no /proc. */
 const STAT = `SELECT pid, pg_catalog.pg_read_file('/proc/' || pid || '/stat', 0, 4096, true) AS stat FROM pg_catalog.unnest($1::pg_catalog.int4[]) pid`;

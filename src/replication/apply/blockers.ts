@@ -1,4 +1,4 @@
-import type { ControlClient } from '../control-client.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
 import type { WantedTable } from '../hot-rows.ts';
 import { waitsOf, type Wait } from './wait-graph.ts';
 

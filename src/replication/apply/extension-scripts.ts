@@ -1,6 +1,6 @@
 import { literal, quote } from '../../runtime/sql-text.ts';
 import { parse } from '../../sql/parser.ts';
-import type { ServerConnection } from '../../wire/connection.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
 import type { Relation } from '../pgoutput/messages.ts';
 
 const STATEMENTS = new Set(['CreateExtensionStmt', 'AlterExtensionStmt']);

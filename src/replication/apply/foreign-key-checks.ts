@@ -1,5 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
-import type { ServerConnection } from '../../wire/connection.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
 import type { RowChange } from '../pgoutput/tuples.ts';
 import { placeForeignKey, type PlacedForeignKey } from './placed-foreign-key.ts';
 import { sameValue, TableStatements, type Statement } from './statements.ts';

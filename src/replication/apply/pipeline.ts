@@ -1,6 +1,6 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { Backend } from '../../wire/codes.ts';
-import type { ServerConnection } from '../../wire/connection.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import type { Statement } from './statements.ts';
 

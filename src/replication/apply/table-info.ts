@@ -4,7 +4,7 @@ import { MAY_NOT_HOLD } from '../../catalog/sql/waived-checks.ts';
 import { checksOf, computedWith, writerAmong } from '../../catalog/sql/writing-functions.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
-import type { ServerConnection } from '../../wire/connection.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
 
 /** A foreign key of the table, as the child. Names are unquoted; operators are ready to be written between two operands. */
 export interface ForeignKey {

@@ -3,7 +3,7 @@ import { GENERATED_PREFIX } from '../../catalog/sql/generated-columns.ts';
 import { NOTIFY_PREFIX } from '../../catalog/sql/notifications.ts';
 import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/writing-functions.ts';
 import { PgError } from '../../runtime/errors.ts';
-import type { ServerConnection } from '../../wire/connection.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
 import { Message, readLogicalMessage, readRelationId, readTruncate, type Relation } from '../pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
 import { BulkChanges, type Together } from './bulk/bulk-changes.ts';

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import type { PgError } from '../../runtime/errors.ts';
 import { readDataRow } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';
-import { ServerConnection, type ConnectionOptions } from '../../wire/connection.ts';
+import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { UnlikeServer, type CopyPiece, type CopySource } from '../copy-source.ts';
 import { TABLESPACES } from './tablespaces.ts';

@@ -2,14 +2,14 @@ import { COMMIT_WINDOW } from '../../commit/core/commit-progress.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { logIndex, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import type { ConnectionOptions } from '../../wire/connection.ts';
+import type { ConnectionOptions } from '../../postgres/connection.ts';
 import { parseCommitOrigin } from '../commit-origins.ts';
 import { GID_PREFIX } from '../apply/transaction-replay.ts';
 import { GROUP_PREFIX } from '../commit-statements.ts';
 import { isApplyOrigin } from '../origins.ts';
 import { Message, readLogicalMessage, readLsn } from '../pgoutput/messages.ts';
 import { ReplicationStream } from '../replication-stream.ts';
-import { connectForText } from '../text-settings.ts';
+import { connectForText } from '../../postgres/text-settings.ts';
 import { TransactionRecords } from '../transaction-records.ts';
 import { GroupParts, type Unit } from './group-parts.ts';
 

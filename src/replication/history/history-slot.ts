@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs';
-import type { ControlClient } from '../control-client.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
 import { removeDurably, replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, logIndex, parseLsn, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
 import { findSlot, isUsable } from '../slots.ts';

@@ -1,5 +1,5 @@
 import { callsUserFunction } from '../../catalog/sql/generated-columns.ts';
-import type { ServerConnection } from '../../wire/connection.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { CopiedTable, CopyHeader, DatabaseDefinition } from './frames.ts';
 import { grantStatements, type Acl, type CopiedRole, type Membership, type RoleSetting } from './roles.ts';

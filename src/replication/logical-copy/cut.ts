@@ -1,8 +1,8 @@
 import type { LogIndex } from '../../runtime/ids.ts';
-import type { ConnectionOptions, ServerConnection } from '../../wire/connection.ts';
+import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { HeldLook } from '../commit-holds.ts';
-import { connectForText } from '../text-settings.ts';
+import { connectForText } from '../../postgres/text-settings.ts';
 import { readEmptyTables, readTables, type SourceTable } from './contents.ts';
 
 export interface CutOptions {

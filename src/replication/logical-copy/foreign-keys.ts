@@ -1,5 +1,5 @@
 import { literal } from '../../runtime/sql-text.ts';
-import type { ServerConnection } from '../../wire/connection.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
 
 /** The statement by which a dump makes constraint `k`. */
 const adds = (k: string): string => `pg_catalog.format(E'ALTER TABLE %s%s\\n    ADD CONSTRAINT %I %s',

@@ -1,4 +1,4 @@
-import type { ControlClient } from '../control-client.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
 import type { FoundRoles } from './roles.ts';
 
 /** The roles of the server that the client is connected to. */

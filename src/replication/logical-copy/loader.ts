@@ -1,11 +1,11 @@
 import { createCatalog, installCatalog } from '../../catalog/install.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
-import type { ConnectionOptions, ServerConnection } from '../../wire/connection.ts';
-import { ControlClient } from '../control-client.ts';
+import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
+import { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../origins.ts';
 import { markPostgres } from '../postgres-identity.ts';
-import { connectForText } from '../text-settings.ts';
+import { connectForText } from '../../postgres/text-settings.ts';
 import { LARGE_OBJECT_PAGES } from './contents.ts';
 import { copyIn, type CopyIn } from './copy-stream.ts';
 import { FrameSplitter, type CopiedTable, type CopyFrame, type CopyHeader, type DatabaseDefinition } from './frames.ts';

@@ -1,5 +1,5 @@
 import type { NodeId } from '../../runtime/ids.ts';
-import { ControlClient } from '../control-client.ts';
+import { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../origins.ts';
 import { UnlikeServer, type CopyPiece, type CopySource } from '../copy-source.ts';
 import {

@@ -4,7 +4,7 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import { CommitProgress } from '../../commit/core/commit-progress.ts';
 import { noteCommitted, readCommitPositions } from '../commit-origins.ts';
-import { ControlClient } from '../control-client.ts';
+import { ControlClient } from '../../postgres/control-client.ts';
 import { findDatabases, forgetKey, noteFormer, noteKey } from '../known-databases.ts';
 import { APPLICATION_NAME } from '../origins.ts';
 import { findRoles } from './found-roles.ts';

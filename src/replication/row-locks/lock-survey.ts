@@ -4,7 +4,7 @@ import { PgError } from '../../runtime/errors.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import { Backend } from '../../wire/codes.ts';
 import { readDataRowBytes } from '../../wire/backend-messages.ts';
-import type { ServerConnection } from '../../wire/connection.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { tableName } from '../apply/statements.ts';
 import { handedOver } from './hand-over.ts';

@@ -1,6 +1,6 @@
 import { pino } from 'pino';
 import { afterEach, expect, it, vi } from 'vitest';
-import type { ControlClient } from '../../../src/replication/control-client.ts';
+import type { ControlClient } from '../../../src/postgres/control-client.ts';
 import { KnownSchema } from '../../../src/replication/known-schema.ts';
 import { lsn } from '../../../src/runtime/ids.ts';
 import type { Gid } from '../../../src/runtime/ids.ts';

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import type { ControlClient } from '../../../src/replication/control-client.ts';
+import type { ControlClient } from '../../../src/postgres/control-client.ts';
 import type { Decoder } from '../../../src/replication/decoder.ts';
 import { LiveReader } from '../../../src/replication/live-reader.ts';
 import { PgError } from '../../../src/runtime/errors.ts';

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { ReplicationStream } from '../../../src/replication/replication-stream.ts';
 import { ZERO_LSN } from '../../../src/runtime/ids.ts';
 import { Backend } from '../../../src/wire/codes.ts';
-import type { ResponseHandler, ServerConnection } from '../../../src/wire/connection.ts';
+import type { ResponseHandler, ServerConnection } from '../../../src/postgres/connection.ts';
 
 describe('a replication stream', () => {
   it('hands over nothing that comes in after it was stopped', async () => {

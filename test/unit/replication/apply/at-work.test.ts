@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { BackendsAtWork } from '../../../../src/replication/apply/at-work.ts';
-import type { ControlClient } from '../../../../src/replication/control-client.ts';
+import type { ControlClient } from '../../../../src/postgres/control-client.ts';
 
 it('tells backends that use processor time from those that hang, and from those that nobody can tell of', async () => {
   const times = new Map<number, [user: number, system: number] | undefined>([

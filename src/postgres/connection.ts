@@ -4,10 +4,10 @@ import { DirectSocket } from '../runtime/direct-socket.ts';
 import { PgError } from '../runtime/errors.ts';
 import { beginOwnSession, startupOptions } from './own-session.ts';
 import { drained, tuneSocket, waitForSlowReader, type KeepaliveSettings } from '../runtime/sockets.ts';
-import { Backend, lengthAt, MalformedMessage } from './codes.ts';
-import { readDataRow, readError } from './backend-messages.ts';
-import { FrontendWriter } from './frontend.ts';
-import { isLarge, LargeMessage } from './large-message.ts';
+import { Backend, lengthAt, MalformedMessage } from '../wire/codes.ts';
+import { readDataRow, readError } from '../wire/backend-messages.ts';
+import { FrontendWriter } from '../wire/frontend.ts';
+import { isLarge, LargeMessage } from '../wire/large-message.ts';
 
 export interface ConnectionOptions {
   /** A host name or address, or the absolute path of a socket directory. */

@@ -1,7 +1,7 @@
 import { createServer } from 'node:net';
 import type { AddressInfo, Server, Socket } from 'node:net';
 import { afterEach, describe, expect, it } from 'vitest';
-import { ServerConnection } from '../../../src/wire/connection.ts';
+import { ServerConnection } from '../../../src/postgres/connection.ts';
 import { FrontendWriter } from '../../../src/wire/frontend.ts';
 import type { PgError } from '../../../src/runtime/errors.ts';
 

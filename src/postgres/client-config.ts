@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import type { ClientConfig } from 'pg';
-import { startupOptions } from '../wire/own-session.ts';
-import type { PostgresConfig } from './schema.ts';
+import { startupOptions } from './own-session.ts';
+import type { PostgresConfig } from '../config/schema.ts';
 
 /** How the proxy's own connections reach the PostgreSQL server beside it. */
 export function clientConfig(postgres: PostgresConfig, database = postgres.database): ClientConfig {

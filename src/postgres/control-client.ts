@@ -1,8 +1,8 @@
 import type { Socket } from 'node:net';
 import pg from 'pg';
 import { tuneSocket } from '../runtime/sockets.ts';
-import type { ConnectionOptions } from '../wire/connection.ts';
-import { beginOwnSession, startupOptions } from '../wire/own-session.ts';
+import type { ConnectionOptions } from './connection.ts';
+import { beginOwnSession, startupOptions } from './own-session.ts';
 
 /**
  * A node-postgres client that may be asked from several places at once: questions are put one after the other. Rows come as

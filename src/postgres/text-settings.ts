@@ -1,4 +1,4 @@
-import { ServerConnection, type ConnectionOptions } from '../wire/connection.ts';
+import { ServerConnection, type ConnectionOptions } from './connection.ts';
 
 /**
  * What makes values as text mean the same on every node, whatever its databases and roles have set: for the walsender that
