@@ -4,7 +4,7 @@ import { clientConfig } from '../postgres/client-config.ts';
 import { namedDatabases } from '../config/databases.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
-import { findDatabases, pickDatabases } from '../replication/known-databases.ts';
+import { findDatabases, pickDatabases } from '../replication/databases/known-databases.ts';
 import { checkDatabase } from './check/database.ts';
 import { connectionCure } from './check/connection.ts';
 import { checkMachine } from './check/machine.ts';

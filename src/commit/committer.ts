@@ -2,7 +2,7 @@ import type { Gid, LogIndex } from '../runtime/ids.ts';
 import { CommitLanes, type Assigned } from './core/commit-lanes.ts';
 import type { DueCommit } from './core/commit-queue.ts';
 
-/** A connection to one database that commits in order; see replication/commit-connection.ts. */
+/** A connection to one database that commits in order; see replication/commit/commit-connection.ts. */
 export interface CommitConnection {
   /**
    * Commits these one after the other and stops at the first failure. `done` is called with each index as it is committed.

@@ -7,7 +7,7 @@ import type { Logger } from '../runtime/log.ts';
 import type { Commits } from '../ports/commits.ts';
 import type { VictimRegistry } from '../ports/conflicts.ts';
 import type { AnnouncedDdl, ClusterJobs, JobWait } from '../ports/schema.ts';
-import { newKey } from '../replication/known-databases.ts';
+import { newKey } from '../replication/databases/known-databases.ts';
 import { isOfServer } from '../sql/databases.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import type { ConnectionOptions } from '../postgres/connection.ts';

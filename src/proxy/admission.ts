@@ -6,7 +6,7 @@ import { REQUEST_FILE } from '../cluster/reclone/recloner.ts';
 import type { Config } from '../config/schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { ServerCheck } from '../replication/database-replica.ts';
-import { MissingDatabase } from '../replication/known-databases.ts';
+import { MissingDatabase } from '../replication/databases/known-databases.ts';
 import { maintenanceDatabase } from '../replication/logical-copy/names.ts';
 import { isUntouched, markPostgres, readPostgresIdentity } from '../replication/postgres-identity.ts';
 import { PgError } from '../runtime/errors.ts';

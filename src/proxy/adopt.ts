@@ -5,8 +5,8 @@ import { IdentityFile, judgePostgres, newIdentity } from '../cluster/identity/id
 import { clientConfig } from '../postgres/client-config.ts';
 import type { Config } from '../config/schema.ts';
 import { ControlClient } from '../postgres/control-client.ts';
-import { forgetSlots } from '../replication/database-slots.ts';
-import { chooseDatabases, findDatabases, type KnownDatabase } from '../replication/known-databases.ts';
+import { forgetSlots } from '../replication/slots/database-slots.ts';
+import { chooseDatabases, findDatabases, type KnownDatabase } from '../replication/databases/known-databases.ts';
 import { markPostgres, readPostgresIdentity } from '../replication/postgres-identity.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
 import { logIndex } from '../runtime/ids.ts';

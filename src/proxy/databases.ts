@@ -15,9 +15,9 @@ import {
   noteLeftOut,
   type FoundDatabases,
   type KnownDatabase,
-} from '../replication/known-databases.ts';
+} from '../replication/databases/known-databases.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
-import { dropUnusedOrigins, dropUnusedSlots, removeUnusedNotes } from '../replication/leftovers.ts';
+import { dropUnusedOrigins, dropUnusedSlots, removeUnusedNotes } from '../replication/slots/leftovers.ts';
 import { isDiskFull, PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../subscriptions/subscriptions.ts';

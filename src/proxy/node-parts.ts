@@ -17,7 +17,7 @@ import { winnerOf } from '../commit/core/reports.ts';
 import type { Config } from '../config/schema.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
-import { APPLICATION_NAME } from '../replication/origins.ts';
+import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { connect } from './adopt.ts';

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { z } from 'zod';
 import type { ControlClient } from '../postgres/control-client.ts';
-import type { KnownDatabase } from '../replication/known-databases.ts';
+import type { KnownDatabase } from '../replication/databases/known-databases.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { readNoted } from '../runtime/noted.ts';
 

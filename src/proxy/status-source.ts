@@ -18,7 +18,7 @@ import type { JobCenter } from '../jobs/job-center.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
 import type { Recloner } from '../cluster/reclone/recloner.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
-import type { TransactionSpool } from '../replication/spool.ts';
+import type { TransactionSpool } from '../replication/decode/spool.ts';
 
 import type { Listener } from '../session/listener.ts';
 import type { Maintenance } from './maintenance.ts';

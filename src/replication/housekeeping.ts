@@ -3,7 +3,7 @@ import type { LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { periodically } from '../runtime/periodic.ts';
 import type { DatabaseReplica } from './database-replica.ts';
-import { Sweeper, type SweeperOptions } from './sweeper.ts';
+import { Sweeper, type SweeperOptions } from './commit/sweeper.ts';
 
 export interface HousekeepingOptions {
   /** By key, the first one first; undefined while PostgreSQL can't be used. */

@@ -4,10 +4,10 @@ import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim } from '../ports/conflicts.ts';
 import type { ServerCheck, DatabaseReplicaOptions } from './database-replica.ts';
-import type { KnownDatabase } from './known-databases.ts';
-import type { Blocker } from './replay-watch.ts';
-import type { UnseenWal } from './slots.ts';
-import type { TransactionSpool } from './spool.ts';
+import type { KnownDatabase } from './databases/known-databases.ts';
+import type { Blocker } from './apply/replay-watch.ts';
+import type { UnseenWal } from './slots/slots.ts';
+import type { TransactionSpool } from './decode/spool.ts';
 
 /** What the local PostgreSQL reports to the cluster node. */
 export interface ReplicaEvents {

@@ -17,7 +17,7 @@ export interface SharedObject {
   readonly ifExists?: boolean;
   /** WITH (FORCE). */
   readonly force?: boolean;
-  /** What the cluster calls the new database for as long as it exists, whatever its name is by then; see replication/known-databases.ts. */
+  /** What the cluster calls the new database for as long as it exists, whatever its name is by then; see replication/databases/known-databases.ts. */
   readonly key?: string;
   /** Of CREATE TABLESPACE. */
   readonly location?: string;

@@ -1,4 +1,4 @@
-import { ReplicationStream } from '../replication/replication-stream.ts';
+import { ReplicationStream } from '../replication/decode/replication-stream.ts';
 import { ZERO_LSN, type Lsn } from '../runtime/ids.ts';
 import { quote } from '../runtime/sql-text.ts';
 import type { ServerConnection } from '../postgres/connection.ts';

@@ -5,7 +5,7 @@ import type { JobCommand } from '../jobs/job.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import { asPgError, WorkSession } from '../jobs/work-session.ts';
 import { ControlClient } from '../postgres/control-client.ts';
-import { APPLICATION_NAME } from '../replication/origins.ts';
+import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { AnnouncedDdl, ClusterJobs, JobWait } from '../ports/schema.ts';
 import type { JobStatement } from '../sql/jobs.ts';

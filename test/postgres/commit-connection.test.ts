@@ -1,11 +1,11 @@
 import { afterAll, beforeAll, expect, it } from 'vitest';
 import type { DueCommit } from '../../src/commit/core/commit-queue.ts';
 import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
-import { HeldTransactions } from '../../src/replication/held-transactions.ts';
-import { OriginCommitConnection, type CommitHelpers } from '../../src/replication/commit-connection.ts';
-import { CommitStatements } from '../../src/replication/commit-statements.ts';
+import { HeldTransactions } from '../../src/replication/commit/held-transactions.ts';
+import { OriginCommitConnection, type CommitHelpers } from '../../src/replication/commit/commit-connection.ts';
+import { CommitStatements } from '../../src/replication/commit/commit-statements.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
-import { holdOrigin } from '../../src/replication/origins.ts';
+import { holdOrigin } from '../../src/replication/commit/origins.ts';
 import { logIndex, type Gid } from '../../src/runtime/ids.ts';
 import { ServerConnection, type ConnectionOptions } from '../../src/postgres/connection.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';

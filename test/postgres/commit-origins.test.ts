@@ -6,9 +6,9 @@ import {
   noteCommitted,
   prepareLanes,
   readCommitPositions,
-} from '../../src/replication/commit-origins.ts';
+} from '../../src/replication/commit/commit-origins.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
-import { dropUnusedOrigins } from '../../src/replication/leftovers.ts';
+import { dropUnusedOrigins } from '../../src/replication/slots/leftovers.ts';
 import { logIndex } from '../../src/runtime/ids.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 

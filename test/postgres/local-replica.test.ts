@@ -3,7 +3,7 @@ import { PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import { formatGid, parseGid } from '../../src/commit/gid.ts';
 import { LocalReplica } from '../../src/replication/local-replica.ts';
 import type { ReplicaEvents } from '../../src/replication/replica-options.ts';
-import { TransactionSpool } from '../../src/replication/spool.ts';
+import { TransactionSpool } from '../../src/replication/decode/spool.ts';
 import { epoch, logIndex, nodeId } from '../../src/runtime/ids.ts';
 import { createLogger } from '../../src/runtime/log.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';

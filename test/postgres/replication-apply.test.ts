@@ -4,7 +4,7 @@ import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
 import type { ApplyResult } from '../../src/replication/apply/apply-session.ts';
 import { findBlockers } from '../../src/replication/apply/blockers.ts';
 import { TransactionReplay } from '../../src/replication/apply/transaction-replay.ts';
-import { holdOrigin } from '../../src/replication/origins.ts';
+import { holdOrigin } from '../../src/replication/commit/origins.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
 import { loadParser } from '../../src/sql/parser.ts';

@@ -1,6 +1,6 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ReplicationStream } from '../../src/replication/replication-stream.ts';
+import { ReplicationStream } from '../../src/replication/decode/replication-stream.ts';
 import { connectForText } from '../../src/postgres/text-settings.ts';
 import type { PgError } from '../../src/runtime/errors.ts';
 import { ZERO_LSN } from '../../src/runtime/ids.ts';

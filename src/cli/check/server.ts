@@ -1,8 +1,8 @@
 import type pg from 'pg';
 import { parseGid } from '../../commit/gid.ts';
 import type { Config } from '../../config/schema.ts';
-import { isInUse } from '../../replication/commit-origins.ts';
-import { countsOwnReaders, NAME_STANDBYS, waitsForItself } from '../../replication/standby-names.ts';
+import { isInUse } from '../../replication/commit/commit-origins.ts';
+import { countsOwnReaders, NAME_STANDBYS, waitsForItself } from '../../replication/slots/standby-names.ts';
 import { quoteIdentifier } from './connection.ts';
 import { checkDumpTools } from './dump-tools.ts';
 import { needs, type Needs } from './needs.ts';

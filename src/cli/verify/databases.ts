@@ -1,5 +1,5 @@
 import pg from 'pg';
-import { chooseDatabases, findDatabases } from '../../replication/known-databases.ts';
+import { chooseDatabases, findDatabases } from '../../replication/databases/known-databases.ts';
 import type { Difference } from './report.ts';
 import { failureAt } from './targets.ts';
 import type { Target, Targets } from './targets.ts';

@@ -2,7 +2,7 @@ import pg from 'pg';
 import { PUBLICATION } from '../../catalog/install.ts';
 import { COMMIT_WINDOW } from '../../commit/core/commit-progress.ts';
 import { HistoryReader } from '../../replication/history/history-reader.ts';
-import { APPLICATION_NAME } from '../../replication/origins.ts';
+import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
 import { logIndex, parseLsn } from '../../runtime/ids.ts';
 import type { Difference } from './report.ts';
 import type { Target } from './targets.ts';

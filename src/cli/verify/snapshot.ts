@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { CommitProgress } from '../../commit/core/commit-progress.ts';
-import { positionsByLanes, toIndex } from '../../replication/commit-origins.ts';
+import { positionsByLanes, toIndex } from '../../replication/commit/commit-origins.ts';
 import { failureAt } from './targets.ts';
 import type { Target } from './targets.ts';
 

@@ -8,7 +8,7 @@ import type { HistoryPiece } from '../messages.ts';
 import { DroppedDatabase, NoDonor, type HistoryClient } from './history-client.ts';
 import { CatchUpTroubles, type Hopeless } from './catch-up-troubles.ts';
 
-/** Keeps what was read and waits to be replayed; see replication/spool.ts. */
+/** Keeps what was read and waits to be replayed; see replication/decode/spool.ts. */
 export interface CatchUpSpool {
   begin(key: Gid): void;
   append(key: Gid, bytes: Buffer): boolean;

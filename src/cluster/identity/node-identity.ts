@@ -111,7 +111,7 @@ export class NodeIdentity {
 
   async adopt(found: FoundPostgres): Promise<void> {
     const { systemIdentifier, timeline, flushed } = found;
-    // An origin that was lent may say too much until it is settled (replication/lent-origins.ts): `note` moves this on.
+    // An origin that was lent may say too much until it is settled (replication/commit/lent-origins.ts): `note` moves this on.
     const committed = Math.min(found.committed, this.#own.postgres?.committed ?? Infinity) as LogIndex;
     await this.#save({ ...this.#own, postgres: { systemIdentifier, timeline, committed, flushed } });
   }

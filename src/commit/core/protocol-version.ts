@@ -6,10 +6,10 @@ import type { LogCommand } from './types.ts';
  */
 export const PROTOCOL_VERSION = 6;
 
-/** Since when a transaction's changes may hold schema statements that ran inside functions (replication/transaction-records.ts). */
+/** Since when a transaction's changes may hold schema statements that ran inside functions (replication/decode/transaction-records.ts). */
 export const NESTED_DDL = 2;
 
-/** Since when it may hold changes of large objects (replication/transaction-records.ts). */
+/** Since when it may hold changes of large objects (replication/decode/transaction-records.ts). */
 export const LARGE_OBJECTS = 3;
 
 /** Since when SERIALIZABLE transactions move to the node that needs them (home.ts). */

@@ -1,9 +1,9 @@
 import type { Gid } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
-import type { CommitHelper } from '../commit-connection.ts';
-import type { Members } from '../commit-statements.ts';
+import type { CommitHelper } from '../commit/commit-connection.ts';
+import type { Members } from '../commit/commit-statements.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
-import { dropTemporaryLeftovers, hasDependents } from '../temporary-leftovers.ts';
+import { dropTemporaryLeftovers, hasDependents } from '../databases/temporary-leftovers.ts';
 import { ApplySession, type ApplyResult, type ApplySessionOptions, type RecordSource } from './apply-session.ts';
 
 export interface ApplyPoolOptions extends Omit<ApplySessionOptions, 'origin'> {

@@ -4,7 +4,7 @@ import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
-import { CommitStatements, type Members } from '../commit-statements.ts';
+import { CommitStatements, type Members } from '../commit/commit-statements.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
 import type { Together } from './bulk/bulk-changes.ts';
 import { ClientSession, sessionsOf, toldSessions } from './client-session.ts';

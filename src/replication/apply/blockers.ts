@@ -1,5 +1,5 @@
 import type { ControlClient } from '../../postgres/control-client.ts';
-import type { WantedTable } from '../hot-rows.ts';
+import type { WantedTable } from './hot-rows.ts';
 import { waitsOf, type Wait } from './wait-graph.ts';
 
 /** A lock that a replay waits for, and who stands between. */

@@ -1,7 +1,7 @@
 import { PgError } from '../../runtime/errors.ts';
 import { readRelation, type Relation } from '../pgoutput/messages.ts';
 import type { RowChange } from '../pgoutput/tuples.ts';
-import { SENT_ROWS, SENT_STATEMENTS } from '../transaction-records.ts';
+import { SENT_ROWS, SENT_STATEMENTS } from '../decode/transaction-records.ts';
 
 /** Says whose rows come next in a table that is there for nothing else; see catalog/sql/rows.ts. */
 export const ROWS_PREFIX = 'pgmm:rows';

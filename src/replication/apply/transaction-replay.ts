@@ -22,7 +22,7 @@ import type { StatementPipeline } from './pipeline.ts';
 import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES, PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
 import type { TakeRun } from './record-reader.ts';
 import { lockedRelation, lockRows, lockTable } from './replayed-locks.ts';
-import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../transaction-records.ts';
+import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
 import { SchemaNames, type SchemaRename } from './schema-names.ts';
 import { ROWS_PREFIX, SentRows } from './sent-rows.ts';
 import { tableName, TableStatements, type Statement } from './statements.ts';

@@ -3,14 +3,14 @@ import { PgError } from '../../runtime/errors.ts';
 import { logIndex, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { ConnectionOptions } from '../../postgres/connection.ts';
-import { parseCommitOrigin } from '../commit-origins.ts';
+import { parseCommitOrigin } from '../commit/commit-origins.ts';
 import { GID_PREFIX } from '../apply/transaction-replay.ts';
-import { GROUP_PREFIX } from '../commit-statements.ts';
-import { isApplyOrigin } from '../origins.ts';
+import { GROUP_PREFIX } from '../commit/commit-statements.ts';
+import { isApplyOrigin } from '../commit/origins.ts';
 import { Message, readLogicalMessage, readLsn } from '../pgoutput/messages.ts';
-import { ReplicationStream } from '../replication-stream.ts';
+import { ReplicationStream } from '../decode/replication-stream.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
-import { TransactionRecords } from '../transaction-records.ts';
+import { TransactionRecords } from '../decode/transaction-records.ts';
 import { GroupParts, type Unit } from './group-parts.ts';
 
 export interface HistoryHandlers {

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { removeDurably, replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, logIndex, parseLsn, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
-import { findSlot, isUsable } from '../slots.ts';
+import { findSlot, isUsable } from '../slots/slots.ts';
 
 interface Sample {
   /** Monotonic milliseconds. */

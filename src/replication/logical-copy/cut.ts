@@ -1,7 +1,7 @@
 import type { LogIndex } from '../../runtime/ids.ts';
 import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
 import { quote } from '../../runtime/sql-text.ts';
-import type { HeldLook } from '../commit-holds.ts';
+import type { HeldLook } from '../commit/commit-holds.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
 import { readEmptyTables, readTables, type SourceTable } from './contents.ts';
 

@@ -3,7 +3,7 @@ import type { NodeId } from '../../runtime/ids.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
-import { APPLICATION_NAME } from '../origins.ts';
+import { APPLICATION_NAME } from '../commit/origins.ts';
 import { markPostgres } from '../postgres-identity.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
 import { LARGE_OBJECT_PAGES } from './contents.ts';

@@ -1,6 +1,6 @@
 import type { NodeId } from '../../runtime/ids.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
-import { APPLICATION_NAME } from '../origins.ts';
+import { APPLICATION_NAME } from '../commit/origins.ts';
 import { UnlikeServer, type CopyPiece, type CopySource } from '../copy-source.ts';
 import {
   invalidIndexes,

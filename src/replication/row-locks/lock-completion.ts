@@ -2,7 +2,7 @@ import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
-import type { TransactionSpool } from '../spool.ts';
+import type { TransactionSpool } from '../decode/spool.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
 import { LockSurvey, type LockQuestion } from './lock-survey.ts';
 

@@ -6,7 +6,7 @@ import { HistoryClient } from '../../../src/cluster/catch-up/history-client.ts';
 import type { HistoryPiece, PeerMessage } from '../../../src/cluster/messages.ts';
 import type { HistoryReaderOptions } from '../../../src/replication/history/history-reader.ts';
 import { HistoryServer } from '../../../src/replication/history/history-server.ts';
-import { TransactionSpool } from '../../../src/replication/spool.ts';
+import { TransactionSpool } from '../../../src/replication/decode/spool.ts';
 import type { RecordSource } from '../../../src/replication/apply/apply-session.ts';
 import { logIndex, nodeId, ZERO_LSN, type Gid, type LogIndex } from '../../../src/runtime/ids.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';

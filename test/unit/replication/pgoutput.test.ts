@@ -9,7 +9,7 @@ import {
 } from '../../../src/replication/pgoutput/messages.ts';
 import { readRowChange } from '../../../src/replication/pgoutput/tuples.ts';
 import { RecordReader } from '../../../src/replication/apply/record-reader.ts';
-import { TransactionRecords } from '../../../src/replication/transaction-records.ts';
+import { TransactionRecords } from '../../../src/replication/decode/transaction-records.ts';
 import * as m from './messages.ts';
 
 const texts = (row: readonly (Buffer | null | undefined)[] | undefined) =>

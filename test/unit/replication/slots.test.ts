@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { isUsable, judgeLiveSlot } from '../../../src/replication/slots.ts';
+import { isUsable, judgeLiveSlot } from '../../../src/replication/slots/slots.ts';
 import { lsn, ZERO_LSN } from '../../../src/runtime/ids.ts';
 
 const AT = lsn(0x16b3748n);

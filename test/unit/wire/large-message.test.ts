@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { RecordReader } from '../../../src/replication/apply/record-reader.ts';
-import { TransactionRecords } from '../../../src/replication/transaction-records.ts';
+import { TransactionRecords } from '../../../src/replication/decode/transaction-records.ts';
 import { FrontendWriter } from '../../../src/wire/frontend.ts';
 import { LARGE } from '../../../src/wire/large-message.ts';
 

@@ -1,0 +1,103 @@
+import { parseGid } from '../../commit/gid.ts';
+import type { Gid, NodeId } from '../../runtime/ids.ts';
+import { RecordReader } from './record-reader.ts';
+import { tableName } from './statements.ts';
+import { Message, readRelation, readRelationId } from '../pgoutput/messages.ts';
+import { readRowChange } from '../pgoutput/tuples.ts';
+
+/** Milliseconds after its last conflict for which a table counts as hot. */
+const HOT_FOR = 10_000;
+/** Bytes of changes that are looked through at the most. */
+const LARGEST = 64 * 1024;
+
+/** A table on which a replay was found waiting. */
+export interface WantedTable {
+  /** As `tableName` writes it. */
+  readonly quoted: string;
+  /** As PostgreSQL does, for messages. */
+  readonly shown: string;
+}
+
+/** Another transaction that changes the same row. */
+export interface Clash {
+  readonly gid: Gid;
+  readonly table: string;
+}
+
+interface HotTable {
+  readonly shown: string;
+  until: number;
+}
+
+interface Changes {
+  readonly origin: NodeId | undefined;
+  /** By database, table and key. */
+  readonly rows: ReadonlyMap<string, HotTable>;
+}
+
+/**
+ * Tells from their changes that two undecided transactions of different nodes update or delete one row, so that only
+ * one of them can commit. To let the replay wait and ask PostgreSQL for whom takes milliseconds on every node, and a
+ * loser that is known early need not be sent or replayed at all. Only tables that have had a conflict lately are looked
+ * at; what is missed here is found that other way (replay-watch.ts). Times are monotonic milliseconds.
+ */
+export class HotRows {
+  /** By database and quoted name. */
+  readonly #tables = new Map<string, HotTable>();
+  readonly #transactions = new Map<Gid, Changes>();
+
+  heat(database: string, { quoted, shown }: WantedTable, now: number): void {
+    this.#tables.set(`${database}\0${quoted}`, { shown, until: now + HOT_FOR });
+  }
+
+  /** A transaction has its rows here, or is about to take them. Throws where its changes are damaged. */
+  add(gid: Gid, database: string, data: Uint8Array, now: number): readonly Clash[] {
+    for (const [name, { until }] of this.#tables) if (until <= now) this.#tables.delete(name);
+    if (this.#tables.size === 0 || data.length > LARGEST) return [];
+    const rows = this.#rowsOf(database, Buffer.from(data.buffer, data.byteOffset, data.length));
+    if (rows.size === 0) return [];
+    const origin = parseGid(gid)?.node;
+    const clashes: Clash[] = [];
+    for (const [other, its] of this.#transactions) {
+      const table = its.origin === origin ? undefined : sharedTable(rows, its.rows);
+      if (table === undefined) continue;
+      table.until = now + HOT_FOR;
+      clashes.push({ gid: other, table: table.shown });
+    }
+    this.#transactions.set(gid, { origin, rows });
+    return clashes;
+  }
+
+  /** It is decided or given up. */
+  remove(gid: Gid): void {
+    this.#transactions.delete(gid);
+  }
+
+  #rowsOf(database: string, records: Buffer): Map<string, HotTable> {
+    const rows = new Map<string, HotTable>();
+    const relations = new Map<number, { name: string; table: HotTable; key: number[] }>();
+    for (const record of new RecordReader().push(records)) {
+      if (record[0] === Message.relation) {
+        const relation = readRelation(record);
+        const name = `${database}\0${tableName(relation)}`;
+        const table = this.#tables.get(name);
+        const key = relation.columns.flatMap((column, i) => (column.key ? [i] : []));
+        // Without a key, rows that are equal need not be the same.
+        if (table === undefined || relation.identity === 'f' || key.length === 0) relations.delete(relation.id);
+        else relations.set(relation.id, { name, table, key });
+      } else if (record[0] === Message.update || record[0] === Message.delete) {
+        const relation = relations.get(readRelationId(record, 0));
+        if (relation === undefined) continue;
+        const { old, row } = readRowChange(record);
+        const values = relation.key.map((i) => (old ?? row)?.[i]?.toString('latin1'));
+        if (!values.includes(undefined)) rows.set(`${relation.name}\0${values.join('\0')}`, relation.table);
+      }
+    }
+    return rows;
+  }
+}
+
+function sharedTable(some: Changes['rows'], others: Changes['rows']): HotTable | undefined {
+  for (const [row, table] of some) if (others.has(row)) return table;
+  return undefined;
+}

@@ -1,0 +1,158 @@
+import { comparePriority, parseGid } from '../../commit/gid.ts';
+import type { Gid } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
+import type { ConflictVictim } from '../../ports/conflicts.ts';
+import type { Blocked } from './blockers.ts';
+import type { DatabaseReplica } from '../database-replica.ts';
+import type { WantedTable } from './hot-rows.ts';
+
+/** Whoever stands in a replay's way, as the core is told: a backend that may be overruled, or another transaction of the cluster. */
+export type Blocker =
+  | { readonly type: 'backend'; readonly pid: number; readonly precedence?: Gid | undefined }
+  | { readonly type: 'transaction'; readonly gid: Gid; readonly between: readonly number[] };
+
+export interface ReplayWatchOptions {
+  /** Milliseconds after which a replay that isn't done is looked at for what it waits for. */
+  readonly conflictCheckAfter: number;
+  /** None while PostgreSQL can't be used. */
+  readonly databases: () => Iterable<DatabaseReplica>;
+  readonly victim: (pid: number) => ConflictVictim | undefined;
+  readonly blocked: (gid: Gid, blocker: Blocker, table: string | undefined) => void;
+  /** A replay was found waiting for a row of this table. */
+  readonly wanted: (database: string, table: WantedTable) => void;
+  /** It gets on, or waits for something that takes its time and will come to its end. */
+  readonly waits: (gid: Gid) => void;
+  readonly log: Logger;
+}
+
+/** Milliseconds after which a replay that was found waiting is looked at again, at the latest. */
+const MAX_PATIENCE = 200;
+/** Milliseconds of a replay from which on it must be seen to get on, and between two looks at that. */
+const LONG = 1000;
+/** The same as MAX_PATIENCE of one that was found waiting for nobody. */
+const PATIENCE_AT_WORK = 50;
+/** Looks in a row that find nobody in the way, after which a replay is left alone twice as long. */
+const IN_VAIN = 8;
+
+interface Patience {
+  readonly holder: string;
+  readonly pause: number;
+  readonly until: number;
+}
+
+/** Finds out, while anything is being replayed, who stands in the way of replays that take long. */
+export class ReplayWatch {
+  readonly #options: ReplayWatchOptions;
+  #looking: NodeJS.Timeout | undefined;
+  /** Replays that were looked at, and when to look at them again. */
+  readonly #patience = new Map<Gid, Patience>();
+  #lookedAtWork = 0;
+  #inVain = 0;
+  #stopped = false;
+
+  constructor(options: ReplayWatchOptions) {
+    this.#options = options;
+  }
+
+  /** A replay has begun: an idle node has nothing to look at. */
+  begin(): void {
+    if (this.#stopped) return;
+    this.#looking ??= setTimeout(() => void this.#look(), this.#firstLook);
+  }
+
+  /** Milliseconds of a replay before it is looked at. Where replays are slow and never blocked, looks only slow them more. */
+  get #firstLook(): number {
+    const { conflictCheckAfter } = this.#options;
+    const longest = Math.max(conflictCheckAfter, PATIENCE_AT_WORK);
+    return Math.min(conflictCheckAfter * 2 ** Math.floor(this.#inVain / IN_VAIN), longest);
+  }
+
+  /** A replay is over. */
+  forget(gid: Gid): void {
+    this.#patience.delete(gid);
+  }
+
+  stop(): void {
+    this.#stopped = true;
+    clearTimeout(this.#looking);
+  }
+
+  async #look(): Promise<void> {
+    const { databases, log } = this.#options;
+    const age = this.#firstLook;
+    let isBusy = false;
+    try {
+      for (const database of databases()) {
+        const isDue = (gid: Gid) => (this.#patience.get(gid)?.until ?? 0) <= performance.now();
+        const due = [...database.pool.runningSince(performance.now() - age).values()].filter(isDue);
+        if (due.length === 0) continue;
+        const blocked = database.blocked(age, isDue);
+        this.#inVain += 1;
+        const before = new Map(due.map((gid) => [gid, this.#patience.get(gid)]));
+        for (const gid of due) this.#wait(gid, '', before.get(gid), PATIENCE_AT_WORK);
+        for (const { gid, blocked: found } of await blocked) {
+          const { holder } = found;
+          this.#inVain = 0;
+          if (found.wanted !== undefined) this.#options.wanted(database.key, found.wanted);
+          this.#report(gid, found, database);
+          this.#wait(gid, holder.type === 'prepared' ? holder.gid : String(holder.pid), before.get(gid), MAX_PATIENCE);
+        }
+      }
+      await this.#lookAtWork();
+    } catch (error) {
+      log.warn({ err: error }, 'what replays wait for could not be looked up');
+    }
+    for (const { pool } of databases()) isBusy ||= pool.queued + pool.busy > 0;
+    this.#looking = undefined;
+    if (isBusy) this.begin();
+  }
+
+  /** What was found is being seen to: looking again costs PostgreSQL more with every session that waits for the same row. `holder`: '' for nobody. */
+  #wait(gid: Gid, holder: string, before: Patience | undefined, longest: number): void {
+    const shortest = this.#options.conflictCheckAfter / 2;
+    // Somebody else in the way is news, and to be seen to at once.
+    const pause = before?.holder === holder ? Math.min(before.pause * 2, longest) : shortest;
+    this.#patience.set(gid, { holder, pause, until: performance.now() + pause });
+  }
+
+  /** A statement of a replay can take longer than a vote may: as long as it gets on, nobody needs to give up on it. */
+  async #lookAtWork(): Promise<void> {
+    const now = performance.now();
+    if (now - this.#lookedAtWork < LONG) return;
+    this.#lookedAtWork = now;
+    for (const database of this.#options.databases())
+      for (const gid of await database.atWork(LONG)) this.#options.waits(gid);
+  }
+
+  #report(gid: Gid, { holder, between, table }: Blocked, database: DatabaseReplica): void {
+    const { blocked, victim } = this.#options;
+    const other =
+      holder.type === 'prepared' ? (holder.gid as Gid) : (database.pool.gidOf(holder.pid) ?? victim(holder.pid)?.held);
+    if (other === gid) return;
+    // Whom it wouldn't get past in any case, wherever that one stands in the queue.
+    const pids = holder.type === 'backend' && other === undefined ? [...between, holder.pid] : between;
+    if (pids.some((pid) => victim(pid)?.awaited === true)) {
+      this.#options.waits(gid);
+      if (holder.type === 'backend') return;
+    }
+    for (const pid of pids) {
+      const precedence = victim(pid)?.precedence;
+      if (precedence !== undefined && isOlder(precedence, gid))
+        return blocked(gid, { type: 'backend', pid, precedence }, table);
+    }
+    const clients = between.filter((pid) => database.pool.gidOf(pid) === undefined);
+    if (other === undefined) {
+      if (holder.type === 'backend') blocked(gid, { type: 'backend', pid: holder.pid }, table);
+    } else {
+      blocked(gid, { type: 'transaction', gid: other, between: clients }, table);
+      if (!isOlder(gid, other)) return;
+    }
+    // Whoever queues before the replay would get the row next and have to give way then.
+    for (const pid of clients) blocked(gid, { type: 'backend', pid }, table);
+  }
+}
+
+function isOlder(gid: Gid, other: Gid): boolean {
+  const [a, b] = [parseGid(gid), parseGid(other)];
+  return a !== undefined && b !== undefined && comparePriority(a, b) < 0;
+}

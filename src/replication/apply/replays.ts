@@ -1,0 +1,133 @@
+import type { Gid, NodeId } from '../../runtime/ids.ts';
+import { cancelledResult } from './apply-pool.ts';
+import type { ApplyResult } from './apply-session.ts';
+import type { DatabasesInUse } from '../databases/databases-in-use.ts';
+import { HotRows, type Clash } from './hot-rows.ts';
+import type { Replay } from '../commit/open-requests.ts';
+import type { LocalReplicaOptions } from '../replica-options.ts';
+import { ReplayWatch } from './replay-watch.ts';
+
+export interface ReplaysOptions extends Pick<LocalReplicaOptions, 'conflictCheckAfter' | 'victim' | 'events' | 'log'> {
+  readonly node: NodeId;
+  /** What the core has asked for, and was not told the end of. */
+  readonly open: Map<Gid, Replay>;
+  readonly databases: DatabasesInUse;
+  readonly isUp: () => boolean;
+  /** Changes when PostgreSQL is connected to anew. */
+  readonly generation: () => number;
+}
+
+/** Replays of others' transactions: hands them to the database that they belong to, and tells the core how they have ended. */
+export class Replays {
+  readonly #options: ReplaysOptions;
+  readonly #watch: ReplayWatch;
+  readonly #hot = new HotRows();
+
+  constructor(options: ReplaysOptions) {
+    this.#options = options;
+    const { conflictCheckAfter, databases, isUp, victim, events, log } = options;
+    this.#watch = new ReplayWatch({
+      conflictCheckAfter,
+      databases: () => (isUp() ? databases.values() : []),
+      victim,
+      blocked: (gid, blocker, table) => events.blocked(gid, blocker, table),
+      wanted: (database, table) => this.#hot.heat(database, table, performance.now()),
+      waits: (gid) => events.progress(gid),
+      log,
+    });
+  }
+
+  /** Begins one that is open; where it has met another over a row, when the core has had its say. */
+  begin(gid: Gid): void {
+    const { open, events, generation } = this.#options;
+    const replay = open.get(gid);
+    if (replay === undefined) return;
+    const { database, source, isCancelled } = replay;
+    const mayLose = source.type === 'inline' && source.isDecided !== true && !isCancelled;
+    const clashes = mayLose ? this.#clashes(gid, database, source.data) : [];
+    if (clashes.length === 0) return this.#start(gid);
+    const before = generation();
+    for (const { gid: other, table } of clashes)
+      events.blocked(gid, { type: 'transaction', gid: other, between: [] }, table);
+    queueMicrotask(() => {
+      if (before === generation()) this.#start(gid);
+    });
+  }
+
+  /** A transaction of this node's has come out of the WAL: replays that want its rows wait for it. */
+  ownDecoded(gid: Gid, database: string, data: Uint8Array): void {
+    for (const { gid: replayed, table } of this.#clashes(gid, database, data))
+      this.#options.events.blocked(replayed, { type: 'transaction', gid, between: [] }, table);
+  }
+
+  /** Without them a conflict is found later, by PostgreSQL; damaged changes fail in their replay. */
+  #clashes(gid: Gid, database: string, data: Uint8Array): readonly Clash[] {
+    try {
+      return this.#hot.add(gid, database, data, performance.now());
+    } catch (error) {
+      this.#options.log.warn({ err: error, gid, database }, 'the keys that a transaction changes could not be read');
+      return [];
+    }
+  }
+
+  /** Nobody has to give way to it any more, if its locks are there at all. */
+  release(gid: Gid): void {
+    this.#hot.remove(gid);
+  }
+
+  #start(gid: Gid): void {
+    const { open, databases, isUp, generation } = this.#options;
+    const replay = open.get(gid);
+    if (replay === undefined) return;
+    const { database, source, isCancelled } = replay;
+    if (isCancelled) return this.onApplied(gid, cancelledResult());
+    const returning = databases.lost.need(database);
+    if (returning !== undefined) {
+      const before = generation();
+      void returning.then(() => {
+        if (before === generation()) this.#start(gid);
+      });
+      return;
+    }
+    const isPassedOver = source.type === 'inline' && source.data.length === 0;
+    const replica = isPassedOver ? databases.getOrHome(database) : databases.get(database);
+    if (replica === undefined) {
+      if (isUp()) this.#fail(gid, `database "${database}" is not one of the cluster's on this node`);
+      return;
+    }
+    replica.pool.apply(gid, source);
+    this.#watch.begin();
+  }
+
+  #fail(gid: Gid, message: string): void {
+    this.#options.open.delete(gid);
+    this.release(gid);
+    queueMicrotask(() => this.#options.events.applied(gid, { sqlstate: '3D000', message }));
+  }
+
+  onApplied(gid: Gid, result: ApplyResult): void {
+    this.#watch.forget(gid);
+    if (result.type !== 'prepared') this.release(gid);
+    // Whether it is prepared is found out when PostgreSQL is looked at again.
+    if (result.type === 'lost') return;
+    const { open, events } = this.#options;
+    const begun = open.get(gid)?.since;
+    open.delete(gid);
+    switch (result.type) {
+      case 'prepared':
+        if (begun !== undefined) events.replayed(result.rows, (performance.now() - begun) / 1000);
+        return events.applied(gid, undefined);
+      case 'failed': {
+        const { sqlstate, message, hint, fields } = result.error;
+        // PostgreSQL's own error of that kind would have the client look at its own node.
+        const isOfMachine = sqlstate.startsWith('53') && 'R' in fields;
+        const detail = result.error.detail ?? (isOfMachine ? `It happened on node ${this.#options.node}.` : undefined);
+        return events.applied(gid, { sqlstate, message, detail, hint, fields: { ...fields } });
+      }
+    }
+  }
+
+  stop(): void {
+    this.#watch.stop();
+  }
+}

@@ -1,0 +1,29 @@
+import type { Logger } from '../../runtime/log.ts';
+import type { DatabaseReplica } from '../database-replica.ts';
+
+export interface LaneWishes {
+  /** See LocalReplicaOptions. */
+  readonly order: 'strict' | 'relaxed';
+  readonly committers: number;
+  readonly log: Logger;
+}
+
+/** How many committers can be at work in these databases, which must all have the same number. */
+export async function chooseLanes(databases: readonly DatabaseReplica[], wishes: LaneWishes): Promise<number> {
+  const { order, committers, log } = wishes;
+  const ready = await Promise.all(databases.map((one) => one.lanesAreReady()));
+  if (order === 'strict') return 1;
+  const hasRoom = await databases[0].hasRoomForLanes(databases.length);
+  if (ready.every(Boolean) && hasRoom) return committers;
+  if (!hasRoom)
+    log.warn(
+      { committers },
+      'PostgreSQL has no room for the replication origins of that many committers (see "pgmm check"): this node commits in the order "strict" until it connects to PostgreSQL again',
+    );
+  else
+    log.warn(
+      { committers },
+      'transactions in progress began before there were that many committers: this node commits in the order "strict" until it connects to PostgreSQL again',
+    );
+  return 1;
+}

@@ -1,0 +1,53 @@
+import { formatLsn, type Lsn } from '../../runtime/ids.ts';
+import { literal } from '../../runtime/sql-text.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
+import { takeOver } from './origins.ts';
+
+/** The committer lets go of its origin for the session that holds a transaction. Answers the seal by which that takes it. */
+export async function lendOrigin(
+  committer: ServerConnection,
+  origin: string,
+  xid: bigint,
+  place: Lsn,
+): Promise<string> {
+  const [[seal]] = await committer.query(
+    `SELECT multimaster.lend_origin(${literal(origin)}, '${xid}', '${formatLsn(place)}')`,
+  );
+  return seal ?? '';
+}
+
+/** When that session has committed with it, and let go of it. */
+export async function reclaimOrigin(committer: ServerConnection, origin: string): Promise<void> {
+  await committer.query(
+    `BEGIN; SET LOCAL synchronous_commit = off; DELETE FROM multimaster.lent_origin WHERE origin = ${literal(origin)}; COMMIT;
+     SELECT pg_catalog.pg_replication_origin_session_setup(${literal(origin)})`,
+  );
+}
+
+const SETTLE = `
+DO $do$
+DECLARE
+  lent record;
+BEGIN
+  FOR lent IN SELECT * FROM multimaster.lent_origin LOOP
+    IF pg_catalog.pg_xact_status(lent.xid) = 'in progress' THEN
+      PERFORM pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE backend_xid = lent.xid::pg_catalog.xid;
+      RAISE EXCEPTION 'transaction % still has replication origin "%"', lent.xid, lent.origin USING ERRCODE = '55006';
+    END IF;
+    IF pg_catalog.pg_xact_status(lent.xid) = 'aborted' THEN
+      PERFORM pg_catalog.pg_replication_origin_advance(lent.origin, lent.before)
+      FROM pg_catalog.pg_replication_origin_status s WHERE s.external_id = lent.origin AND s.remote_lsn = lent.place;
+    END IF;
+    DELETE FROM multimaster.lent_origin WHERE origin = lent.origin;
+  END LOOP;
+END
+$do$`;
+
+/**
+ * To be called before anybody asks what is committed. From PostgreSQL 16 on a transaction moves its origin also when it
+ * aborts: a session that died just before its COMMIT has left the origin at an entry which this server lacks.
+ */
+export async function settleLentOrigins(control: ControlClient): Promise<void> {
+  await takeOver(control, () => control.ask(SETTLE));
+}

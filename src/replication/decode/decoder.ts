@@ -1,0 +1,392 @@
+import { DDL_PREFIX } from '../../catalog/ddl-message.ts';
+import { decodeHeld, HELD_PREFIX, STREAM_FROM } from '../../catalog/held-message.ts';
+import { lsn, ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
+import { PgError } from '../../runtime/errors.ts';
+import type { ConnectionOptions } from '../../postgres/connection.ts';
+import { isApplyOrigin } from '../commit/origins.ts';
+import {
+  hasPrefix,
+  Message,
+  readBeginPrepare,
+  readBeginXid,
+  readCommitPrepared,
+  readLogicalMessage,
+  readLsn,
+  readRollbackPrepared,
+  readStreamPrepare,
+  readStreamXid,
+} from '../pgoutput/messages.ts';
+import { ReplicationStream } from './replication-stream.ts';
+import { firmLength, hasGid, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
+import { connectForText } from '../../postgres/text-settings.ts';
+import { TransactionRecords } from './transaction-records.ts';
+
+export interface DecoderHandlers {
+  /** Whether a prepared transaction is one of this run's, whose changes are needed. */
+  wants(gid: Gid): boolean;
+  /** A part of it, as `TransactionRecords` describes. False pauses the decoder until `resume`. */
+  changes(gid: Gid, records: Buffer): boolean;
+  /** It gets on with some large transaction, behind which everything else waits. */
+  decoding(): void;
+  /** Much has come of a transaction whose end has not. Told again as it grows, until `offer` gives it its gid. */
+  large(xid: number): void;
+  /** It holds a DDL statement. */
+  ddl(gid: Gid): void;
+  /** It holds one that ran inside a function, a DO block or a trigger. */
+  nestedDdl(gid: Gid): void;
+  /** It changes some. */
+  largeObjects(gid: Gid): void;
+  /** It may make a trigger fire under session_replication_role = replica. */
+  firing(gid: Gid): void;
+  /** It notifies listeners, when it is committed. */
+  notifies(gid: Gid, messages: readonly Buffer[]): void;
+  /** All of it was handed over. `end`: the position behind its last record. `held`: it is not prepared, but still in progress (docs/held.md). */
+  prepared(gid: Gid, xid: number, end: Lsn, held: boolean): void;
+  /** A transaction that changed these tables without going through this program. */
+  bypass(xid: number, relations: readonly string[]): void;
+  /** The stream has ended; nothing comes any more. */
+  closed(error: PgError): void;
+}
+
+export interface DecoderOptions {
+  readonly connection: ConnectionOptions;
+  readonly slot: string;
+  readonly publication: string;
+  /** Milliseconds between reports of the confirmed position. */
+  readonly statusInterval: number;
+  readonly handlers: DecoderHandlers;
+  /** Where `changes` puts what comes of transactions that still run. */
+  readonly streams: StreamStore;
+  /** See message-writers.ts. */
+  readonly readWriters: (messages: readonly Lsn[]) => Promise<number[]>;
+  /** The cluster's, by which held transactions are signed. */
+  readonly secret: string;
+}
+
+/** Bytes of one transaction between two calls of `decoding`. */
+const LARGE = 1024 * 1024;
+
+/** Bytes of a transaction from which on its replay is worth beginning before all of it is decoded. */
+const WORTH_OFFERING = 4 * LARGE;
+
+const isOurs = (gid: string) => gid.startsWith('pgmm:');
+
+/** Up to here the WAL holds nothing that is still needed of this transaction. */
+interface Outstanding {
+  readonly gid: Gid;
+  readonly before: Lsn;
+}
+
+/**
+ * Reads the node's own WAL through its live slot, once, and hands over every prepared transaction of local origin. Only
+ * headers are read; what peers replay travels as the very bytes that the server wrote.
+ */
+export class Decoder {
+  readonly #options: DecoderOptions;
+  readonly #records: TransactionRecords;
+  #stream: ReplicationStream | undefined;
+  readonly #outstanding: Outstanding[] = [];
+  readonly #finished = new Set<Gid>();
+  /** The end of what has been received and looked at. */
+  #received: Lsn = ZERO_LSN;
+  #gid: Gid | undefined;
+  #xid = 0;
+  #end: Lsn = ZERO_LSN;
+  /** Bytes of the transaction in progress since `decoding` was called. */
+  #bytes = 0;
+  /** The prepared transaction in progress, if it is not this program's, nor replicated by other means. */
+  #stranger: string | undefined;
+  /** Tables that such transactions changed, until they are committed; as many as max_prepared_transactions at the most. */
+  readonly #strangers = new Map<string, ReadonlySet<string>>();
+  readonly #streamed: StreamedTransactions;
+  /** A transaction that was not prepared. */
+  #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
+  /** What has come while the WAL is asked about a savepoint. */
+  #postponed: Buffer[] | undefined;
+  #isOver = false;
+
+  constructor(options: DecoderOptions) {
+    this.#options = options;
+    this.#streamed = new StreamedTransactions(options.streams, (name, records) => {
+      if (!options.handlers.changes(name, records)) this.#stream?.pause();
+    });
+    this.#records = new TransactionRecords(
+      (records) => {
+        if (this.#gid !== undefined && !options.handlers.changes(this.#gid, records)) this.#stream?.pause();
+      },
+      () => {
+        if (this.#gid !== undefined) options.handlers.nestedDdl(this.#gid);
+      },
+    );
+  }
+
+  /** Connects and starts streaming. Rejects with the server's error, 55006 when another reader has the slot. */
+  async start(): Promise<void> {
+    const { connection, slot, publication, statusInterval, handlers } = this.#options;
+    const server = await connectForText({
+      ...{ ...connection, replication: true },
+      settings: { ...connection.settings, logical_decoding_work_mem: `${STREAM_FROM}B` },
+    });
+    const stream = new ReplicationStream(server, {
+      message: (bytes, at, end) => this.#onMessage(bytes, at, end),
+      keepalive: (position) => {
+        if (this.#gid === undefined && this.#postponed === undefined) this.#advance(position);
+      },
+      confirmed: () => (this.#outstanding.length > 0 ? this.#outstanding[0].before : this.#received),
+      closed: (error) => {
+        this.#isOver = true;
+        this.#streamed.close();
+        handlers.closed(error);
+      },
+    });
+    const since16 = server.serverVersion >= 160_000;
+    const options = {
+      proto_version: since16 ? '4' : '3',
+      publication_names: publication,
+      two_phase: 'on',
+      messages: 'true',
+      streaming: 'on',
+      // Rows that apply sessions wrote carry an origin: from 16 on the server leaves them out by itself.
+      ...(since16 && { origin: 'none' }),
+    };
+    try {
+      await stream.start(slot, options, statusInterval);
+    } catch (error) {
+      server.destroy();
+      throw error;
+    }
+    this.#stream = stream;
+  }
+
+  /** What this transaction needs of the WAL has been used: the slot may move past it. */
+  finished(gid: Gid): void {
+    this.#finished.add(gid);
+    while (this.#outstanding.length > 0 && this.#finished.delete(this.#outstanding[0].gid)) this.#outstanding.shift();
+    if (this.#outstanding.length === 0) this.#finished.clear();
+  }
+
+  /** The WAL names a prepared transaction only at its end: with the name, the store can give out its beginning. False if it does not. */
+  offer(xid: number, gid: Gid): boolean {
+    return this.#streamed.offer(xid, gid, (name) => this.#options.handlers.wants(name));
+  }
+
+  /** Goes on after `changes` said false. */
+  resume(): void {
+    this.#stream?.resume();
+  }
+
+  /** All that the WAL has before this has been looked at. */
+  get received(): Lsn {
+    return this.#received;
+  }
+
+  /** Nothing that it knows of is still needed, or comes to its end later. */
+  get isIdle(): boolean {
+    const isWithin = this.#gid !== undefined || this.#plain !== undefined || this.#stranger !== undefined;
+    return !isWithin && this.#outstanding.length + this.#strangers.size === 0 && this.#streamed.isEmpty;
+  }
+
+  stop(): void {
+    this.#isOver = true;
+    this.#streamed.close();
+    this.#stream?.stop();
+  }
+
+  #advance(position: Lsn): void {
+    if (position > this.#received) this.#received = position;
+  }
+
+  #onMessage(bytes: Buffer, at: number, end: number): void {
+    if (this.#postponed !== undefined) return void this.#postponed.push(Buffer.from(bytes.subarray(at, end)));
+    const { current } = this.#streamed;
+    if (current !== undefined) return this.#onStreamedMessage(current, bytes, at, end);
+    switch (bytes[at]) {
+      case Message.streamStart:
+        return this.#streamed.start(bytes, at);
+      case Message.streamAbort:
+        return this.#onStreamAbort(bytes, at);
+      case Message.streamPrepare:
+        this.#onStreamPrepare(bytes, at);
+        return this.#advance(readLsn(bytes, at + 10));
+      case Message.streamCommit:
+        this.#onStreamCommit(readStreamXid(bytes, at));
+        return this.#advance(readLsn(bytes, at + 14));
+      case Message.beginPrepare:
+        return this.#onBeginPrepare(bytes, at);
+      case Message.prepare:
+        this.#onPrepare();
+        return this.#advance(readLsn(bytes, at + 10));
+      case Message.commit:
+        this.#onCommit();
+        return this.#advance(readLsn(bytes, at + 10));
+      case Message.commitPrepared:
+        this.#onStrangersEnd(readCommitPrepared(bytes, at), true);
+        return this.#advance(readLsn(bytes, at + 10));
+      case Message.rollbackPrepared:
+        this.#onStrangersEnd(readRollbackPrepared(bytes, at), false);
+        return this.#advance(readLsn(bytes, at + 10));
+      case Message.begin:
+        this.#bytes = 0;
+        this.#plain = { xid: readBeginXid(bytes, at), hasOrigin: false };
+        return this.#records.begin(false);
+      case Message.origin:
+        if (this.#plain !== undefined) this.#plain.hasOrigin = true;
+        this.#stranger = undefined;
+        return;
+      case Message.message:
+        // The flag says whether it belongs to a transaction; those that don't come between transactions.
+        if ((bytes[at + 1] & 1) === 1) this.#onLogicalMessage(bytes, at, end);
+        return;
+      default:
+        this.#records.add(bytes, at, end);
+        this.#count(end - at);
+    }
+  }
+
+  #onStreamedMessage(streamed: Streamed, bytes: Buffer, at: number, end: number): void {
+    if (bytes[at] === Message.streamStop) return this.#streamed.stop();
+    if (bytes[at] === Message.origin) {
+      streamed.hasOrigin = true;
+      if (isApplyOrigin(bytes.toString('latin1', at + 9, end - 1))) streamed.records.begin(false);
+      return;
+    }
+    const start = this.#streamed.unwrap(streamed, bytes, at);
+    if (bytes[start] === Message.message && hasPrefix(bytes, start, HELD_PREFIX))
+      return this.#onHeld(streamed, bytes.subarray(start, end));
+    if (bytes[start] === Message.message && isDdl(bytes, start, end)) streamed.hasDdl = true;
+    streamed.records.add(bytes, start, end);
+    if (this.#count(end - start) && !hasGid(streamed) && firmLength(streamed) >= WORTH_OFFERING)
+      this.#options.handlers.large(streamed.xid);
+  }
+
+  #onStreamPrepare(bytes: Buffer, at: number): void {
+    const { gid, xid, prepareLsn, endLsn } = readStreamPrepare(bytes, at);
+    const streamed = this.#streamed.end(xid);
+    if (streamed === undefined) throw new Error(`transaction ${xid} was prepared, and nothing of it came before`);
+    this.#complete(streamed, gid as Gid, { from: prepareLsn, end: endLsn, held: false });
+  }
+
+  /** Nothing more comes of it but its end. */
+  #onHeld(streamed: Streamed, message: Buffer): void {
+    const gid = decodeHeld(this.#options.secret, streamed.xid, readLogicalMessage(message).content);
+    if (gid === undefined || this.#streamed.end(streamed.xid) === undefined) return;
+    const position = readLsn(message, 2);
+    this.#complete(streamed, gid, { from: position, end: position, held: true });
+  }
+
+  #onStreamAbort(bytes: Buffer, at: number): void {
+    const asked = this.#streamed.abort(bytes, at, this.#options.readWriters);
+    if (asked === undefined) return;
+    const postponed: Buffer[] = (this.#postponed = []);
+    this.#stream?.pause();
+    asked
+      .then(() => {
+        if (this.#isOver) return;
+        this.#postponed = undefined;
+        this.#stream?.resume();
+        for (const message of postponed) this.#onMessage(message, 0, message.length);
+      })
+      .catch((error: unknown) => {
+        this.stop();
+        this.#options.handlers.closed(
+          new PgError('58030', `the WAL of a savepoint cannot be read: ${(error as Error).message}`),
+        );
+      });
+  }
+
+  /** `from`: the position of the record that completes it. */
+  #complete(streamed: Streamed, gid: Gid, at: { readonly from: Lsn; readonly end: Lsn; readonly held: boolean }): void {
+    const { handlers, streams } = this.#options;
+    const changed = streamed.records.end();
+    this.#records.learnFrom(streamed.records);
+    if (!handlers.wants(gid)) {
+      streams.release(streamed.name);
+      if (!isOurs(gid) && !streamed.hasOrigin && changed.size > 0) this.#strangers.set(gid, changed);
+      return;
+    }
+    streams.rename(streamed.name, gid);
+    if (streamed.hasDdl) handlers.ddl(gid);
+    if (streamed.hasNestedDdl) handlers.nestedDdl(gid);
+    this.#tell(gid, streamed.records);
+    this.#outstanding.push({ gid, before: lsn(at.from - 1n) });
+    handlers.prepared(gid, streamed.xid, at.end, at.held);
+  }
+
+  #onStreamCommit(xid: number): void {
+    const streamed = this.#streamed.end(xid);
+    if (streamed === undefined) return;
+    const changed = streamed.records.end();
+    this.#records.learnFrom(streamed.records);
+    this.#options.streams.release(streamed.name);
+    if (!streamed.hasOrigin && changed.size > 0) this.#options.handlers.bypass(xid, [...changed]);
+  }
+
+  /** True where it has called `decoding`. */
+  #count(bytes: number): boolean {
+    this.#bytes += bytes;
+    if (this.#bytes < LARGE) return false;
+    this.#bytes = 0;
+    this.#options.handlers.decoding();
+    return true;
+  }
+
+  #onBeginPrepare(bytes: Buffer, at: number): void {
+    const { gid, prepareLsn, endLsn, xid } = readBeginPrepare(bytes, at);
+    this.#bytes = 0;
+    this.#plain = undefined;
+    const wanted = this.#options.handlers.wants(gid as Gid);
+    this.#records.begin(wanted);
+    this.#stranger = wanted || isOurs(gid) ? undefined : gid;
+    if (!wanted) return;
+    this.#options.streams.begin(gid as Gid);
+    this.#gid = gid as Gid;
+    this.#xid = xid;
+    this.#end = endLsn;
+    // Confirming the position before it keeps the transaction in the slot until it is finished.
+    this.#outstanding.push({ gid: this.#gid, before: lsn(prepareLsn - 1n) });
+  }
+
+  #onPrepare(): void {
+    const changed = this.#records.end();
+    const gid = this.#gid;
+    this.#gid = undefined;
+    if (gid !== undefined) {
+      this.#tell(gid, this.#records);
+      this.#options.handlers.prepared(gid, this.#xid, this.#end, false);
+    }
+    if (this.#stranger !== undefined && changed.size > 0) this.#strangers.set(this.#stranger, changed);
+    this.#stranger = undefined;
+  }
+
+  #tell(gid: Gid, { notifications, changesLargeObjects, changesFiring }: TransactionRecords): void {
+    if (changesFiring) this.#options.handlers.firing(gid);
+    if (changesLargeObjects) this.#options.handlers.largeObjects(gid);
+    if (notifications.length > 0) this.#options.handlers.notifies(gid, notifications);
+  }
+
+  /** Somebody else's prepared transaction changes nothing until it is committed, which then is a bypass like any other. */
+  #onStrangersEnd({ xid, gid }: { xid: number; gid: string }, committed: boolean): void {
+    const changed = this.#strangers.get(gid);
+    if (changed === undefined) return;
+    this.#strangers.delete(gid);
+    if (committed) this.#options.handlers.bypass(xid, [...changed]);
+  }
+
+  #onCommit(): void {
+    const plain = this.#plain;
+    this.#plain = undefined;
+    if (plain === undefined) return;
+    const changed = this.#records.end();
+    if (!plain.hasOrigin && changed.size > 0) this.#options.handlers.bypass(plain.xid, [...changed]);
+  }
+
+  #onLogicalMessage(bytes: Buffer, at: number, end: number): void {
+    if (this.#gid !== undefined && isDdl(bytes, at, end)) this.#options.handlers.ddl(this.#gid);
+    this.#records.add(bytes, at, end);
+  }
+}
+
+/** Whether a logical message announces a schema statement. One of the proxy's own, about a job, changes no schema; within a text the quotes would be escaped. */
+function isDdl(bytes: Buffer, at: number, end: number): boolean {
+  return hasPrefix(bytes, at, DDL_PREFIX) && !bytes.subarray(at, end).includes('"own":true');
+}

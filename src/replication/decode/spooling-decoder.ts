@@ -1,0 +1,117 @@
+import { PUBLICATION } from '../../catalog/install.ts';
+import { FIRING_SINCE, LARGE_OBJECTS, NESTED_DDL } from '../../commit/core/protocol-version.ts';
+import { PgError } from '../../runtime/errors.ts';
+import type { Gid, Lsn } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
+import type { ConnectionOptions } from '../../postgres/connection.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
+import { Decoder, type DecoderOptions } from './decoder.ts';
+import type { KnownSchema } from '../databases/known-schema.ts';
+import type { Notifications } from '../notifications.ts';
+import type { LockCompletion } from '../row-locks/lock-completion.ts';
+import type { TransactionSpool } from './spool.ts';
+
+/** See DatabaseReplicaOptions for what is not explained here. */
+export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'readWriters' | 'secret'> {
+  readonly connection: ConnectionOptions;
+  readonly slot: string;
+  readonly control: ControlClient;
+  readonly spool: TransactionSpool;
+  readonly schema: KnownSchema;
+  readonly locks: LockCompletion;
+  readonly notifications: Notifications;
+  readonly protocolVersion: () => number;
+  readonly wants: (gid: Gid) => boolean;
+  readonly locksSince: (gid: Gid) => Lsn | undefined;
+  readonly decoding: () => void;
+  readonly partlyDecoded: (gid: Gid) => void;
+  readonly decoded: (gid: Gid, data: Buffer | undefined) => void;
+  readonly bypass: (xid: number, relations: readonly string[]) => void;
+  readonly closed: (error: Error) => void;
+  readonly log: Logger;
+}
+
+const PREPARED_AS =
+  'SELECT gid FROM pg_catalog.pg_prepared_xact() WHERE transaction OPERATOR(pg_catalog.=) $1::pg_catalog.xid';
+/** Milliseconds between two questions whether a large transaction is prepared. */
+const ASK_INTERVAL = 100;
+
+/** A decoder that brings this node's own transactions from one database's WAL into the spool, for the other nodes. */
+export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
+  const { connection, slot, spool, schema, locks, notifications, protocolVersion } = options;
+  const { wants, locksSince, decoding, decoded, bypass, closed, log } = options;
+  let asksFrom = 0;
+  const offerIfPrepared = async (xid: number): Promise<void> => {
+    if (performance.now() < asksFrom) return;
+    asksFrom = Infinity;
+    const answer = await options.control.ask<{ gid: Gid }>(PREPARED_AS, [String(xid)]).catch((error: unknown) => {
+      log.warn({ err: error, xid }, 'PostgreSQL could not be asked whether a large transaction is prepared');
+    });
+    asksFrom = performance.now() + ASK_INTERVAL;
+    const gid = answer?.rows.at(0)?.gid;
+    if (gid !== undefined && decoder.offer(xid, gid)) options.partlyDecoded(gid);
+  };
+  const decoder = new Decoder({
+    connection,
+    slot,
+    publication: PUBLICATION,
+    statusInterval: 1000,
+    streams: spool,
+    readWriters: options.readWriters,
+    secret: options.secret,
+    handlers: {
+      wants,
+      changes: (gid, records) => {
+        if (spool.append(gid, records)) return true;
+        const resume = () => decoder.resume();
+        spool.settled(gid).then(resume, (error: unknown) => {
+          log.error({ err: error, gid }, 'the changes of a transaction could not be spooled');
+          resume();
+        });
+        return false;
+      },
+      decoding,
+      large: (xid) => void offerIfPrepared(xid),
+      ddl: (gid) => schema.add(gid),
+      nestedDdl: (gid) => {
+        schema.add(gid);
+        if (protocolVersion() < NESTED_DDL) spool.fail(gid, NOT_READ_BY_ALL);
+      },
+      largeObjects: (gid) => {
+        if (protocolVersion() < LARGE_OBJECTS) spool.fail(gid, LARGE_OBJECTS_NOT_READ_BY_ALL);
+      },
+      firing: (gid) => {
+        if (protocolVersion() < FIRING_SINCE) spool.fail(gid, FIRING_NOT_KEPT_BY_ALL);
+      },
+      notifies: (gid, messages) => {
+        for (const message of messages) notifications.add(gid, message);
+      },
+      prepared: (gid, xid, to, held) => {
+        const from = locksSince(gid);
+        if (from === undefined) decoded(gid, spool.complete(gid));
+        else void locks.complete(gid, { xid, from, to, held });
+      },
+      bypass,
+      closed,
+    },
+  });
+  return decoder;
+}
+
+const NOT_READ_BY_ALL = new PgError(
+  '0A000',
+  'schema statements inside functions, DO blocks and triggers are not supported while nodes are being upgraded',
+  { hint: 'Upgrade pgmm on all nodes first, or send the statement as one of its own.' },
+);
+
+const LARGE_OBJECTS_NOT_READ_BY_ALL = new PgError(
+  '0A000',
+  'changes of large objects are not supported while nodes are being upgraded',
+  { hint: 'Upgrade pgmm on all nodes first.' },
+);
+
+const FIRING_NOT_KEPT_BY_ALL = new PgError(
+  '0A000',
+  'ENABLE ALWAYS TRIGGER and ENABLE REPLICA TRIGGER are not supported while nodes are being upgraded',
+  { hint: 'Upgrade pgmm on all nodes first.' },
+);

@@ -1,0 +1,64 @@
+import { readdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { CommitProgress } from '../../commit/core/commit-progress.ts';
+import type { LogIndex } from '../../runtime/ids.ts';
+import { furthest, isInUse, positionsByLanes, toIndex } from '../commit/commit-origins.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
+
+interface Origin {
+  readonly name: string;
+  readonly position: string | null;
+  /** Its database is gone. */
+  readonly unused: boolean;
+}
+
+const ORIGINS = `
+SELECT o.roname AS name, pg_catalog.pg_replication_origin_progress(o.roname, true)::pg_catalog.text AS position,
+  NOT EXISTS (SELECT FROM pg_catalog.pg_database d WHERE d.oid::pg_catalog.text = pg_catalog.split_part(o.roname, '_', 3)) AS unused
+FROM pg_catalog.pg_replication_origin o WHERE o.roname ~ '^pgmm_(commit|apply|lanes)_[0-9]+_'`;
+
+/** Slots of databases that are not the cluster's any more: nobody reads them, and they would keep WAL for ever. */
+export async function dropUnusedSlots(client: ControlClient, names: readonly string[]): Promise<void> {
+  await client.ask(
+    `SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots
+     WHERE slot_name ~ '^pgmm_(live|history)_[0-9]+$' AND NOT active AND database = ANY ($1)`,
+    [names],
+  );
+}
+
+/** Notes about the slots of databases that were dropped. */
+export async function removeUnusedNotes(client: ControlClient, directory: string): Promise<void> {
+  const { rows } = await client.ask<{ oid: string }>('SELECT oid::pg_catalog.text AS oid FROM pg_catalog.pg_database');
+  for (const name of readdirSync(directory)) {
+    const oid = /^history-(\d+)\.json$/.exec(name)?.[1];
+    if (oid !== undefined && !rows.some((row) => row.oid === oid)) rmSync(join(directory, name));
+  }
+}
+
+/**
+ * Drops the replication origins that were a dropped database's, or another number of committers'. PostgreSQL has room for so many only. A committer's says how far this
+ * node has committed: it stays until the others say as much, and until the history, which names it, begins behind that (`historyFrom`).
+ */
+export async function dropUnusedOrigins(
+  client: ControlClient,
+  committers: number,
+  historyFrom: LogIndex,
+): Promise<void> {
+  const { rows } = await client.ask<Origin>(ORIGINS);
+  const isUsed = ({ name, unused: isGone }: Origin): boolean => !isGone && isInUse(name, committers);
+  const unused = rows.filter((origin) => !isUsed(origin));
+  if (unused.length === 0) return;
+  const used = rows.filter(isUsed);
+  const positions = positionsByLanes(used.map(({ name, position }) => [name, toIndex(position ?? '0/0')]));
+  const { contiguous } = new CommitProgress(furthest([positions]));
+  const names = unused
+    .filter(({ position, unused: isGone }) => {
+      const index = toIndex(position ?? '0/0');
+      return index <= contiguous && (isGone || index <= historyFrom);
+    })
+    .map(({ name }) => name);
+  await client.ask(
+    'SELECT pg_catalog.pg_replication_origin_drop(name) FROM pg_catalog.unnest($1::pg_catalog.text[]) name',
+    [names],
+  );
+}

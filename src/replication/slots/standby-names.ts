@@ -1,0 +1,29 @@
+import { PgError } from '../../runtime/errors.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
+import { APPLICATION_NAME } from '../commit/origins.ts';
+
+/**
+ * Whether this value of synchronous_standby_names takes a walsender of the proxy's own for a standby. That confirms a transaction only when the cluster is done with
+ * it, which waits for PostgreSQL, which waits for the standby.
+ */
+export function countsOwnReaders(names: string): boolean {
+  const found = names.match(/"(?:[^"]|"")*"|[^\s,()"]+/g) ?? [];
+  return found
+    .map((name) => name.replaceAll('"', '').toLowerCase())
+    .some((name) => name === '*' || name === APPLICATION_NAME || name.startsWith(`${APPLICATION_NAME} `));
+}
+
+export const waitsForItself = (names: string): string =>
+  `synchronous_standby_names = '${names}' counts the proxy's own reader of the WAL as a standby, so writes would wait for ever`;
+
+export const NAME_STANDBYS =
+  'ALTER SYSTEM RESET synchronous_standby_names;  SELECT pg_reload_conf();  or name each standby there instead of *.';
+
+/** Rejects while the server is set so. Reads only: a write would not come back. */
+export async function refuseOwnStandby(client: Pick<ControlClient, 'ask'>): Promise<void> {
+  const { rows } = await client.ask<{ names: string }>(
+    `SELECT pg_catalog.current_setting('synchronous_standby_names') AS names`,
+  );
+  const [{ names }] = rows;
+  if (countsOwnReaders(names)) throw new PgError('55000', `${waitsForItself(names)}: ${NAME_STANDBYS}`);
+}

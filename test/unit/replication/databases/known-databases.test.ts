@@ -1,0 +1,65 @@
+import { describe, expect, it } from 'vitest';
+import { homeFirst } from '../../../../src/config/databases.ts';
+import {
+  chooseDatabases,
+  isCreated,
+  newKey,
+  type FoundDatabase,
+  type FoundDatabases,
+} from '../../../../src/replication/databases/known-databases.ts';
+import type { Gid } from '../../../../src/runtime/ids.ts';
+
+const CREATED = newKey('shop', 'pgmm:dev:2:1f:3a:zzz' as Gid);
+
+const one = (name: string, more: Partial<FoundDatabase> = {}): FoundDatabase => ({
+  ...{ name, allowed: true, template: false, key: undefined },
+  ...more,
+});
+
+/** Keys and names of the databases that belong to the cluster. */
+function choose(present: FoundDatabase[], databases: string[], more: Partial<FoundDatabases> = {}): string[] {
+  const found = { present, former: new Set<string>(), missing: [], leftOut: [], hollow: [], ...more };
+  return chooseDatabases(found, databases).map(({ key, name }) => (key === name ? name : `${key} ${name}`));
+}
+
+describe('the databases of the cluster', () => {
+  const all = [one('template1', { template: true }), one('app'), one('test_a'), one('postgres'), one('test_b')];
+
+  it('are those that the configuration names, the first one first', () => {
+    expect(choose(all, ['postgres', 'app'])).toEqual(['postgres', 'app']);
+    expect(choose(all, ['postgres', 'test_*'])).toEqual(['postgres', 'test_a', 'test_b']);
+    expect(choose(all, ['postgres', '*'])).toEqual(['postgres', 'app', 'test_a', 'test_b']);
+    expect(choose(all, ['postgres', 'template1'])).toEqual(['postgres', 'template1']);
+  });
+
+  it('are also those that a client has created, under whatever name', () => {
+    const created = one('store', { key: CREATED });
+    expect(choose([one('postgres'), created], ['postgres'])).toEqual(['postgres', `${CREATED} store`]);
+    expect(isCreated(CREATED)).toBe(true);
+    // One that only has its former name is another one.
+    expect(choose([one('postgres'), one('app2', { key: 'app' }), one('app')], ['postgres', 'app'])).toEqual([
+      'postgres',
+      'app app2',
+    ]);
+  });
+
+  it('are not those that a client has dropped, nor what a copy leaves', () => {
+    const former = new Set(['app']);
+    expect(choose([one('postgres')], ['postgres', 'app'], { former })).toEqual(['postgres']);
+    expect(choose([one('postgres'), one('app')], ['postgres', '*'], { former })).toEqual(['postgres']);
+    expect(choose([one('postgres'), one('a_pgmm_old_2026'), one('a_pgmm_copy')], ['postgres', '*'])).toHaveLength(1);
+  });
+
+  it('must be there, and have everything', () => {
+    expect(() => choose([one('postgres')], ['postgres', 'app'])).toThrow('database "app" does not exist');
+    expect(() => choose([one('postgres')], ['postgres'], { missing: [CREATED] })).toThrow('database "shop"');
+    expect(() => choose(all, ['postgres', 'app'], { leftOut: ['app'] })).toThrow('database "app" lacks');
+    expect(choose(all, ['postgres'], { leftOut: ['app'] })).toEqual(['postgres']);
+  });
+});
+
+it('has one database with what concerns all, which has to have a name', () => {
+  expect(homeFirst(['*'], 'postgres')).toEqual(['postgres', '*']);
+  expect(homeFirst(['test_*', 'app'], 'postgres')).toEqual(['app', 'test_*']);
+  expect(homeFirst(['test_*'], 'postgres')).toBeUndefined();
+});

@@ -1,0 +1,162 @@
+import { afterEach, beforeEach, expect, it, vi } from 'vitest';
+import type { ControlClient } from '../../../../src/postgres/control-client.ts';
+import type { Decoder } from '../../../../src/replication/decode/decoder.ts';
+import { LiveReader } from '../../../../src/replication/decode/live-reader.ts';
+import { PgError } from '../../../../src/runtime/errors.ts';
+import { formatLsn, lsn, ZERO_LSN } from '../../../../src/runtime/ids.ts';
+import { createLogger } from '../../../../src/runtime/log.ts';
+
+beforeEach(() => {
+  vi.useFakeTimers();
+  // The length of a rest is drawn: two short ones would fit where the tests expect one.
+  vi.spyOn(Math, 'random').mockReturnValue(0.5);
+});
+afterEach(() => {
+  vi.useRealTimers();
+  vi.restoreAllMocks();
+});
+
+/** A reader whose decoders have read everything at once. */
+function setUp({ mayRest = true } = {}) {
+  const state = {
+    wal: 100n,
+    /** Of a walsender that is behind. */
+    sent: undefined as bigint | undefined,
+    changedRows: null as string | null,
+    asked: 0,
+    progress: 0,
+    started: 0,
+    stopped: 0,
+    isIdle: true,
+    isWritten: false,
+    refusals: 0,
+    closed: [] as Error[],
+  };
+  const reader = new LiveReader({
+    ...{ database: 'app', mayRest, receivedBefore: ZERO_LSN, log: createLogger('silent') },
+    control: {
+      ask: () => {
+        state.asked += 1;
+        return Promise.resolve({
+          rows: [{ sent: formatLsn(lsn(state.sent ?? state.wal)), flushed: formatLsn(lsn(state.wal)) }],
+        });
+      },
+    } as unknown as ControlClient,
+    decoding: () => void (state.progress += 1),
+    flushed: () => Promise.resolve(lsn(state.wal)),
+    changedRows: () => Promise.resolve(state.changedRows),
+    isWritten: () => Promise.resolve(state.isWritten),
+    decoder: (_slot, closed) => {
+      const read = lsn(state.wal);
+      const decoder = {
+        start: () => {
+          if (state.refusals === 0) return Promise.resolve(void (state.started += 1));
+          state.refusals -= 1;
+          return Promise.reject(new PgError('53300', 'too many walsenders'));
+        },
+        stop: () => {
+          state.stopped += 1;
+          closed(new Error('the connection has ended'));
+        },
+        get isIdle() {
+          return state.isIdle;
+        },
+        received: read,
+      };
+      return decoder as unknown as Decoder;
+    },
+    closed: (error) => void state.closed.push(error),
+  });
+  return { state, reader };
+}
+
+const seconds = (count: number) => vi.advanceTimersByTimeAsync(count * 1000);
+
+it('is not at work while nobody writes, but for a look now and then, and at once when somebody does', async () => {
+  const { state, reader } = setUp();
+  await reader.begin('slot');
+  expect(reader.hasReadWal).toBe(true);
+  await seconds(9);
+  expect(reader.rests).toBe(false);
+  await seconds(2);
+  expect([reader.rests, state.started, state.stopped]).toEqual([true, 1, 1]);
+  state.wal = 200n;
+  expect(reader.received).toBe(100n);
+  await seconds(32);
+  expect([reader.rests, state.started, reader.received]).toEqual([true, 2, 200n]);
+  reader.expect();
+  await seconds(0);
+  expect([reader.rests, state.started]).toEqual([false, 3]);
+  expect(state.closed).toEqual([]);
+  reader.stop();
+});
+
+it('stays at work for what is under way', async () => {
+  const { state, reader } = setUp();
+  await reader.begin('slot');
+  state.isWritten = true;
+  await seconds(30);
+  expect(reader.rests).toBe(false);
+  state.isWritten = state.isIdle = false;
+  await seconds(30);
+  expect(reader.rests).toBe(false);
+  state.isIdle = true;
+  await seconds(2);
+  expect(reader.rests).toBe(true);
+  reader.stop();
+  const home = setUp({ mayRest: false });
+  await home.reader.begin('slot');
+  await seconds(60);
+  expect(home.reader.rests).toBe(false);
+  home.reader.stop();
+});
+
+it('waits for a walsender where all are at work', async () => {
+  const { state, reader } = setUp();
+  await reader.begin('slot');
+  await seconds(11);
+  state.refusals = 3;
+  reader.expect();
+  await seconds(0.5);
+  expect([reader.rests, state.started]).toEqual([true, 1]);
+  await seconds(0.5);
+  expect([reader.rests, state.started, state.closed]).toEqual([false, 2, []]);
+  reader.stop();
+});
+
+it('reports a walsender that is behind and gets on in silence, but none that hangs or keeps up', async () => {
+  const { state, reader } = setUp({ mayRest: false });
+  await reader.begin('slot');
+  for (state.sent = 10n; state.sent < 60n; state.sent += 10n) await seconds(1);
+  await seconds(1);
+  expect(state.progress).toBe(5);
+  await seconds(60);
+  expect(state.progress).toBe(5);
+  state.sent = undefined;
+  for (; state.wal < 105n; state.wal += 1n) {
+    reader.expect();
+    await seconds(1);
+  }
+  await seconds(1);
+  const { asked } = state;
+  await seconds(60);
+  expect(state).toMatchObject({ progress: 5, asked });
+  reader.stop();
+});
+
+it('starts no walsender while PostgreSQL counts no change, little WAL is unread, and not for too long', async () => {
+  const { state, reader } = setUp();
+  state.changedRows = '7';
+  await reader.begin('slot');
+  await seconds(200);
+  expect(state.started).toBe(1);
+  state.changedRows = '8';
+  await seconds(100);
+  expect(state.started).toBe(2);
+  state.wal += 2n ** 30n;
+  await seconds(100);
+  expect(state.started).toBe(3);
+  await seconds(620);
+  expect(state.started).toBeGreaterThan(3);
+  reader.stop();
+});

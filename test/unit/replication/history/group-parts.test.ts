@@ -1,0 +1,31 @@
+import { describe, expect, it } from 'vitest';
+import { GroupParts } from '../../../../src/replication/history/group-parts.ts';
+
+const part = (text: string) => [Buffer.from(text)];
+
+describe('the members of a group in the WAL of their origin', () => {
+  it('are one with the last of them, and others are themselves', () => {
+    const parts = new GroupParts();
+    parts.keep('b', part('of b'));
+    parts.keep('a', part('of a'));
+    expect(parts.complete('x')).toEqual({ gid: 'x', members: undefined, records: [] });
+    parts.announce('group a b c');
+    expect(parts.complete('c')).toEqual({
+      gid: 'group',
+      members: ['a', 'b', 'c'],
+      records: [Buffer.from('of a'), Buffer.from('of b')],
+    });
+    expect(parts.complete('c').members).toBeUndefined();
+  });
+
+  it('are named by who has replayed them as one', () => {
+    expect(new GroupParts().complete('group a b')).toEqual({ gid: 'group', members: ['a', 'b'], records: [] });
+  });
+
+  it('are not given out where the first of them are missing', () => {
+    const parts = new GroupParts();
+    parts.keep('b', part('of b'));
+    parts.announce('group a b c');
+    expect(() => parts.complete('c')).toThrow(/begins within group/);
+  });
+});
