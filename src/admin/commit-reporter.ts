@@ -1,4 +1,4 @@
-import type { CommitCourse } from '../cluster/commit-course.ts';
+import type { CommitCourse } from '../cluster/clients/commit-course.ts';
 import type { CoordinatorOutcome } from '../commit/core/coordinator.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { Config } from '../config/schema.ts';

@@ -1,4 +1,4 @@
-import type { CommitCourse } from '../cluster/commit-course.ts';
+import type { CommitCourse } from '../cluster/clients/commit-course.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Phase } from './metrics.ts';
 

@@ -7,7 +7,7 @@ import type { RecordSource } from '../replication/apply/apply-session.ts';
 import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { CatchUp } from './catch-up/catch-up.ts';
-import type { ClientCommits, CommitObserver } from './client-commits.ts';
+import type { ClientCommits, CommitObserver } from './clients/client-commits.ts';
 import type { NodeEffect } from './core/types.ts';
 import type { HistoryClient } from './catch-up/history-client.ts';
 import type { BulkMessage, PeerMessage } from './messages.ts';

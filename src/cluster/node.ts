@@ -11,14 +11,14 @@ import { faultPoint } from '../runtime/fault-points.ts';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { BeatPace } from './beat-pace.ts';
-import type { ClientCommits } from './client-commits.ts';
+import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
 import { NodeCore } from './core/node-core.ts';
 import type { NodeEffect, NodeEvent, NodeSettings } from './core/types.ts';
 import { nodeNames, type Beat, type BulkMessage, type PeerMessage } from './messages.ts';
 import type { Donor } from './donor.ts';
 import { roleIn, type LocalData } from './local-data.ts';
-import type { Outcomes } from './outcomes.ts';
+import type { Outcomes } from './clients/outcomes.ts';
 
 /** The Raft driver, as the cluster node uses it. */
 export interface DecisionLog {

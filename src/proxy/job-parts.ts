@@ -1,5 +1,5 @@
 import { DdlMessages } from '../catalog/ddl-message.ts';
-import type { ClientCommits } from '../cluster/client-commits.ts';
+import type { ClientCommits } from '../cluster/clients/client-commits.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import { clientConfig } from '../postgres/client-config.ts';
 import { homeDatabase } from '../config/databases.ts';

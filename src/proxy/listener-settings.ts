@@ -2,8 +2,8 @@ import { readFileSync } from 'node:fs';
 import { encryptsSessions, type Config } from '../config/schema.ts';
 import type { Logger } from '../runtime/log.ts';
 import { TlsFiles } from '../runtime/tls-files.ts';
-import type { ListenerTls } from '../session/client-tls.ts';
-import type { ListenerOptions } from '../session/listener.ts';
+import type { ListenerTls } from '../session/frontend/client-tls.ts';
+import type { ListenerOptions } from '../session/frontend/listener.ts';
 
 /** The certificate for clients as it is on disk now; undefined where none is configured. */
 export function readTls({ listen: { tls } }: Pick<Config, 'listen'>): ListenerTls | undefined {

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import type { Config } from '../config/schema.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
-import type { Listener } from '../session/listener.ts';
+import type { Listener } from '../session/frontend/listener.ts';
 
 /** In `data_dir` while the node is in maintenance, so that a restart does not end it. Written and removed by `pgmm maintenance`. */
 export const MAINTENANCE_FILE = 'maintenance';

@@ -7,7 +7,7 @@ import type { Config } from '../config/schema.ts';
 import { replaceDurably } from '../runtime/durable-file.ts';
 import { nodeId, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import { secureContext } from '../session/client-tls.ts';
+import { secureContext } from '../session/frontend/client-tls.ts';
 import { rewriteConfig, withNode } from './config-file.ts';
 import { readTls } from './listener-settings.ts';
 

@@ -6,7 +6,7 @@ import type { ClusterStatus, Lag, NodeStatus, Readiness, StatusSource } from '..
 import type { BypassRecord } from '../cluster/bypass-record.ts';
 import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import { CatchUpProgress } from '../cluster/catch-up/catch-up-progress.ts';
-import type { ClientCommits } from '../cluster/client-commits.ts';
+import type { ClientCommits } from '../cluster/clients/client-commits.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import { NO_LEADER } from '../commit/core/reports.ts';
 import type { Logger } from '../runtime/log.ts';
@@ -20,7 +20,7 @@ import type { Recloner } from '../cluster/reclone/recloner.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import type { TransactionSpool } from '../replication/decode/spool.ts';
 
-import type { Listener } from '../session/listener.ts';
+import type { Listener } from '../session/frontend/listener.ts';
 import type { Maintenance } from './maintenance.ts';
 import { dataNodes, witnessesOf } from './parts.ts';
 

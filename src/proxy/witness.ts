@@ -10,7 +10,7 @@ import { refuseForeignLog } from '../cluster/identity/node-identity.ts';
 import { dispensable, LogCompaction } from '../cluster/log-compaction.ts';
 import { ClusterNode } from '../cluster/node.ts';
 import type { NodeList } from '../cluster/node-list.ts';
-import { Outcomes } from '../cluster/outcomes.ts';
+import { Outcomes } from '../cluster/clients/outcomes.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';

@@ -5,7 +5,7 @@ import { letHeapGrow } from '../runtime/heap-growth.ts';
 import { createLogger } from '../runtime/log.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { SessionEvent } from '../session/context.ts';
-import { Reception } from '../session/reception.ts';
+import { Reception } from '../session/frontend/reception.ts';
 import { NOTHING_KNOWN } from '../sql/names.ts';
 import { loadParser } from '../sql/parser.ts';
 import { DESCRIPTORS } from '../workers/calls.ts';

@@ -6,20 +6,20 @@ import type { Classifier } from '../sql/classifier.ts';
 import type { Words } from '../sql/reach.ts';
 import { commandComplete, errorResponse, readyForQuery } from '../wire/backend-messages.ts';
 import type { ClientStream } from '../wire/client-stream.ts';
-import { SessionLocks } from './advisory/session-locks.ts';
-import type { Gate } from './gate.ts';
-import { fixedStatement, statement } from './injected.ts';
-import type { Style } from './injected.ts';
-import type { ClientOutbox } from './client-outbox.ts';
+import { SessionLocks } from './features/advisory-locks/session-locks.ts';
+import type { Gate } from './features/gate.ts';
+import { fixedStatement, statement } from './backend/injected.ts';
+import type { Style } from './backend/injected.ts';
+import type { ClientOutbox } from './frontend/client-outbox.ts';
 import type { Commits, LockCarrier } from '../ports/commits.ts';
 import type { DdlAnnouncer, JobWait, Mailbox } from '../ports/schema.ts';
-import { ReadState } from './read-state.ts';
-import { ClientSegment, InjectedSegment } from './segments.ts';
-import type { Skip } from './segments.ts';
-import type { ServerLink } from './server-link.ts';
-import type { Statements } from './statements.ts';
+import { ReadState } from './features/read-state.ts';
+import { ClientSegment, InjectedSegment } from './backend/segments.ts';
+import type { Skip } from './backend/segments.ts';
+import type { ServerLink } from './backend/server-link.ts';
+import type { Statements } from './backend/statements.ts';
 import { Transaction } from './transaction.ts';
-import { WrittenCall } from './written-call.ts';
+import { WrittenCall } from './commit/written-call.ts';
 
 /** What happens in sessions, for metrics. */
 export type SessionEvent =
@@ -101,7 +101,7 @@ export interface Doomed {
   failed: boolean;
 }
 
-/** What a session knows of its temporary tables; see procedures/temporary.ts. */
+/** What a session knows of its temporary tables; see session/features/temporary-tables.ts. */
 class TemporaryState {
   /** The statement that has opened their schema. */
   opened: InjectedSegment | undefined;
@@ -179,7 +179,7 @@ export class Context implements ContextParts {
   #turn: Turn | undefined;
   /** A text that came since the last commit calls setval(). */
   setsSequences = false;
-  /** A table that has had a duplicate key since, which may come of a sequence that ran into another node's values; see procedures/sequences.ts. */
+  /** A table that has had a duplicate key since, which may come of a sequence that ran into another node's values; see session/features/sequences.ts. */
   duplicateIn: { readonly schema: string; readonly table: string } | undefined;
   /** What COMMIT AND CHAIN has given to the transaction in progress. */
   chained: Modes | undefined;

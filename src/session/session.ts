@@ -4,7 +4,7 @@ import type { PgError } from '../runtime/errors.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
 import { Engine, SERVER_GONE } from './engine.ts';
 import type { EngineOptions } from './engine.ts';
-import type { Reader } from './input-rounds.ts';
+import type { Reader } from './frontend/input-rounds.ts';
 
 export interface SessionOptions extends Omit<EngineOptions, 'run' | 'dropServer'> {
   readonly onClose: () => void;

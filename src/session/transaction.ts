@@ -1,7 +1,7 @@
 import type { ClientName } from '../commit/core/types.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
-import { Confinement } from './confinement.ts';
-import type { InjectedSegment } from './segments.ts';
+import { Confinement } from './commit/fast-path.ts';
+import type { InjectedSegment } from './backend/segments.ts';
 
 /** What a session knows of its transaction in progress. Replaced whole at its end, so nothing reaches the next one. */
 export class Transaction {
@@ -19,7 +19,7 @@ export class Transaction {
   mustBeHeld = false;
   /** It has taken an advisory lock both for itself and for the session. */
   mixesLocks = false;
-  /** It holds LISTEN or UNLISTEN; see procedures/listening.ts. */
+  /** It holds LISTEN or UNLISTEN; see session/features/listening.ts. */
   listens = false;
   /** The statement that has carried out the ON COMMIT clauses of temporary tables. */
   onCommit: InjectedSegment | undefined;

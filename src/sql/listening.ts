@@ -13,7 +13,7 @@ export const channelIn = (change: string): string => Buffer.from(change.slice(1)
 
 /**
  * PREPARE TRANSACTION refuses a transaction that has listened. So it only notes it down, in a setting that ends with it and is undone by savepoints, and the session
- * listens when it is committed (session/procedures/listening.ts), which is when PostgreSQL would begin to.
+ * listens when it is committed (session/features/listening.ts), which is when PostgreSQL would begin to.
  */
 const later =
   (sign: '+' | '-', tag: string) =>

@@ -10,7 +10,7 @@ import { plainLiteral } from '../runtime/sql-text.ts';
 import type { Commits } from '../ports/commits.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import type { Sequences } from '../ports/schema.ts';
-import { readClaims, valuesLost } from '../session/procedures/sequences.ts';
+import { readClaims, valuesLost } from '../session/features/sequences.ts';
 import type { ConnectionOptions, ServerConnection } from '../postgres/connection.ts';
 import { definitionSql, type Definition } from './definition.ts';
 

@@ -5,7 +5,7 @@ import type { PgError } from '../runtime/errors.ts';
 import type { Epoch, Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
 import type { Doorkeeper } from '../session/access/doorkeeper.ts';
 import type { Places } from '../session/access/limits.ts';
-import type { ListenerTls } from '../session/client-tls.ts';
+import type { ListenerTls } from '../session/frontend/client-tls.ts';
 import type { SessionEvent, Traffic } from '../session/context.ts';
 import type { CommitLevel } from '../ports/commit-level.ts';
 import type { CommitOutcome, Commits, LentOrigin, LockCarrier } from '../ports/commits.ts';

@@ -1,6 +1,6 @@
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { cancelOnServer } from '../../src/session/cancel.ts';
+import { cancelOnServer } from '../../src/session/backend/cancel.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { installedBin } from '../support/postgres.ts';

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
-import { cancelOnServer } from '../../src/session/cancel.ts';
+import { cancelOnServer } from '../../src/session/backend/cancel.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 

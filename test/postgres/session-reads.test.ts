@@ -2,7 +2,7 @@ import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { PgError } from '../../src/runtime/errors.ts';
 import { cancelRequest } from '../../src/wire/startup-packet.ts';
-import { connectToServer } from '../../src/session/connect.ts';
+import { connectToServer } from '../../src/session/backend/connect.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { startSessionProxy } from './session-proxy.ts';
 import type { SessionProxy } from './session-proxy.ts';

@@ -2,7 +2,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ClientPort } from '../../src/session/client-port.ts';
+import { ClientPort } from '../../src/session/frontend/client-port.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from 'vitest';
 import { deadline } from '../../src/runtime/deadline.ts';
-import { cancelOnServer } from '../../src/session/cancel.ts';
+import { cancelOnServer } from '../../src/session/backend/cancel.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';

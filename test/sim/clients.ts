@@ -45,7 +45,7 @@ class Client {
   #everywhere = false;
   /** It is SERIALIZABLE: when it began, and what of the log it can have seen. */
   #serializable: { readonly since: number; readonly seen: LogIndex } | undefined;
-  /** It is as good as a lock of whole tables, has its name from the beginning, and gives way to older ones only (session/procedures/exclusive.ts). */
+  /** It is as good as a lock of whole tables, has its name from the beginning, and gives way to older ones only (session/features/exclusive.ts). */
   #stands = false;
   /** What it will run again, and how often it has lost since it began to. */
   #again: readonly Statement[] | undefined;

@@ -29,7 +29,7 @@ const RAFT = 'src/consensus/core/raft-core.ts';
 const LEADER = 'src/consensus/core/leader.ts';
 const FOLLOWER = 'src/consensus/core/follower.ts';
 const GID = 'src/commit/gid.ts';
-const HOME = 'src/cluster/serializable-home.ts';
+const HOME = 'src/cluster/clients/serializable-home.ts';
 
 /** Each must be caught by some seed, or explained: a fault that nothing notices is a gap in the checks. */
 export const MUTATIONS: readonly Mutation[] = [

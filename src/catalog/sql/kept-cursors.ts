@@ -1,4 +1,4 @@
-/** The rows of cursors WITH HOLD, on their way over a PREPARE TRANSACTION (session/procedures/kept-cursors.ts). */
+/** The rows of cursors WITH HOLD, on their way over a PREPARE TRANSACTION (session/features/kept-cursors.ts). */
 export const KEPT_CURSORS_SQL = `
 -- An unlogged table in the session's temporary schema. Answers its columns, which are numbered from 1.
 CREATE OR REPLACE FUNCTION multimaster.create_cursor_table(number int, types oid[], modifiers int[]) RETURNS text

@@ -7,7 +7,7 @@ export const NOTIFY_PREFIX = 'pgmm:notify';
 /**
  * PostgreSQL gives a notification the process ID of the proxy's connection that delivers it. On this channel that one
  * says whose the following notifications are, and then, by an empty payload, that they are over. A session listens to it
- * beside its client's channels (session/senders.ts); who listens past the proxy hears nothing of it.
+ * beside its client's channels (session/features/notifications.ts); who listens past the proxy hears nothing of it.
  */
 export const SENDER_CHANNEL = 'pgmm:sender';
 

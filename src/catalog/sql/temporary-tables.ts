@@ -272,7 +272,7 @@ BEGIN
 END
 $function$;
 
--- For session/procedures/parallel-vacuum.ts. Workers are of use from the second index on.
+-- For session/features/parallel-vacuum.ts. Workers are of use from the second index on.
 CREATE OR REPLACE FUNCTION multimaster.vacuums_without_workers(relation regclass) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

@@ -1,5 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
-import { withoutChannelBinding } from '../startup.ts';
+import { withoutChannelBinding } from '../frontend/startup.ts';
 import { BINDING_FAILS, wantedBinding } from './channel-binding.ts';
 import { isLess } from './demands.ts';
 import type { Proof } from './demands.ts';

@@ -2,7 +2,7 @@ import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import type { PeerCertificate } from 'node:tls';
 import type { PgError } from '../../runtime/errors.ts';
-import { fatal } from '../startup.ts';
+import { fatal } from '../frontend/startup.ts';
 
 /**
  * SCRAM binds to a hash of the server's certificate (tls-server-end-point, RFC 5929), not to the connection. So the

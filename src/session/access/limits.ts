@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import type { PgError } from '../../runtime/errors.ts';
-import { fatal } from '../startup.ts';
+import { fatal } from '../frontend/startup.ts';
 
 export const TOO_MANY_CLIENTS: PgError = fatal('53300', 'sorry, too many clients already');
 

@@ -2,7 +2,7 @@ import { isChosen } from '../../config/databases.ts';
 import type { AccessRule } from '../../config/schema.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { parseNetwork } from '../../runtime/networks.ts';
-import { fatal } from '../startup.ts';
+import { fatal } from '../frontend/startup.ts';
 import { plainAddress } from './addresses.ts';
 import type { Caller } from './doorkeeper.ts';
 

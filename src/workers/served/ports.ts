@@ -1,4 +1,4 @@
-import type { ListenerOptions } from '../../session/listener.ts';
+import type { ListenerOptions } from '../../session/frontend/listener.ts';
 import type { Commits } from '../../ports/commits.ts';
 import type { DdlAnnouncer } from '../../ports/schema.ts';
 import type { SafetyNames } from '../../sql/names.ts';

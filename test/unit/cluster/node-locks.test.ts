@@ -1,8 +1,8 @@
 import pino from 'pino';
 import { describe, expect, it } from 'vitest';
 import type { NodeEvent } from '../../../src/cluster/core/types.ts';
-import { NodeLocks } from '../../../src/cluster/node-locks.ts';
-import type { NodeLocksOptions } from '../../../src/cluster/node-locks.ts';
+import { NodeLocks } from '../../../src/cluster/advisory-locks/node-locks.ts';
+import type { NodeLocksOptions } from '../../../src/cluster/advisory-locks/node-locks.ts';
 import { waitFor } from '../../support/wait-for.ts';
 import { logIndex } from '../../../src/runtime/ids.ts';
 import type { PgError } from '../../../src/runtime/errors.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, it, vi } from 'vitest';
-import { OutcomeUnavailable, Outcomes } from '../../../src/cluster/outcomes.ts';
+import { OutcomeUnavailable, Outcomes } from '../../../src/cluster/clients/outcomes.ts';
 import { NO_LEADER } from '../../../src/commit/core/reports.ts';
 import { formatGid } from '../../../src/commit/gid.ts';
 import { logIndex, nodeId, type Epoch, type NodeId } from '../../../src/runtime/ids.ts';

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { InputRounds } from '../../../src/session/input-rounds.ts';
+import { InputRounds } from '../../../src/session/frontend/input-rounds.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import { PgError } from '../../../src/runtime/errors.ts';
-import { withoutOwnCalls } from '../../../src/session/own-calls.ts';
+import { withoutOwnCalls } from '../../../src/session/backend/own-calls.ts';
 import { errorResponse, readErrorFields } from '../../../src/wire/backend-messages.ts';
 
 const contextOf = (...lines: string[]): string | undefined => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { planStartup, withoutChannelBinding } from '../../../src/session/startup.ts';
-import type { StartupPlan } from '../../../src/session/startup.ts';
+import { planStartup, withoutChannelBinding } from '../../../src/session/frontend/startup.ts';
+import type { StartupPlan } from '../../../src/session/frontend/startup.ts';
 
 const plan = (parameters: Record<string, string>): StartupPlan =>
   planStartup(

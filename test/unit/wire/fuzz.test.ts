@@ -22,7 +22,7 @@ import {
 import { FrontendWriter } from '../../../src/wire/frontend.ts';
 import { ServerStream } from '../../../src/wire/server-stream.ts';
 import { cancelRequest, readStartupPacket, startupMessage } from '../../../src/wire/startup-packet.ts';
-import { withoutChannelBinding } from '../../../src/session/startup.ts';
+import { withoutChannelBinding } from '../../../src/session/frontend/startup.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
 import { cut, cuts, damaged, holds, refusedProperly } from '../../support/fuzz.ts';
 

@@ -1,0 +1,421 @@
+import { performance } from 'node:perf_hooks';
+import { PgError } from '../../runtime/errors.ts';
+import type { LogIndex } from '../../runtime/ids.ts';
+import { LOCKS_LOST } from '../../session/features/advisory-locks/session-locks.ts';
+import type { AcquireOptions, ClusterLocks, HeldLock, LockSession, LockWait, UnforeseenLocks, UnforeseenOptions } from '../../ports/locks.ts';
+import type { Logger } from '../../runtime/log.ts';
+import type { LockAnswer, LockEffect, LockRequest } from '../core/lock-agent.ts';
+import type { NodeEvent } from '../core/types.ts';
+import { LockStandIn } from './lock-stand-in.ts';
+import type { LockConnection } from './lock-stand-in.ts';
+
+/** By process id; 0 stands for a prepared transaction. */
+export type LockWaits = ReadonlyMap<number, readonly number[]>;
+
+export interface NodeLocksOptions {
+  /** Takes an event of the node core's. */
+  readonly step: (event: NodeEvent) => void;
+  /** Milliseconds on the monotonic clock up to which sessions may go on with what they hold. */
+  readonly leaseEnd: () => number;
+  /** Everything that was decided before the call stands at or before the answer. */
+  readonly readIndex: () => Promise<LogIndex>;
+  /** Backends that wait for a lock in this node's PostgreSQL, and for whom. */
+  readonly lockWaits: () => Promise<LockWaits>;
+  /** To a database of this node's PostgreSQL. */
+  readonly connect: (database: string) => Promise<LockConnection>;
+  /** What sessions of other nodes hold, by name. */
+  readonly elsewhere: () => ReadonlyMap<string, { readonly exclusive: boolean }>;
+  /** See StandInOptions. */
+  readonly changed: () => LogIndex;
+  readonly committed: () => LogIndex;
+  readonly log: Logger;
+}
+
+/** Milliseconds after which it is asked again whether a statement waits for a lock of another node. */
+const WAIT_CHECKS = [20, 50, 100, 250];
+
+/**
+ * Joins the sessions of this node with the core's part for advisory locks (lock-agent.ts): numbers them, times their waits, asks for the
+ * read index that their lease rests on, and looks whether a wait stands in a circle that goes through PostgreSQL.
+ */
+export class NodeLocks implements ClusterLocks {
+  readonly #options: NodeLocksOptions;
+  readonly #sessions = new Map<number, Session>();
+  /** By database. */
+  readonly #standIns = new Map<string, LockStandIn>();
+  #number = 0;
+  #releasedElsewhere = 0;
+  #looking = false;
+  #checks: NodeJS.Timeout | undefined;
+
+  constructor(options: NodeLocksOptions) {
+    this.#options = options;
+  }
+
+  open(database: string, lost: (error: PgError) => void): LockSession {
+    const number = ++this.#number;
+    const session = new Session(number, database, lost, {
+      request: (request) => this.#options.step({ type: 'lock-request', request }),
+      isSure: () => performance.now() < this.#options.leaseEnd(),
+      overdue: () => void this.#look(),
+      closed: () => this.#sessions.delete(number),
+      committed: this.#options.committed,
+      standIn: () => this.#standIn(database),
+      checkWaits: () => this.#checkWaits(0),
+      watchOthers: () => {
+        const before = this.#releasedElsewhere;
+        return () => this.#releasedElsewhere > before || this.#options.elsewhere().size > 0;
+      },
+    });
+    this.#sessions.set(number, session);
+    return session;
+  }
+
+  perform(effect: LockEffect): void {
+    switch (effect.type) {
+      case 'lock-answer':
+        return this.#answer(effect.session, effect.answer);
+      case 'locks-lost':
+        this.#sessions.get(effect.session)?.lost(effect.reason);
+        return;
+      case 'confirm-locks':
+        void this.#confirm(effect.sentAt);
+    }
+  }
+
+  #answer(number: number, answer: LockAnswer): void {
+    const session = this.#sessions.get(number);
+    if (answer.type !== 'granted' || session?.isFreeHere !== false) return this.#tell(number, answer);
+    void session.free().then(() => this.#tell(number, answer));
+  }
+
+  #tell(number: number, answer: LockAnswer): void {
+    // The core may have been told the time long ago, where the process was paused.
+    if (answer.type === 'granted' && performance.now() >= answer.until)
+      this.#options.step({ type: 'lock-late', session: number });
+    else this.#sessions.get(number)?.answer(answer);
+  }
+
+  /** The log says that a session of another node has let go of locks. */
+  onReleasedElsewhere(): void {
+    this.#releasedElsewhere += 1;
+  }
+
+  /** The log may be read further, or more of it committed here. */
+  progressed(): void {
+    for (const standIn of this.#standIns.values()) standIn.progressed();
+  }
+
+  #standIn(database: string): LockStandIn {
+    const known = this.#standIns.get(database);
+    if (known !== undefined) return known;
+    const { connect, elsewhere, changed, committed, log } = this.#options;
+    const standIn = new LockStandIn({
+      ...{ changed, committed, log },
+      connect: () => connect(database),
+      enqueue: ({ backend, key, shared }) =>
+        [...this.#sessions.values()].some((one) => one.backend === backend && one.enqueue({ key, shared })),
+      elsewhere: () =>
+        new Map(
+          [...elsewhere()].flatMap(([name, held]) =>
+            name.startsWith(`${database}:`) ? [[name.slice(database.length + 1), held] as const] : [],
+          ),
+        ),
+    });
+    this.#standIns.set(database, standIn);
+    return standIn;
+  }
+
+  /** Of statements that take locks of their own accord, who waits in PostgreSQL for another node is to wait in the log, too. */
+  #checkWaits(count: number): void {
+    if (this.#checks !== undefined) return;
+    this.#checks = setTimeout(
+      () => {
+        const checks = [...this.#standIns.values()].map((standIn) => this.#enqueueWaiters(standIn));
+        void Promise.all(checks).then(() => {
+          this.#checks = undefined;
+          // Also for one that has begun meanwhile, and found this under way.
+          if ([...this.#sessions.values()].some(({ runsUnforeseen }) => runsUnforeseen)) this.#checkWaits(count + 1);
+        });
+      },
+      WAIT_CHECKS.at(Math.min(count, WAIT_CHECKS.length - 1)),
+    ).unref();
+  }
+
+  async #enqueueWaiters(standIn: LockStandIn): Promise<void> {
+    try {
+      await standIn.enqueueWaiters();
+    } catch (error) {
+      this.#options.log.warn({ err: error }, 'PostgreSQL could not be asked who waits for an advisory lock');
+    }
+  }
+
+  async #confirm(sentAt: number): Promise<void> {
+    // It is asked again and again; without an answer the lease runs out.
+    const index = await this.#options.readIndex().catch(() => undefined);
+    if (index !== undefined) this.#options.step({ type: 'locks-confirmed', sentAt, index });
+  }
+
+  /** Who waits in PostgreSQL for sessions that wait for an advisory lock: whether that closes a circle is seen in the log. */
+  async #look(): Promise<void> {
+    if (this.#looking) return;
+    this.#looking = true;
+    try {
+      const waits = await this.#options.lockWaits();
+      const sessions = [...this.#sessions.values()];
+      for (const session of sessions) {
+        if (!session.waits) continue;
+        const blocked = waitersFor(session.backend, waits);
+        const blocks = sessions.filter(({ backend, waits: too }) => !too && blocked.has(backend));
+        const request = {
+          type: 'blocks',
+          session: session.number,
+          blocks: blocks.map(({ number }) => number),
+        } as const;
+        this.#options.step({ type: 'lock-request', request });
+      }
+    } finally {
+      this.#looking = false;
+    }
+  }
+}
+
+interface SessionParts {
+  readonly request: (request: LockRequest) => void;
+  readonly isSure: () => boolean;
+  /** Its wait has lasted for deadlock_timeout, or that again. */
+  readonly overdue: () => void;
+  readonly closed: () => void;
+  readonly committed: () => LogIndex;
+  readonly standIn: () => LockStandIn;
+  /** Gives UnforeseenLocks.isContested, counting from now. */
+  readonly watchOthers: () => () => boolean;
+  /** It runs a statement that may wait in PostgreSQL for another node. */
+  readonly checkWaits: () => void;
+}
+
+/** Of a statement that PostgreSQL itself watches over. */
+const NO_LIMITS = { lockTimeout: 0, statementTimeout: 0 };
+/** As PostgreSQL's default. */
+const DEADLOCK_TIMEOUT = 1000;
+/**
+ * The same for a claim. Another session of this node may have been given the lock by the log, while PostgreSQL had given it to the one that claims it: each waits
+ * for the other.
+ */
+const CLAIM_PATIENCE = 100;
+
+class Session implements LockSession {
+  readonly number: number;
+  /** Process id of its server connection, once it has asked for a lock. */
+  backend = 0;
+  readonly #database: string;
+  readonly #lost: (error: PgError) => void;
+  readonly #parts: SessionParts;
+  #wait: Wait | undefined;
+  /** What it waits for. */
+  #asked: HeldLock | undefined;
+  #unforeseen: UnforeseenOptions | undefined;
+
+  constructor(number: number, database: string, lost: (error: PgError) => void, parts: SessionParts) {
+    this.number = number;
+    this.#database = database;
+    this.#lost = lost;
+    this.#parts = parts;
+  }
+
+  get isSure(): boolean {
+    return this.#parts.isSure();
+  }
+
+  /** For an advisory lock. */
+  get waits(): boolean {
+    return this.#wait !== undefined && this.#wait.result === undefined;
+  }
+
+  get runsUnforeseen(): boolean {
+    return this.#unforeseen !== undefined;
+  }
+
+  acquire(key: string, shared: boolean, options: AcquireOptions, wake: () => void): LockWait {
+    return this.#ask({ key, shared }, options, wake);
+  }
+
+  #ask(lock: HeldLock, options: AcquireOptions, wake: () => void, since?: LogIndex): Wait {
+    const session = this.number;
+    this.backend = options.backend;
+    const wait = new Wait(wake, () => this.#parts.request({ type: 'withdraw', session }));
+    this.#wait = wait;
+    this.#asked = lock;
+    wait.limit(options);
+    if (options.wait) wait.watch(options.deadlockTimeout, this.#parts.overdue);
+    const request = { session, lock: this.#name(lock.key), shared: lock.shared, wait: options.wait };
+    this.#parts.request({ type: 'acquire', ...request, ...(since !== undefined && { claim: { since } }) });
+    return wait;
+  }
+
+  unforeseen(options: UnforeseenOptions): UnforeseenLocks {
+    const { backend, wake } = options;
+    this.backend = backend;
+    this.#unforeseen = options;
+    const standIn = this.#parts.standIn();
+    const state = { ready: standIn.isReady, since: this.#parts.committed() };
+    const begin = (): void => {
+      state.ready = true;
+      state.since = this.#parts.committed();
+      if (!standIn.isIdle) this.#parts.checkWaits();
+    };
+    if (state.ready) begin();
+    else
+      void standIn.settle().then(() => {
+        begin();
+        wake();
+      });
+    const limits = { ...NO_LIMITS, wait: true, deadlockTimeout: CLAIM_PATIENCE, backend };
+    return {
+      get ready() {
+        return state.ready;
+      },
+      claim: (lock, claimed) => {
+        this.#stopWaiting();
+        return this.#ask(lock, limits, claimed, state.since);
+      },
+      isContested: this.#parts.watchOthers(),
+      end: () => this.#stopWaiting(),
+    };
+  }
+
+  /** Its statement waits in PostgreSQL for another node: from now on in the log, too, so that it gets the lock in its turn. */
+  enqueue(lock: HeldLock): boolean {
+    const { took, failed, backend } = this.#unforeseen ?? {};
+    if (took === undefined || failed === undefined || backend === undefined) return false;
+    if (this.waits) return true;
+    const limits = { ...NO_LIMITS, wait: true, deadlockTimeout: DEADLOCK_TIMEOUT, backend };
+    const wait: Wait = this.#ask(lock, limits, () => {
+      if (wait.result === 'granted') took(lock);
+      else if (wait.result instanceof PgError) failed(wait.result);
+    });
+    return true;
+  }
+
+  /** The statement does not wait any more, if it did. */
+  #stopWaiting(): void {
+    if (this.#unforeseen === undefined) return;
+    this.#unforeseen = undefined;
+    if (!this.waits) return;
+    const wait = this.#wait;
+    this.#wait = undefined;
+    wait?.abandon();
+    this.#parts.request({ type: 'withdraw', session: this.number });
+  }
+
+  release(locks: readonly (readonly [key: string, shared: boolean])[], wake: () => void): LockWait {
+    const session = this.number;
+    this.#wait = new Wait(wake, () => undefined);
+    const wait = this.#wait;
+    const named = locks.map(([key, shared]) => [this.#name(key), shared] as const);
+    this.#parts.request({ type: 'release', session, locks: named });
+    return wait;
+  }
+
+  answer(answer: LockAnswer): void {
+    const wait = this.#wait;
+    this.#wait = undefined;
+    if (answer.type === 'granted') return wait?.end(answer.doubtful === true ? 'doubtful' : 'granted');
+    if (answer.type !== 'failed') return wait?.end(answer.type);
+    const { sqlstate, message, detail, hint } = answer.error;
+    wait?.end(new PgError(sqlstate, message, { detail, hint }));
+  }
+
+  /** Nobody stands in for another node's session in this PostgreSQL, which may have had the lock that this one is given. */
+  get isFreeHere(): boolean {
+    return this.#parts.standIn().isIdle;
+  }
+
+  free(): Promise<void> {
+    return this.#parts.standIn().settle(this.#asked?.key);
+  }
+
+  lost(reason: string): void {
+    const { sqlstate, message, severity, hint } = LOCKS_LOST;
+    this.#lost(new PgError(sqlstate, message, { severity, hint, detail: `This node: ${reason}.` }));
+  }
+
+  close(): void {
+    this.#wait?.abandon();
+    this.#wait = undefined;
+    this.#parts.closed();
+    this.#parts.request({ type: 'close', session: this.number });
+  }
+
+  #name(key: string): string {
+    return `${this.#database}:${key}`;
+  }
+}
+
+/** Backends that wait for this one, or for others that do. */
+function waitersFor(backend: number, waits: LockWaits): ReadonlySet<number> {
+  const found = new Set<number>();
+  const next = [backend];
+  for (let pid = next.pop(); pid !== undefined; pid = next.pop()) {
+    for (const [waiter, blockers] of waits) {
+      if (found.has(waiter) || !blockers.includes(pid)) continue;
+      found.add(waiter);
+      next.push(waiter);
+    }
+  }
+  return found;
+}
+
+/** PostgreSQL's words. */
+const LOCK_TIMEOUT = new PgError('55P03', 'canceling statement due to lock timeout');
+const STATEMENT_TIMEOUT = new PgError('57014', 'canceling statement due to statement timeout');
+
+/** The longest that a timer takes. */
+const LONGEST = 2 ** 31 - 1;
+
+class Wait implements LockWait {
+  result: LockWait['result'];
+  readonly #wake: () => void;
+  readonly #withdraw: () => void;
+  readonly #timers: NodeJS.Timeout[] = [];
+  #watch: NodeJS.Timeout | undefined;
+
+  constructor(wake: () => void, withdraw: () => void) {
+    this.#wake = wake;
+    this.#withdraw = withdraw;
+  }
+
+  limit({ lockTimeout, statementTimeout }: AcquireOptions): void {
+    this.#after(lockTimeout, LOCK_TIMEOUT);
+    this.#after(statementTimeout, STATEMENT_TIMEOUT);
+  }
+
+  #after(milliseconds: number, error: PgError): void {
+    if (milliseconds === 0) return;
+    this.#timers.push(setTimeout(() => this.cancel(error), Math.min(milliseconds, LONGEST)));
+  }
+
+  /** Calls back again and again until it is over. */
+  watch(milliseconds: number, overdue: () => void): void {
+    this.#watch = setInterval(overdue, Math.min(milliseconds, LONGEST));
+  }
+
+  end(result: NonNullable<LockWait['result']>): void {
+    if (this.result !== undefined) return;
+    this.abandon();
+    this.result = result;
+    this.#wake();
+  }
+
+  /** Nobody is interested any more. */
+  abandon(): void {
+    for (const timer of this.#timers) clearTimeout(timer);
+    clearInterval(this.#watch);
+  }
+
+  cancel(error: PgError): void {
+    if (this.result !== undefined) return;
+    this.#withdraw();
+    this.end(error);
+  }
+}

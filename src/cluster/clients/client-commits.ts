@@ -1,0 +1,411 @@
+import { performance } from 'node:perf_hooks';
+import { HOME_MOVES } from '../../commit/core/protocol-version.ts';
+import { formatGid, parseGid } from '../../commit/gid.ts';
+import { seniority } from '../../commit/seniority.ts';
+import { Turns, type Turn } from '../../commit/turns.ts';
+import * as reports from '../../commit/core/reports.ts';
+import type { ClientName } from '../../commit/core/types.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { faultPoint } from '../../runtime/fault-points.ts';
+import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
+import type { CommitLevel } from '../../ports/commit-level.ts';
+import type { CommitOutcome, Commits, HeldTransaction, PendingCommit } from '../../ports/commits.ts';
+import type { ReadLevel } from '../../ports/reads.ts';
+import type { CatchUp } from '../catch-up/catch-up.ts';
+import { ClientTwoPhase } from './client-two-phase.ts';
+import type { CommitCourse, CommitEnded } from './commit-course.ts';
+import type { NodeEffect } from '../core/types.ts';
+import { toPgError, toReport } from '../error-reports.ts';
+import { InDoubtList, type InDoubt } from '../in-doubt.ts';
+import type { LockConnection } from '../advisory-locks/lock-stand-in.ts';
+import type { ClusterNode } from '../node.ts';
+import { OutcomeUnavailable, type Outcomes } from './outcomes.ts';
+import type { Replica } from '../ports.ts';
+import { ReadBarrier } from './read-barrier.ts';
+import { HomeQueue, SerializableHome } from './serializable-home.ts';
+import { NodeLocks } from '../advisory-locks/node-locks.ts';
+
+/** What concerns reads may change at any time. */
+export interface ClientCommitsOptions {
+  /** Asked for later: the two know each other. */
+  readonly node: () => ClusterNode;
+  readonly self: NodeId;
+  /** All that hold data. */
+  readonly nodes: readonly NodeId[];
+  readonly cluster: string;
+  /** Whether a node that is no member refuses reads as well. */
+  readonly refuseReads: boolean;
+  readonly readLevel: ReadLevel;
+  /** Milliseconds that a read may wait for what it must see. */
+  readonly readTimeout: number;
+  /** Connects to a database of this node's PostgreSQL for advisory locks; undefined where they are each node's own. */
+  readonly lockConnection: ((database: string) => Promise<LockConnection>) | undefined;
+  /** The name that a database has now, by what the log calls it. */
+  readonly nameOf: (database: string) => string;
+  /** How long a client that lost a conflict may wait for its turn to try again, in milliseconds. */
+  readonly retryPatience: number;
+  readonly replica: Pick<
+    Replica,
+    'problem' | 'lockWaits' | 'expectWrite' | 'hold' | 'showHeld' | 'confirmHeld' | 'letGo' | 'notificationsOf'
+  >;
+  readonly catchUp: Pick<CatchUp, 'problem'>;
+  readonly outcomes: Outcomes;
+  /** See Commits. */
+  readonly overview: () => object;
+  readonly log: Logger;
+  readonly observer: CommitObserver;
+}
+
+/** Who had to give way; see CONFLICTS in admin/metrics.ts. */
+type Conflict = 'client_aborted' | 'prepared_aborted' | 'replay_refused' | 'replay_deadlock' | 'constraint';
+
+/** Hooks for metrics. */
+export interface CommitObserver {
+  finished(outcome: 'committed' | 'aborted' | 'unknown', sqlstate: string | undefined, phases: CommitPhases): void;
+  /** For the log and for traces. */
+  readonly ended: CommitEnded;
+  /** `table`: where that is known of a client's transaction. */
+  conflict(kind: Conflict, table?: string): void;
+  /** One entry of the log commits so many transactions of this node. */
+  decided(transactions: number): void;
+}
+
+/** Seconds that each step took (see PHASES in admin/metrics.ts); undefined for what was not reached. */
+export interface CommitPhases {
+  readonly prepare: number | undefined;
+  readonly decode: number | undefined;
+  readonly vote: number | undefined;
+  readonly precommit: number | undefined;
+  readonly commit: number | undefined;
+  readonly total: number;
+}
+
+interface OwnCommit extends CommitCourse {
+  readonly resolve: (outcome: CommitOutcome) => void;
+}
+
+/** What the core has to say to sessions. */
+export type ClientEffect = Extract<
+  NodeEffect,
+  { type: 'answer' | 'finished' | 'confirm-held' | 'lock-answer' | 'locks-lost' | 'confirm-locks' }
+>;
+
+/** What the sessions of this node ask of the cluster, and what they are answered. */
+export class ClientCommits implements Commits {
+  readonly turns: Turns;
+  readonly reads: ReadBarrier;
+  readonly twoPhase: ClientTwoPhase;
+  readonly advisoryLocks: NodeLocks | undefined;
+  /** Called after each step of the core. */
+  onProgress: (() => void) | undefined;
+  readonly #options: ClientCommitsOptions;
+  readonly #own = new Map<Gid, OwnCommit>();
+  readonly #serializable: SerializableHome;
+  readonly #awaitsHome = new HomeQueue();
+  /** Names that clients have asked for before they committed. */
+  readonly #revealed = new Set<Gid>();
+  readonly #inDoubt: InDoubtList;
+  #sequence = 0;
+
+  constructor(options: ClientCommitsOptions) {
+    this.#options = options;
+    const { self, outcomes } = options;
+    this.#inDoubt = new InDoubtList(() => this.#node.core, self);
+    this.#serializable = new SerializableHome(self);
+    this.twoPhase = new ClientTwoPhase(options);
+    this.turns = new Turns(options.retryPatience);
+    this.reads = new ReadBarrier({
+      ...{ self, cluster: options.cluster },
+      get level() {
+        return options.readLevel;
+      },
+      get timeout() {
+        return options.readTimeout;
+      },
+      readIndex: () => outcomes.readIndex(),
+      committed: () => this.#node.core.committed,
+      shown: () => this.#node.core.handedOut,
+    });
+    this.advisoryLocks = this.#createLocks(options);
+  }
+
+  #createLocks(options: ClientCommitsOptions): NodeLocks | undefined {
+    const { lockConnection, self, outcomes, replica, log } = options;
+    if (lockConnection === undefined) return undefined;
+    return new NodeLocks({
+      step: (event) => this.#node.step(event),
+      leaseEnd: () => this.#node.core.lockLeaseEnd,
+      readIndex: () => outcomes.readIndex(),
+      lockWaits: () => replica.lockWaits(),
+      connect: lockConnection,
+      elsewhere: () => this.#node.core.logState.locks.heldElsewhere(self),
+      changed: () => this.#node.core.logState.locksChanged,
+      committed: () => this.#node.core.committed,
+      log,
+    });
+  }
+
+  get #node(): ClusterNode {
+    return this.#options.node();
+  }
+
+  /** Why this node takes no writes now; undefined when it does. */
+  get unwritable(): string | undefined {
+    const { replica, catchUp } = this.#options;
+    const reason = this.#node.core.refusal;
+    if (reason === undefined) return undefined;
+    const problem = replica.problem ?? this.#node.voiceProblem ?? catchUp.problem;
+    return problem === undefined ? reason : `${reason}: ${problem}`;
+  }
+
+  refusal(): PgError | undefined {
+    const reason = this.unwritable;
+    return reason === undefined ? undefined : toPgError(reports.notWritable(reason, this.#options.self));
+  }
+
+  readRefusal(): PgError | undefined {
+    if (!this.#options.refuseReads) return undefined;
+    // A write can wait for the next leader, and fail. What is read may be outdated by then.
+    const reason = this.unwritable ?? (this.#node.core.hasLeader ? undefined : reports.NO_LEADER);
+    return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
+  }
+
+  admitSerializable(after: number): LogIndex | PgError {
+    return this.#serializable.admit(after, this.#homeMoves);
+  }
+
+  serializableHome(wake: () => void): { readonly granted: boolean } | undefined {
+    if (this.#serializable.isHere || !this.#homeMoves || this.unwritable !== undefined) return undefined;
+    const turn = this.#awaitsHome.enter(performance.now(), wake);
+    this.#node.step({ type: 'want-home' });
+    return turn;
+  }
+
+  get #homeMoves(): boolean {
+    return this.#node.core.logState.version >= HOME_MOVES;
+  }
+
+  allocate(database: string, senior?: Gid): Gid {
+    this.#options.replica.expectWrite(database);
+    const { cluster, self } = this.#options;
+    const { clock, core } = this.#node;
+    this.#sequence += 1;
+    const now = clock.next();
+    return formatGid({
+      cluster,
+      node: self,
+      epoch: core.epoch,
+      sequence: this.#sequence,
+      clock: seniority(senior, now) ?? now,
+    });
+  }
+
+  get isWritable(): boolean {
+    return this.#node.core.refusal === undefined;
+  }
+
+  get epoch(): Epoch {
+    return this.#node.core.epoch;
+  }
+
+  readClock(): number {
+    return this.#node.clock.next();
+  }
+
+  /** For a worker, which makes gids itself. Answers the first of so many sequence numbers that nobody else uses. */
+  reserveNames(count: number): number {
+    const first = this.#sequence + 1;
+    this.#sequence += count;
+    return first;
+  }
+
+  turn(senior: Gid, wake: () => void): Turn | undefined {
+    return seniority(senior, this.#node.clock.last) === undefined ? undefined : this.turns.enter(senior, wake);
+  }
+
+  reveal(gid: Gid): void {
+    this.#revealed.add(gid);
+  }
+
+  withdraw(gid: Gid): void {
+    this.#revealed.delete(gid);
+  }
+
+  /** Whether a transaction of this node may still commit, or is about to be named in the log. */
+  isUnderWay(gid: Gid): boolean {
+    return this.#revealed.has(gid) || this.#own.has(gid) || this.#node.core.knows(gid);
+  }
+
+  async outcome(text: string): Promise<string> {
+    const { cluster } = this.#options;
+    const parts = parseGid(text);
+    if (parts?.cluster !== cluster || !this.#options.nodes.includes(parts.node)) {
+      throw new PgError('22023', `"${text}" is not the name of a transaction of cluster "${cluster}"`, {
+        hint: 'The name stands in the DETAIL of the error 08007, and multimaster.current_gid() tells it before COMMIT.',
+      });
+    }
+    try {
+      return await this.#options.outcomes.outcome(text as Gid);
+    } catch (error) {
+      if (!(error instanceof OutcomeUnavailable)) throw error;
+      throw new PgError('57P03', 'the outcome of a transaction cannot be found out now', {
+        detail: `Node ${this.#options.self}: ${error.message}.`,
+        hint: 'Ask again, or ask another node, when a majority of the nodes is reachable.',
+      });
+    }
+  }
+
+  begin(
+    gid: Gid,
+    database: string,
+    level: CommitLevel,
+    serializable?: LogIndex,
+    held?: HeldTransaction,
+    parkAs?: ClientName,
+  ): PendingCommit {
+    const { replica } = this.#options;
+    replica.expectWrite(database);
+    if (held !== undefined) replica.hold(gid, database, held);
+    this.#revealed.delete(gid);
+    const everywhere = level === 'remote_apply';
+    const members = [...this.#node.core.logState.members.keys()];
+    const outcome = new Promise<CommitOutcome>((resolve) =>
+      this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve }),
+    );
+    this.#node.step({ type: 'begin', gid, database, everywhere, serializable, held: held !== undefined, parkAs });
+    faultPoint('coordinator.prepare.before-send');
+    return {
+      outcome,
+      prepared: (error) => {
+        this.mark({ gid }, 'prepared');
+        faultPoint('coordinator.prepare.answered');
+        if (error === undefined) {
+          if (held !== undefined) replica.showHeld(gid);
+          return this.#node.step({ type: 'prepared', gid });
+        }
+        this.voted(gid, this.#options.self, false);
+        replica.letGo(gid);
+        const type = error.sqlstate.startsWith('08') ? 'prepare-unknown' : 'prepare-failed';
+        this.#node.step({ type, gid, error: toReport(error) });
+      },
+      lost: (error) => {
+        replica.letGo(gid);
+        this.#node.step({ type: 'lost', gid, error: toReport(error) });
+      },
+    };
+  }
+
+  holdNotifications(database: string, gid: Gid): void {
+    this.#options.replica.notificationsOf(database).holdBack(gid);
+  }
+
+  releaseNotifications(database: string, gid: Gid): Promise<void> {
+    return this.#options.replica.notificationsOf(database).release(gid);
+  }
+
+  canHold(): boolean {
+    return this.#node.core.logState.members.size > 1;
+  }
+
+  overview(): object {
+    return this.#options.overview();
+  }
+
+  get inDoubtSummary(): ReturnType<InDoubtList['summary']> {
+    return this.#inDoubt.summary(performance.now());
+  }
+
+  inDoubt(): readonly InDoubt[] {
+    const { nameOf } = this.#options;
+    return this.#inDoubt.list(performance.now()).map((one) => ({ ...one, database: nameOf(one.database) }));
+  }
+
+  // ---- what the node reports
+
+  perform(effect: ClientEffect): void {
+    if (effect.type === 'answer') this.#answer(effect);
+    else if (effect.type === 'finished') this.twoPhase.onFinished(effect);
+    else if (effect.type === 'confirm-held')
+      this.#options.replica.confirmHeld(effect.gid, () => this.#node.step({ ...effect, type: 'still-held' }));
+    else this.advisoryLocks?.perform(effect);
+  }
+
+  /** The core has taken a step. */
+  progressed(): void {
+    this.onProgress?.();
+    this.#lookForHome(performance.now());
+    this.reads.progressed();
+    this.advisoryLocks?.progressed();
+  }
+
+  #lookForHome(now: number): void {
+    const { logState, committed } = this.#node.core;
+    this.#serializable.look(logState.home, logState.index, committed, now);
+    this.#awaitsHome.look(this.#serializable.isHere, now);
+  }
+
+  /** One entry of the log commits so many transactions of this node. */
+  decided(transactions: number): void {
+    this.#options.observer.decided(transactions);
+  }
+
+  /** To be called often. */
+  tick(now: number): void {
+    this.#inDoubt.look(now);
+    if (!this.#awaitsHome.isEmpty) this.#node.step({ type: 'want-home' });
+  }
+
+  /** A transaction, or each of a group, has come so far. Those of other nodes are not noted down. */
+  mark(
+    { gid, members }: { gid: Gid; members?: readonly Gid[] | undefined },
+    phase: 'prepared' | 'decoded' | 'proposed' | 'decided',
+  ): void {
+    for (const name of members ?? [gid]) {
+      const own = this.#own.get(name);
+      if (own !== undefined) own[phase] ??= performance.now();
+    }
+  }
+
+  /** A node has voted on a transaction or a group. A no for a group says nothing of its transactions. */
+  voted(gid: Gid, node: NodeId, isYes: boolean): void {
+    for (const name of isYes ? this.#node.core.coordinator.namesOf(gid) : [gid]) {
+      const own = this.#own.get(name);
+      if (own === undefined) continue;
+      if (isYes) own.votes.push({ node, at: performance.now() });
+      else own.refusedBy ??= node;
+    }
+  }
+
+  #answer({ gid, outcome }: Extract<NodeEffect, { type: 'answer' }>): void {
+    const own = this.#own.get(gid);
+    if (own === undefined) return;
+    this.#own.delete(gid);
+    faultPoint('coordinator.answer.before-send');
+    const sqlstate = outcome.type === 'committed' ? undefined : outcome.error.sqlstate;
+    if (outcome.type !== 'committed' && sqlstate === '40001' && own.prepared !== undefined)
+      this.#options.observer.conflict('prepared_aborted', reports.tableOf(outcome.error));
+    this.#options.observer.finished(outcome.type, sqlstate, phasesOf(own));
+    this.#options.observer.ended(own, outcome);
+    if (outcome.type !== 'committed') return own.resolve({ type: outcome.type, error: toPgError(outcome.error) });
+    // As on one server, whoever hears of the commit finds its notifications there.
+    const delivery = this.#options.replica.notificationsOf(own.database).delivery(gid);
+    if (delivery === undefined) own.resolve(outcome);
+    else void delivery.then(() => own.resolve(outcome));
+  }
+}
+
+function phasesOf({ begun, prepared, decoded, proposed, decided }: OwnCommit): CommitPhases {
+  const now = performance.now();
+  const seconds = (from: number | undefined, to: number | undefined) =>
+    from === undefined || to === undefined ? undefined : (to - from) / 1000;
+  return {
+    prepare: seconds(begun, prepared),
+    decode: seconds(begun, decoded),
+    // With a proposal all votes were in; the last of both was what it waited for before.
+    vote: seconds(Math.max(prepared ?? begun, decoded ?? begun), proposed),
+    precommit: seconds(proposed, decided),
+    commit: seconds(decided, now),
+    total: (now - begun) / 1000,
+  };
+}

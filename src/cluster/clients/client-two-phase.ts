@@ -1,0 +1,89 @@
+import type { CoordinatorOutcome } from '../../commit/core/coordinator.ts';
+import { PARKED_SINCE } from '../../commit/core/protocol-version.ts';
+import * as reports from '../../commit/core/reports.ts';
+import { PgError } from '../../runtime/errors.ts';
+import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Finish, PreparedXact, TwoPhase } from '../../ports/two-phase.ts';
+import type { Finished } from '../core/finisher.ts';
+import { toPgError } from '../error-reports.ts';
+import type { ClusterNode } from '../node.ts';
+import { OutcomeUnavailable, type Outcomes } from './outcomes.ts';
+
+export interface ClientTwoPhaseOptions {
+  readonly node: () => Pick<ClusterNode, 'core' | 'step'>;
+  readonly self: NodeId;
+  readonly outcomes: Pick<Outcomes, 'readUpToNow'>;
+  /** The name that a database has now, by what the log calls it. */
+  readonly nameOf: (database: string) => string;
+}
+
+const TOO_EARLY = new PgError('0A000', 'PREPARE TRANSACTION is not supported until all nodes are upgraded', {
+  hint: 'Upgrade and start every proxy and witness of the cluster.',
+});
+const NOT_OWNER = new PgError('42501', 'permission denied to finish prepared transaction', {
+  hint: 'Must be superuser or the user that prepared the transaction.',
+});
+const OTHER_DATABASE = new PgError('0A000', 'prepared transaction belongs to another database', {
+  hint: 'Connect to the database where the transaction was prepared to finish it.',
+});
+
+/** What this node's sessions ask about parked transactions, answered with PostgreSQL's own errors. */
+export class ClientTwoPhase implements TwoPhase {
+  readonly #options: ClientTwoPhaseOptions;
+  readonly #finishing = new Map<Gid, (outcome: CoordinatorOutcome) => void>();
+
+  constructor(options: ClientTwoPhaseOptions) {
+    this.#options = options;
+  }
+
+  refusal(): PgError | undefined {
+    return this.#options.node().core.logState.version < PARKED_SINCE ? TOO_EARLY : undefined;
+  }
+
+  known(): readonly PreparedXact[] {
+    const { node, nameOf } = this.#options;
+    const parked = node().core.logState.parked.list();
+    return parked.map(({ gid, name, owner, time, database }) => ({
+      gid,
+      name,
+      owner,
+      time,
+      database: nameOf(database),
+    }));
+  }
+
+  async refresh(): Promise<PgError | undefined> {
+    try {
+      await this.#options.outcomes.readUpToNow();
+      return undefined;
+    } catch (error) {
+      if (!(error instanceof OutcomeUnavailable)) throw error;
+      return new PgError('57P03', 'which transactions are prepared cannot be found out now', {
+        detail: `Node ${this.#options.self}: ${error.message}.`,
+        hint: 'Try again, or on another node, when a majority of the nodes is reachable.',
+      });
+    }
+  }
+
+  async finish({ name, commit, database, role, isSuperuser, level }: Finish): Promise<LogIndex | PgError> {
+    // A transaction manager takes "does not exist" for an end: a node that is behind must not say so.
+    const unavailable = await this.refresh();
+    if (unavailable !== undefined) return unavailable;
+    const node = this.#options.node();
+    const parked = node.core.logState.parked.named(name);
+    if (parked === undefined) return toPgError(reports.notPrepared(name));
+    const { gid } = parked;
+    if (this.#finishing.has(gid)) return new PgError('55000', `prepared transaction with identifier "${name}" is busy`);
+    if (parked.owner !== role && !isSuperuser) return NOT_OWNER;
+    if (parked.database !== database) return OTHER_DATABASE;
+    const answer = new Promise<CoordinatorOutcome>((resolve) => this.#finishing.set(gid, resolve));
+    node.step({ type: 'finish', gid, name, commit, everywhere: level === 'remote_apply' });
+    const outcome = await answer;
+    return outcome.type === 'committed' ? outcome.index : toPgError(outcome.error);
+  }
+
+  onFinished({ gid, outcome }: Finished): void {
+    this.#finishing.get(gid)?.(outcome);
+    this.#finishing.delete(gid);
+  }
+}

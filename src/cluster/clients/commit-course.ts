@@ -1,0 +1,25 @@
+import type { CoordinatorOutcome } from '../../commit/core/coordinator.ts';
+import type { Gid, NodeId } from '../../runtime/ids.ts';
+
+/** What is noted of a commit of this node while it runs. Times are those of `performance.now()`. */
+export interface CommitCourse {
+  readonly gid: Gid;
+  /** What the log calls the database. */
+  readonly database: string;
+  /** The client waits for the commit on every member. */
+  readonly everywhere: boolean;
+  /** The members when the commit began, this node included. */
+  readonly members: readonly NodeId[];
+  /** The yes votes in the order of their arrival. A node votes again when a group is dissolved. */
+  readonly votes: { readonly node: NodeId; readonly at: number }[];
+  /** The first node that could not prepare the transaction. */
+  refusedBy?: NodeId;
+  readonly begun: number;
+  prepared?: number;
+  decoded?: number;
+  proposed?: number;
+  decided?: number;
+}
+
+/** Called when the client is answered. */
+export type CommitEnded = (course: CommitCourse, outcome: CoordinatorOutcome) => void;

@@ -1,0 +1,81 @@
+import type { PgError } from '../../runtime/errors.ts';
+import { errorResponse } from '../../wire/backend-messages.ts';
+import type { TransactionStatus } from '../../wire/codes.ts';
+import { answered, settled } from '../context.ts';
+import type { Context, Modes, Procedure } from '../context.ts';
+import { queryMessage } from '../backend/injected.ts';
+import type { Style } from '../backend/injected.ts';
+import { PassSegment } from '../backend/segments.ts';
+import { settleLocks } from '../features/advisory-locks/taking.ts';
+import { askWhetherWritten, commitTransaction, failureOf, giveUp } from './commit.ts';
+import type { CommitError } from './commit.ts';
+import { keepCursors, restoreCursors } from '../features/kept-cursors.ts';
+
+/** Ends the client's own transaction block. With `chain`, also tells the modes the next one must have. */
+export function* commitExplicit(
+  context: Context,
+  style: Style,
+  chain: boolean,
+): Procedure<{ error: CommitError; modes: Modes }> {
+  const cursors = yield* keepCursors(context, style);
+  if (Buffer.isBuffer(cursors)) return { error: yield* giveUp(context, style, failureOf(context, cursors)), modes: [] };
+  const asked = askWhetherWritten(context, style, chain);
+  const error = yield* commitTransaction(context, style, asked);
+  if (error === undefined) yield* restoreCursors(context, style, cursors);
+  return { error, modes: asked.rows[0]?.slice(2) ?? [] };
+}
+
+/** The new transaction of COMMIT AND CHAIN. */
+export function* beginChained(context: Context, style: Style, modes: Modes): Procedure {
+  yield* answered(context.inject(style, `BEGIN ${modesSql(modes)}`));
+  context.chained = modes;
+}
+
+const modesSql = ([isolation, readOnly, deferrable]: Modes): string =>
+  `ISOLATION LEVEL ${isolation ?? 'READ COMMITTED'}, ${readOnly === 'on' ? 'READ ONLY' : 'READ WRITE'}, ${deferrable === 'on' ? 'DEFERRABLE' : 'NOT DEFERRABLE'}`;
+
+/**
+ * After a failed transaction, the server's AND CHAIN begins one with the default modes, as the failure has undone those that came with BEGIN.
+ * One that was itself begun by AND CHAIN hands on what it was given, which only the session knows; any other is as the client's defaults
+ * say, where the server's own is read-only. `before`: the status when the statement was sent.
+ */
+export function* keepModes(context: Context, style: Style, before: TransactionStatus): Procedure {
+  const { link } = context;
+  if (link.status !== 'T') return;
+  // The server hands on the modes itself, from here on through failures too.
+  if (before !== 'E') context.chained = undefined;
+  else if (context.chained !== undefined)
+    yield* answered(context.inject(style, `SET TRANSACTION ${modesSql(context.chained)}`));
+  else if (!link.clientReadOnly) yield* answered(context.injectFixed(style, 'SET TRANSACTION READ WRITE'));
+}
+
+/** A Query that is COMMIT without AND CHAIN alone, in a transaction block. */
+export function* commitQuery(context: Context, sql: Buffer): Procedure {
+  yield* settled(context);
+  const { link } = context;
+  if (context.doomed?.told === false && link.status === 'E') {
+    context.client.push(yield* endDoomed(context, 'simple', context.doomed.error));
+    context.sendReady();
+    return;
+  }
+  // Failed meanwhile: PostgreSQL answers ROLLBACK.
+  if (link.status !== 'T') {
+    const segment = new PassSegment(false);
+    segment.closed = true;
+    segment.control = true;
+    link.add(segment, queryMessage(sql));
+    return;
+  }
+  context.hooks.count('explicit');
+  const { error } = yield* commitExplicit(context, 'simple', false);
+  yield* settleLocks(context, 'simple');
+  if (error === undefined) context.sendComplete('COMMIT');
+  else context.client.push(error);
+  context.sendReady();
+}
+
+/** COMMIT of a transaction that was rolled back under the client: it must not look like a COMMIT that did nothing. */
+export function* endDoomed(context: Context, style: Style, error: PgError): Procedure<Buffer> {
+  yield* answered(context.injectFixed(style, 'ROLLBACK'));
+  return errorResponse(error);
+}

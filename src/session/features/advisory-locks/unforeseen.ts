@@ -1,0 +1,140 @@
+import { PgError } from '../../../runtime/errors.ts';
+import { answered, refused } from '../../context.ts';
+import type { Context, Procedure } from '../../context.ts';
+import type { Style } from '../../backend/injected.ts';
+import type { HeldLock } from '../../../ports/locks.ts';
+import { heldLocks, HELD_SQL } from './held.ts';
+
+/** Before a statement whose text says nothing of locks, but which may run a trigger that takes some. */
+export function* followHidden(context: Context): Procedure {
+  if (context.classifier.hidesAdvisoryLocks && !context.link.clientReadOnly) yield* beginUnforeseen(context);
+}
+
+/**
+ * Advisory locks that a statement takes where its text does not show which: in a function or a trigger, in a WHERE clause, for each row. PostgreSQL gives
+ * them to it, and they are claimed from the cluster before the client is answered. Where another node has one, the transaction is
+ * undone as after any other conflict. That is rare: what others had when the statement began this PostgreSQL knows to be taken (cluster/advisory-locks/lock-stand-in.ts).
+ */
+export function* beginUnforeseen(context: Context): Procedure {
+  const { advisory, link, wake } = context;
+  advisory.follow({
+    ...{ backend: link.backend, wake },
+    // A deadlock: the statement waits in PostgreSQL, which sees but a part of the circle.
+    failed: (error) => context.fail(error),
+  });
+  while (!advisory.isReady && context.aborted === undefined) yield;
+}
+
+/** After the statement. Answers why it must not have happened. */
+export function* claimUnforeseen(context: Context, style: Style, byOid: boolean): Procedure<PgError | undefined> {
+  const asked = context.injectFixed(style, HELD_SQL);
+  yield* answered(asked);
+  // It can't be asked about a transaction that has lost a conflict, which is dealt with elsewhere.
+  return asked.failed === undefined
+    ? yield* claimLocks(context, style, heldLocks(asked.rows.at(0)?.[0] ?? null), byOid)
+    : undefined;
+}
+
+/** The same where it is known what PostgreSQL holds. `byOid`: the keys may be made of object ids. */
+export function* claimLocks(
+  context: Context,
+  style: Style,
+  held: readonly HeldLock[],
+  byOid = context.classifier.hidesLocksByOid,
+): Procedure<PgError | undefined> {
+  const { advisory } = context;
+  const news = held.filter((lock) => !advisory.has(lock));
+  let error = byOid && news.length > 0 ? yield* namedByOid(context, style, news) : undefined;
+  for (const lock of news) {
+    if (error !== undefined) break;
+    error = yield* claim(context, lock);
+  }
+  if (news.length > 0) {
+    advisory.endWithTransaction();
+    advisory.dirty = true;
+  }
+  if (error !== undefined) advisory.disown(news);
+  return error;
+}
+
+const BY_OID = refused(
+  'the key of an advisory lock is the object id of a table, a function, a type or a schema, which is another one on each node',
+  "Use the object's name: pg_advisory_xact_lock(hashtext('public.t')).",
+);
+
+function* namedByOid(context: Context, style: Style, locks: readonly HeldLock[]): Procedure<PgError | undefined> {
+  const ids = locks
+    .flatMap(({ key }) => (key.includes(',') ? key.split(',').map((half) => Number(half) >>> 0) : [Number(key)]))
+    .filter((id) => id >= FIRST_OID && id < 2 ** 32);
+  if (ids.length === 0) return undefined;
+  const found = CATALOGS.map((catalog) => `SELECT FROM pg_catalog.${catalog} WHERE oid IN (${ids.join(', ')})`);
+  const asked = context.inject(style, `SELECT EXISTS (${found.join(' UNION ALL ')})`);
+  yield* answered(asked);
+  return asked.rows.at(0)?.[0] === 't' ? BY_OID : undefined;
+}
+
+/** Of objects that are not PostgreSQL's own (FirstNormalObjectId). */
+const FIRST_OID = 16_384;
+const CATALOGS = ['pg_class', 'pg_proc', 'pg_type', 'pg_namespace'];
+
+function* claim(context: Context, lock: HeldLock): Procedure<PgError | undefined> {
+  const { advisory } = context;
+  const refusal = context.commits.refusal();
+  if (refusal !== undefined) return refusal;
+  const wait = advisory.claim(lock, context.wake);
+  if (wait === undefined) return context.classifier.changingSince === undefined ? UNSEEN : conflict(lock);
+  while (wait.result === undefined && context.aborted === undefined) yield;
+  if (wait.result === undefined) wait.cancel(conflict(lock));
+  const { result } = wait;
+  if (result === 'granted' || result === 'doubtful') advisory.granted(lock);
+  if (result === 'granted') return undefined;
+  // A session of this node has it by the log, and waits for this one in PostgreSQL.
+  if (result instanceof PgError && result.sqlstate !== '40P01') return result;
+  return conflict(lock);
+}
+
+/**
+ * A statement that fails claims nothing, so nobody knows whether its lock was its own. A duplicate key, which such locks
+ * are there to prevent, may be the row of another node that had the lock: the conflict to tell in its place, if so.
+ */
+export function duplicateUnderLock(context: Context, sqlstate: string, message: Buffer): PgError | undefined {
+  if (sqlstate !== '23505' || context.classifier.changingSince !== undefined) return undefined;
+  return context.advisory.excuses(message.toString('latin1')) ? conflict() : undefined;
+}
+
+const UNSEEN = refused(
+  'the transaction took an advisory lock where the proxy could not see it, which holds on this node only',
+  'Take it by SELECT pg_advisory_xact_lock(…), or set advisory_locks to local in the configuration of the nodes.',
+);
+
+const conflict = (lock?: HeldLock): PgError =>
+  new PgError('40001', 'could not serialize access due to concurrent use of an advisory lock', {
+    detail: `Another node took ${lock === undefined ? 'an advisory lock' : `advisory lock ${lock.key}`} at the same time.`,
+    hint: 'Retry the transaction.',
+  });
+
+/**
+ * Outside a transaction that has failed: lets PostgreSQL take back the locks of the session, which ROLLBACK leaves it, that came with a statement
+ * that was undone. Counted there, so asked for again until it is gone.
+ */
+export function* giveBackDisowned(context: Context, style: Style): Procedure {
+  const { advisory } = context;
+  for (const lock of advisory.takeDisowned()) {
+    const call = `pg_catalog.pg_advisory_unlock${lock.shared ? '_shared' : ''}(${argumentsOf(lock)})`;
+    for (let isHeld = yield* holds(context, style, lock); isHeld; isHeld = yield* holds(context, style, lock))
+      yield* answered(context.inject(style, `SELECT ${call}`));
+  }
+}
+
+function* holds(context: Context, style: Style, lock: HeldLock): Procedure<boolean> {
+  const asked = context.injectFixed(style, HELD_SQL);
+  yield* answered(asked);
+  return heldLocks(asked.rows.at(0)?.[0] ?? null).some((one) => one.key === lock.key && one.shared === lock.shared);
+}
+
+/** With their types: an integer alone would do as well for a bigint, but not the smallest. */
+export function argumentsOf({ key }: Pick<HeldLock, 'key'>): string {
+  const parts = key.split(',');
+  const type = parts.length === 1 ? 'int8' : 'int4';
+  return parts.map((part) => `'${BigInt(part)}'::pg_catalog.${type}`).join(', ');
+}

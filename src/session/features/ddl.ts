@@ -1,0 +1,156 @@
+import { answered, refused } from '../context.ts';
+import type { ClientText, Context, Procedure } from '../context.ts';
+import { ORDINAL_STEP } from '../../catalog/ddl-message.ts';
+import { STATEMENT_SETTINGS, withoutDefaults } from '../../catalog/statement-settings.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { literal } from '../../runtime/sql-text.ts';
+import { GrammarFailure } from '../../sql/grammar.ts';
+import { renamesWithoutLock } from '../../sql/renames.ts';
+import { readyForBounds } from '../../sql/sequence-bounds.ts';
+import type { Style } from '../backend/injected.ts';
+import type { AnnouncedDdl } from '../../ports/schema.ts';
+import { sessionValues } from '../../sql/session-values.ts';
+import { errorResponse } from '../../wire/backend-messages.ts';
+import { failureOf } from '../commit/commit.ts';
+import { tellSharedObjects } from './shared-objects.ts';
+import { concernsTemporary, enterForSequence, leaveAfterSequence } from './temporary-tables.ts';
+
+/** The bytes of its UTF-8 in hexadecimal: independent of client_encoding. */
+export const inUtf8 = (text: string): string => `pg_catalog.encode(pg_catalog.convert_to(${text}, 'UTF8'), 'hex')`;
+export const fromHex = (hex: string): string => Buffer.from(hex, 'hex').toString();
+
+const STATE_SQL = `SELECT ${[
+  'current_user::pg_catalog.text',
+  'session_user::pg_catalog.text',
+  ...STATEMENT_SETTINGS.map((name) => `pg_catalog.current_setting('${name}', true)`),
+]
+  .map(inUtf8)
+  .join(', ')}`;
+
+const ENCODING_CHANGED = refused(
+  'client_encoding has changed since the statement was prepared',
+  'Prepare it again: the other nodes must read its text as this one did.',
+);
+
+/** What the other nodes must know of a statement and of the session that runs it; or the error, for the client. */
+export function* describeDdl(context: Context, style: Style, text: ClientText): Procedure<AnnouncedDdl | Buffer> {
+  const ascii = isAscii(text.bytes);
+  const known = ascii || text.encoding === 'UTF8';
+  // The client may have sent the change and the text in one go: which of the two encodings the server took it in is not known.
+  const changed = !ascii && text.encoding !== context.link.encoding;
+  const refusal = context.commits.refusal() ?? (changed ? ENCODING_CHANGED : undefined);
+  if (refusal !== undefined) {
+    context.hooks.count('refused');
+    return errorResponse(refusal);
+  }
+  const state = known
+    ? context.injectFixed(style, STATE_SQL)
+    : context.inject(style, `${STATE_SQL}, ${inUtf8(asServerReads(text))}`);
+  yield* answered(state);
+  if (state.failed !== undefined) return failureOf(context, state.failed);
+  const [role, sessionRole, ...values] = state.rows[0].map((value) => (value === null ? null : fromHex(value)));
+  const settings: Record<string, string> = {};
+  STATEMENT_SETTINGS.forEach((name, i) => {
+    const value = values[i];
+    if (value !== null) settings[name] = value;
+  });
+  let statement = known ? text.bytes.toString() : (values[STATEMENT_SETTINGS.length] ?? '');
+  for (const { start, end, expression } of sessionValues(statement, STATEMENT_SETTINGS).reverse()) {
+    const asked = context.inject(style, `SELECT ${inUtf8(expression)}`);
+    yield* answered(asked);
+    if (asked.failed !== undefined) return failureOf(context, asked.failed);
+    statement = statement.slice(0, start) + fromHex(asked.rows[0][0] ?? '') + statement.slice(end);
+  }
+  context.explainsDdl = EXPLAIN.test(statement);
+  return {
+    statement,
+    role: role ?? '',
+    sessionRole: sessionRole ?? '',
+    settings: withoutDefaults(settings),
+  };
+}
+
+/**
+ * Before a schema statement: leaves its text, role and settings in the transaction's WAL, where the other nodes find it between
+ * the row changes, and tells the event triggers that the statement about to come is known. Answers the error, if any.
+ */
+export function* announceDdl(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
+  try {
+    return yield* announce(context, style, text);
+  } catch (error) {
+    if (!(error instanceof GrammarFailure)) throw error;
+    context.hooks.count('refused');
+    return errorResponse(TOO_DEEP);
+  }
+}
+
+/** What PostgreSQL says of about the same depth, by its default settings. */
+const TOO_DEEP = new PgError('54001', 'stack depth limit exceeded', {
+  detail: 'The schema statement is nested too deeply for the proxy to tell the other nodes of it.',
+  hint: 'Divide it into several, such as views that use one another.',
+});
+
+function* announce(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
+  context.temporary.isChanged = yield* concernsTemporary(context, style, text);
+  if (context.temporary.isChanged) return yield* enterForSequence(context, style, text);
+  const ddl = yield* describeDdl(context, style, text);
+  if (Buffer.isBuffer(ddl)) return ddl;
+  context.transaction.renames ||= renamesWithoutLock(ddl.statement);
+  const { message, token } = context.ddl.announce(
+    context.transactionName(),
+    ORDINAL_STEP * ++context.transaction.ordinal,
+    ddl,
+  );
+  // Hexadecimal: independent of client_encoding and of standard_conforming_strings.
+  const content = Buffer.from(message).toString('hex');
+  const announcement = `pg_catalog.pg_logical_emit_message(true, 'pgmm:ddl', pg_catalog.decode('${content}', 'hex'))`;
+  const letThrough = `pg_catalog.set_config('multimaster.ddl', ${literal(token)}, true)`;
+  const names = Buffer.from([ddl.role, ddl.sessionRole, ddl.statement].join(' ')).toString('hex');
+  const noteRoles = `multimaster.note_roles(pg_catalog.convert_from(pg_catalog.decode('${names}', 'hex'), 'UTF8'))`;
+  // What functions and DO blocks have changed before it unseen goes first: afterwards nobody could tell any more.
+  const announced = context.inject(
+    style,
+    `SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
+  );
+  yield* answered(announced);
+  if (announced.failed !== undefined) return failureOf(context, announced.failed);
+  if (announced.rows[0].at(-1) === 't') {
+    const error = yield* tellSharedObjects(context, style);
+    if (error !== undefined) return failureOf(context, error);
+    const late = context.inject(style, `SELECT ${announcement}, ${letThrough}`);
+    yield* answered(late);
+    if (late.failed !== undefined) return failureOf(context, late.failed);
+  }
+  context.stand();
+  return undefined;
+}
+
+const isAscii = (bytes: Buffer): boolean => bytes.every((byte) => byte < 0x80);
+
+/** What becomes of a text that a client sends: only the server knows all encodings. */
+const asServerReads = ({ bytes, encoding }: ClientText): string =>
+  `pg_catalog.convert_from(pg_catalog.decode('${bytes.toString('hex')}', 'hex'), ${literal(encoding)})`;
+
+/**
+ * Where a client has switched triggers off (session_replication_role = replica), the event triggers have to see its schema statements all the same.
+ */
+const WITH_TRIGGERS = `CASE WHEN pg_catalog.current_setting('session_replication_role') = 'replica' THEN multimaster.switch_triggers('origin') END`;
+/** Another backend commits: what this one has counted of a dropped table or index would keep its statistics alive. */
+const END_SQL = `SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), pg_catalog.set_config('multimaster.ddl', '', true), pg_catalog.pg_logical_emit_message(true, 'pgmm:end', ''), CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' THEN multimaster.switch_triggers('replica') END`;
+
+/** No event trigger tells of what it makes. */
+const EXPLAIN = /^explain\b/i;
+const SETTLE_SQL = 'SELECT multimaster.settle_new_tables()';
+
+/**
+ * After it: not every schema statement fires an event trigger, and the next one must be announced anew. And the other nodes must know which
+ * changes of rows are the statement's own.
+ */
+export function* endDdl(context: Context, style: Style): Procedure {
+  if (context.link.status !== 'T') return;
+  if (context.temporary.isChanged) return yield* leaveAfterSequence(context, style);
+  if (context.explainsDdl) yield* answered(context.injectFixed(style, SETTLE_SQL));
+  const ended = context.injectFixed(style, END_SQL);
+  yield* answered(ended);
+  context.transaction.sharedRows = ended.rows.at(0)?.at(0) ?? undefined;
+}

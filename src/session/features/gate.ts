@@ -1,0 +1,106 @@
+import { GATE_SQLSTATE } from '../../catalog/sql/gate.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { readErrorFields, readSqlState } from '../../wire/backend-messages.ts';
+import { Backend } from '../../wire/codes.ts';
+import type { Mailbox } from '../../ports/schema.ts';
+import { InjectedSegment, Segment } from '../backend/segments.ts';
+
+interface Injected {
+  readonly segment: InjectedSegment;
+  readonly sql: string;
+}
+
+/**
+ * A client's CALL or DO that ends transactions itself, while it runs (catalog/sql/gate.ts). Where it waits at a gate the
+ * session's own statements run inside it, so that its transactions are committed like any other: COMMIT lets it go on to
+ * the next gate, and ROLLBACK ends it.
+ */
+export class Gate extends Segment {
+  readonly ofClient = true;
+  /** Where the procedure waits: before a COMMIT, or at the beginning of the next transaction. */
+  at: 'commits' | 'begins' | undefined;
+  /** A cancel request or a timeout has hit it while it waited. */
+  canceled: PgError | undefined;
+  /** Its OUT parameters and its tag, which are true only when the last transaction is committed. */
+  readonly answer: Buffer[] = [];
+  readonly #mailbox: Mailbox;
+  readonly #unreachable: (error: unknown) => void;
+  readonly #waiting: Injected[] = [];
+  #running: Injected | undefined;
+  #token = '';
+
+  constructor(mailbox: Mailbox, unreachable: (error: unknown) => void) {
+    super();
+    this.closed = true;
+    this.#mailbox = mailbox;
+    this.#unreachable = unreachable;
+  }
+
+  /** The procedure waits, and has nothing to do. */
+  get isSettled(): boolean {
+    return this.at !== undefined && this.#running === undefined;
+  }
+
+  inject(sql: string): InjectedSegment {
+    const segment = new InjectedSegment();
+    this.#waiting.push({ segment, sql });
+    this.#postNext();
+    return segment;
+  }
+
+  /** The procedure has ended. Answers the statements that were to run behind its last transaction. */
+  end(): readonly Injected[] {
+    const all = [...(this.#running === undefined ? [] : [this.#running]), ...this.#waiting];
+    const last = all.findIndex(({ sql }) => sql === 'COMMIT');
+    for (const { segment } of all.splice(0, last === -1 ? all.length : last + 1)) {
+      segment.failed = this.failed;
+      segment.done = true;
+    }
+    this.at = undefined;
+    return all;
+  }
+
+  wants(type: number): boolean {
+    return [Backend.notice, Backend.rowDescription, Backend.dataRow, Backend.commandComplete].some(
+      (one) => one === type,
+    );
+  }
+
+  stream(type: number): boolean {
+    return type === Backend.notification;
+  }
+
+  whole(type: number, message: Buffer): boolean {
+    if (type !== Backend.notice) this.answer.push(Buffer.from(message));
+    else if (readSqlState(message) === GATE_SQLSTATE) this.#hear(readErrorFields(message)['M'] ?? '');
+    else return true;
+    return false;
+  }
+
+  #hear(notice: string): void {
+    const [event, token = '', hex = ''] = notice.split(' ');
+    const said = Buffer.from(hex, 'hex').toString();
+    if (event === 'canceled') this.canceled = new PgError('57014', said);
+    if (event === 'canceled' || token === this.#token) return;
+    this.#token = token;
+    if (event === 'commits' || event === 'begins') this.at = event;
+    else this.#running?.segment.rows.push(readRecord(said));
+    if (this.#running !== undefined) this.#running.segment.done = true;
+    this.#running = undefined;
+    this.#postNext();
+  }
+
+  #postNext(): void {
+    if (!this.isSettled) return;
+    this.#running = this.#waiting.shift();
+    if (this.#running !== undefined) this.#mailbox.post(this.#token, this.#running.sql).catch(this.#unreachable);
+  }
+}
+
+/** The fields of a row as PostgreSQL writes it ("Composite Type Input and Output Syntax"). */
+function readRecord(record: string): (string | null)[] {
+  return [...record.matchAll(/[(,]((?:"[^"]*")+|[^,)]*)/gy)].map(([, field]) => {
+    if (field === '') return null;
+    return field.startsWith('"') ? field.slice(1, -1).replaceAll(/(["\\])\1/g, '$1') : field;
+  });
+}

@@ -1,0 +1,135 @@
+import { PgError } from '../../runtime/errors.ts';
+import { formatLsn } from '../../runtime/ids.ts';
+import { literal } from '../../runtime/sql-text.ts';
+import { answered, answeredOrLost } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import type { Style } from '../backend/injected.ts';
+import type { HeldTransaction, LentOrigin, PendingCommit } from '../../ports/commits.ts';
+
+const SESSION_GONE = new PgError('57P01', 'the session that held a transaction is gone');
+
+interface Asked {
+  /** Undefined: to be rolled back. */
+  readonly origin: LentOrigin | undefined;
+  readonly done: () => void;
+  readonly failed: (error: Error) => void;
+}
+
+/** `written`: what the probe has said of the transaction (catalog/sql/held.ts). */
+export function isToBeHeld({ gate, transaction, isSerializable, commits }: Context, written: string | null): boolean {
+  if (gate !== undefined) return true;
+  if (transaction.parkAs !== undefined) return false;
+  // These signs may be wrong: where nothing can be held PREPARE TRANSACTION is worth a try.
+  return (
+    (transaction.mustBeHeld || written?.startsWith('held ') === true) && !isSerializable && commits.canHold?.() === true
+  );
+}
+
+/** Runs what is deferred, as PREPARE TRANSACTION would. Answers the transaction, or the error that has ended it. */
+export function* readyToHold(context: Context, style: Style): Procedure<HeldBySession | Buffer> {
+  const deferred = context.gate === undefined ? context.injectFixed(style, 'SET CONSTRAINTS ALL IMMEDIATE') : undefined;
+  const ready = context.injectFixed(style, 'SELECT multimaster.ready_to_hold()');
+  yield* answered(ready);
+  return deferred?.failed ?? ready.failed ?? new HeldBySession(context, style, BigInt(ready.rows[0][0] ?? 0));
+}
+
+/** A transaction that its session holds open, and ends as the commit protocol asks while its client waits for the outcome. */
+export class HeldBySession implements HeldTransaction {
+  readonly xid: bigint;
+  readonly #context: Context;
+  readonly #style: Style;
+  #asked: Asked | undefined;
+  readonly #toConfirm: (() => void)[] = [];
+  #isOver = false;
+
+  constructor(context: Context, style: Style, xid: bigint) {
+    this.#context = context;
+    this.#style = style;
+    this.xid = xid;
+  }
+
+  confirm(isOpen: () => void): void {
+    this.#toConfirm.push(isOpen);
+    queueMicrotask(this.#context.wake);
+  }
+
+  commit(origin: LentOrigin): Promise<void> {
+    return this.#ask(origin);
+  }
+
+  rollBack(): Promise<void> {
+    return this.#ask(undefined);
+  }
+
+  #ask(origin: LentOrigin | undefined): Promise<void> {
+    return new Promise((done, failed) => {
+      const before = this.#asked;
+      this.#asked = {
+        origin,
+        failed,
+        done: () => {
+          before?.done();
+          done();
+        },
+      };
+      if (this.#isOver) this.lose();
+      // Not within the step of the protocol that asks: the session may have something to tell it.
+      else queueMicrotask(this.#context.wake);
+    });
+  }
+
+  /** Nothing is left of it in this session. */
+  lose(): void {
+    this.#isOver = true;
+    if (this.#asked?.origin === undefined) this.#asked?.done();
+    else this.#asked.failed(SESSION_GONE);
+  }
+
+  /** Until the transaction has come to its end in this session. */
+  *serve(pending: PendingCommit): Procedure {
+    const context = this.#context;
+    const isOpen = (): boolean => !context.serverLost && context.link.status === 'T';
+    while (this.#asked === undefined && isOpen()) {
+      const waiting = this.#toConfirm.splice(0);
+      if (waiting.length === 0) yield;
+      else yield* answeredOrLost(context, context.injectFixed(this.#style, 'SELECT 1'));
+      if (isOpen()) for (const confirmed of waiting) confirmed();
+    }
+    const origin = this.#asked?.origin;
+    const isDone = isOpen() && (yield* origin === undefined ? this.#rollBack() : this.#commit(origin));
+    this.#isOver = true;
+    if (isDone) return this.#asked?.done();
+    this.lose();
+    pending.lost(SESSION_GONE);
+    // A cancel request leaves a block that has failed.
+    yield* this.#rollBack();
+  }
+
+  *#rollBack(): Procedure<boolean> {
+    const context = this.#context;
+    while (context.link.status !== 'I' && !context.serverLost)
+      yield* answeredOrLost(context, context.injectFixed(this.#style, 'ROLLBACK'));
+    return true;
+  }
+
+  /** PostgreSQL is asked what became of the transaction: in a procedure an error may have come before COMMIT or behind it. */
+  *#commit({ name, position, time, seal }: LentOrigin): Procedure<boolean> {
+    const [context, style] = [this.#context, this.#style];
+    context.inject(
+      style,
+      `SELECT multimaster.take_origin(${literal(name)}, '${formatLsn(position)}', ${time}, ${literal(seal)})`,
+    );
+    context.injectFixed(style, 'COMMIT');
+    for (let left = RELEASE_TRIES; left > 0; left--) {
+      const released = context.inject(style, `SELECT multimaster.release_origin('${this.xid}')`);
+      yield* answeredOrLost(context, released);
+      if (released.rows.length > 0) return released.rows[0][0] === 'committed';
+    }
+    // Nothing more is committed on this node while the session has the origin.
+    context.dropServer();
+    return false;
+  }
+}
+
+/** The client's statement_timeout counts again behind the COMMIT. */
+const RELEASE_TRIES = 3;

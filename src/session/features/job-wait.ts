@@ -1,0 +1,80 @@
+import type { PgError } from '../../runtime/errors.ts';
+import { plainLiteral } from '../../runtime/sql-text.ts';
+import type { JobStatement } from '../../sql/jobs.ts';
+import { noticeResponse } from '../../wire/backend-messages.ts';
+import { Backend } from '../../wire/codes.ts';
+import { answered, uncancelled } from '../context.ts';
+import type { ClientText, Context, Procedure } from '../context.ts';
+import { statement, type Style } from '../backend/injected.ts';
+import type { JobWait } from '../../ports/schema.ts';
+import { InjectedSegment } from '../backend/segments.ts';
+
+interface Ordered {
+  readonly job: JobStatement;
+  readonly text: ClientText;
+  /** Of the client, in milliseconds; Infinity for none. */
+  readonly lockTimeout: number;
+  readonly statementTimeout: number;
+}
+
+/** Milliseconds. A job with a shorter timeout might fail by the moments for which it waits for its client's backend. */
+const SHORTEST_TIMEOUT = 1000;
+
+/** Its notices only try whether the proxy is still there. */
+class Standby extends InjectedSegment {
+  override stream(type: number): boolean {
+    return type === Backend.notification;
+  }
+}
+
+/** Until all nodes have done a job. Answers its error, if any. */
+export function* awaitJob(
+  context: Context,
+  style: Style,
+  wait: JobWait,
+  ordered: Ordered,
+): Procedure<PgError | undefined> {
+  context.job = wait;
+  if (Math.min(ordered.lockTimeout, ordered.statementTimeout) >= SHORTEST_TIMEOUT)
+    yield* standBy(context, style, wait, ordered);
+  yield* hear(context, wait, { done: false });
+  context.job = undefined;
+  return wait.result?.error;
+}
+
+/** Hands the job's notices on until it is over, or `call` is. */
+function* hear(context: Context, wait: JobWait, call: { readonly done: boolean }): Procedure {
+  for (;;) {
+    context.client.push(...wait.takeNotices().map(noticeResponse));
+    if (wait.result !== undefined || call.done) return;
+    yield;
+  }
+}
+
+/**
+ * Another backend does the work, but administrators and their tools know the client's. So that one waits meanwhile
+ * (catalog/sql/jobs.ts): it shows with the statement, and pg_cancel_backend() finds something to cancel.
+ */
+function* standBy(context: Context, style: Style, wait: JobWait, { job, text, statementTimeout }: Ordered): Procedure {
+  const sql = `CALL multimaster.await_job(${plainLiteral(readable(text))}, ${job.shared === undefined})`;
+  while (wait.result === undefined) {
+    const began = performance.now();
+    const call = context.link.add(new Standby(), statement(style, sql));
+    yield* hear(context, wait, call);
+    if (!call.done) {
+      context.cancel = context.interrupt(() => context.job === wait && !call.done);
+      yield* answered(call);
+      return yield* uncancelled(context);
+    }
+    if (call.error !== undefined && call.error.sqlstate !== '57014') {
+      context.hooks.log.warn({ err: call.error }, 'a session that waits for a job shows as idle');
+      return;
+    }
+    // The job counts statement_timeout for itself.
+    if (performance.now() - began < statementTimeout) wait.cancel();
+  }
+}
+
+/** In some encodings a byte of a character looks like a backslash. */
+const readable = ({ bytes, encoding }: ClientText): string =>
+  encoding === 'UTF8' ? bytes.toString() : bytes.toString('latin1').replaceAll(/[\x80-\xff]/g, '?');

@@ -1,0 +1,32 @@
+import { concernedRelations } from '../../sql/concerned-relations.ts';
+import type { JobStatement } from '../../sql/jobs.ts';
+import { answered } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import type { Style } from '../backend/injected.ts';
+import { failureOf } from '../commit/commit.ts';
+
+/**
+ * VACUUM (PARALLEL) of named tables, on this server only. PostgreSQL takes no workers for a temporary table and says so,
+ * but knows only its own kind of them. Answers the error, if any.
+ */
+export function* vacuumInParallel(
+  context: Context,
+  style: Style,
+  { each = '', targets = [] }: JobStatement,
+  sql: string,
+): Procedure<Buffer | undefined> {
+  const tables = concernedRelations(sql).map((table) => `multimaster.vacuums_without_workers(${table})`);
+  const asked = context.inject(style, `SELECT ${tables.join(', ')}`);
+  yield* answered(asked);
+  if (asked.failed !== undefined) return failureOf(context, asked.failed);
+  const [alone] = asked.rows;
+  const statements = alone.includes('t')
+    ? targets.map((target, i) => `${alone[i] === 't' ? each.replace(/parallel \d+/g, 'parallel 0') : each} ${target}`)
+    : [sql];
+  for (const statement of statements) {
+    const vacuum = context.inject(style, statement);
+    yield* answered(vacuum);
+    if (vacuum.failed !== undefined) return failureOf(context, vacuum.failed);
+  }
+  return undefined;
+}

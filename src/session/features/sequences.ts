@@ -1,0 +1,97 @@
+import { PgError } from '../../runtime/errors.ts';
+import { readErrorFields } from '../../wire/backend-messages.ts';
+import { answered } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import type { Style } from '../backend/injected.ts';
+
+/** What multimaster.claim_values() found in the sequences that the transaction has used (catalog/sql/sequence-blocks.ts). */
+export interface SequenceClaims {
+  /** For the other nodes, as JSON; undefined where there is nothing to tell. */
+  readonly told: string | undefined;
+  /** Name of one that has handed out what another node has taken. */
+  readonly lost: string | undefined;
+  /** Object ids of those that need new values. */
+  readonly due: readonly number[];
+}
+
+type Claim =
+  { readonly lost: number; readonly sequence: string } | { readonly due: number } | { readonly sequence: string };
+
+/** Undefined where the first column of the answer says something else. */
+export function readClaims(answer: string | null): SequenceClaims | undefined {
+  if (answer?.startsWith('[') !== true) return undefined;
+  const claims = JSON.parse(answer) as Claim[];
+  const told = claims.filter((claim) => !('lost' in claim) && !('due' in claim));
+  return {
+    told: told.length === 0 ? undefined : JSON.stringify(told),
+    lost: claims.flatMap((claim) => ('lost' in claim ? [claim.sequence] : [])).at(0),
+    due: claims.flatMap((claim) => ('lost' in claim ? [claim.lost] : 'due' in claim ? [claim.due] : [])),
+  };
+}
+
+/** The question of the probe; undefined where nobody would tell the others. */
+export function claimExpression({ ddl, setsSequences }: Context): string | undefined {
+  return ddl.sequences === undefined
+    ? undefined
+    : `multimaster.claim_values(${setsSequences}, '{${ddl.sequences.nodes.join(',')}}')`;
+}
+
+/** Leaves the claims in the transaction's WAL. Answers the error, if any. */
+export function* tellClaims(context: Context, style: Style, claims: string): Procedure<Buffer | undefined> {
+  const content = context.ddl.sequences?.carry(context.transactionName(), claims) ?? '';
+  const hex = Buffer.from(content).toString('hex');
+  const told = context.inject(
+    style,
+    `SELECT pg_catalog.pg_logical_emit_message(true, 'pgmm:sequences', pg_catalog.decode('${hex}', 'hex'))`,
+  );
+  yield* answered(told);
+  return told.failed;
+}
+
+/** Waits until the sequences have new values, so that the next attempt finds them. */
+export function* extended(context: Context, due: readonly number[]): Procedure {
+  const { ddl, database, wake } = context;
+  let left = due.length;
+  for (const relation of due)
+    void ddl.sequences?.extend(database, relation).then(() => {
+      left -= 1;
+      wake();
+    });
+  while (left > 0) yield;
+}
+
+const UNIQUE_VIOLATION = '23505';
+
+/** To be told of errors for the client. */
+export function noteDuplicate(context: Context, sqlstate: string, message: Buffer): void {
+  if (sqlstate !== UNIQUE_VIOLATION || context.ddl.sequences?.inBlocks() !== true) return;
+  const { s: schema, t: table } = readErrorFields(message);
+  if (schema !== undefined && table !== undefined) context.duplicateIn = { schema, table };
+}
+
+/** After a duplicate key, when the transaction is over: whether it came of a sequence, which goes on elsewhere then. */
+export function* leaveDuplicates(context: Context): Procedure<boolean> {
+  const { ddl, database, duplicateIn, wake } = context;
+  context.duplicateIn = undefined;
+  if (duplicateIn === undefined || ddl.sequences === undefined) return false;
+  let moved: boolean | undefined;
+  void ddl.sequences.suspect(database, duplicateIn.schema, duplicateIn.table).then((answer) => {
+    moved = answer;
+    wake();
+  });
+  while (moved === undefined) yield;
+  return moved;
+}
+
+/** Whether a statement that has failed would succeed now, as it had been given values that another node hands out. */
+export function* valuesMoved(context: Context): Procedure<boolean> {
+  const { valuesLost: lost } = context;
+  context.valuesLost = false;
+  return lost || (yield* leaveDuplicates(context));
+}
+
+export const valuesLost = (sequence: string): PgError =>
+  new PgError('40001', 'could not serialize access due to concurrent use of a sequence', {
+    detail: `Sequence ${sequence} had come to values that another node hands out. It goes on elsewhere.`,
+    hint: 'Retry the transaction.',
+  });

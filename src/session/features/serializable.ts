@@ -1,0 +1,31 @@
+import { serializesOf, type StatementKind } from '../../sql/kinds.ts';
+import { answered, atHome } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import type { Style } from '../backend/injected.ts';
+import { failureOf } from '../commit/commit.ts';
+
+/** A statement comes next, which may make the session's later transactions SERIALIZABLE. */
+export function noteDefaultLevel(context: Context, kind: StatementKind): void {
+  context.isSerializable ||= serializesOf(kind) === 'session';
+}
+
+/** Whether a statement makes the open transaction SERIALIZABLE. */
+export const asksForHome = ({ kind }: { readonly kind: StatementKind }): boolean =>
+  serializesOf(kind) === 'transaction';
+
+/**
+ * Before such a statement, with nothing under way. A transaction that has another level so far gets this one only while
+ * it has no snapshot: so it can still wait until this node takes such transactions, as one does that says so in its
+ * BEGIN. Answers the error, if any.
+ */
+export function* becomeSerializable(context: Context, style: Style): Procedure<Buffer | undefined> {
+  if (context.link.status === 'E') return undefined;
+  if (context.link.status === 'T') {
+    const shown = context.injectFixed(style, 'SHOW transaction_isolation');
+    yield* answered(shown);
+    if (shown.failed !== undefined) return failureOf(context, shown.failed);
+    if (shown.rows.at(0)?.at(0) === 'serializable') return undefined;
+  }
+  yield* atHome(context);
+  return undefined;
+}

@@ -1,0 +1,48 @@
+import { textOf } from '../../runtime/sql-text.ts';
+import { errorResponse } from '../../wire/backend-messages.ts';
+import { answered, refused } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import type { Style } from '../backend/injected.ts';
+import type { SharedObjects } from '../../ports/schema.ts';
+
+const NOT_TOLD = refused(
+  'roles, databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement',
+  'Send CREATE ROLE, GRANT, ALTER DATABASE and the like as statements of their own.',
+);
+
+/**
+ * Roles and other objects of the whole server that were changed where no event trigger tells of it: the other nodes are told within the transaction
+ * (catalog/sql/shared-objects.ts). Answers the error, if any.
+ */
+export function* tellSharedObjects(context: Context, style: Style): Procedure<Buffer | undefined> {
+  const before = yield* findCommitted(context);
+  if (before === undefined) {
+    context.hooks.count('refused');
+    return errorResponse(NOT_TOLD);
+  }
+  const told = context.inject(
+    style,
+    `SELECT multimaster.tell_shared_objects(${textOf(before.objects)}, '${before.seal}'), multimaster.shared_rows()`,
+  );
+  yield* answered(told);
+  context.transaction.sharedRows = told.rows.at(0)?.at(1) ?? undefined;
+  return told.failed;
+}
+
+/** Undefined where they can't be had. */
+function* findCommitted({ ddl, database, hooks, wake }: Context): Procedure<SharedObjects | undefined> {
+  if (ddl.sharedObjects === undefined) return undefined;
+  const search: { found?: SharedObjects; over?: true } = {};
+  void ddl
+    .sharedObjects(database)
+    .then((found) => void (search.found = found))
+    .catch((error: unknown) => {
+      hooks.log.warn({ err: error }, 'the roles and databases of this server could not be looked up');
+    })
+    .finally(() => {
+      search.over = true;
+      wake();
+    });
+  while (search.over !== true) yield;
+  return search.found;
+}

@@ -1,0 +1,92 @@
+import { PREPARED_SETTING } from '../../catalog/sql/two-phase.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { plainLiteral, textOf } from '../../runtime/sql-text.ts';
+import type { FinishPrepared } from '../../sql/kinds.ts';
+import { errorResponse } from '../../wire/backend-messages.ts';
+import { answered, awaited, refused, settled } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import type { Style } from '../backend/injected.ts';
+import { askWhetherWritten, commitTransaction, failureOf, giveUp } from '../commit/commit.ts';
+import type { CommitError } from '../commit/commit.ts';
+import { fromHex, inUtf8 } from './ddl.ts';
+import { reportToken } from './reads.ts';
+
+const NO_CLUSTER = refused('two-phase commit is not supported here', 'Run it in a cluster.');
+
+/** The first two columns of a question: only the server knows all encodings. */
+const nameAndRole = (name: string): string =>
+  `${inUtf8(plainLiteral(name))}, ${inUtf8('current_user::pg_catalog.text')}`;
+
+/** A client's PREPARE TRANSACTION: the way of a COMMIT, up to a log entry that parks the transaction. */
+export function* prepareTransaction(context: Context, style: Style, name: string): Procedure<CommitError> {
+  const { commits, transaction } = context;
+  const { twoPhase } = commits;
+  if (twoPhase === undefined) return yield* giveUp(context, style, errorResponse(NO_CLUSTER));
+  const refusal = commits.refusal() ?? twoPhase.refusal();
+  if (refusal !== undefined) return yield* giveUp(context, style, errorResponse(refusal));
+  const ready = `multimaster.ready_to_park(${plainLiteral(name)}, ${twoPhase.known().length}, ${transaction.listens})`;
+  const asked = context.inject(style, `SELECT ${nameAndRole(name)}, ${ready}, multimaster.unclaimed_sequences()`);
+  yield* answered(asked);
+  if (asked.error !== undefined) {
+    // Without the CONTEXT of a function that the client has not called.
+    const { sqlstate, message, detail, hint } = asked.error;
+    const failed = errorResponse(new PgError(sqlstate, message, { detail, hint }));
+    return yield* giveUp(context, style, failureOf(context, failed));
+  }
+  const [hexName, hexRole, wrote, unclaimed] = asked.rows[0];
+  transaction.parkAs = { name: fromHex(hexName ?? ''), owner: fromHex(hexRole ?? '') };
+  transaction.onlyReads = wrote === 'f';
+  if (unclaimed !== null && !context.setsSequences) yield* claimApart(context, style, unclaimed.split(',').map(Number));
+  return yield* commitTransaction(context, style, askWhetherWritten(context, style));
+}
+
+/** A claim in the transaction itself would keep this node's other users of the sequence waiting while it is parked. */
+function* claimApart(context: Context, style: Style, relations: readonly number[]): Procedure {
+  const { sequences } = context.ddl;
+  if (sequences === undefined) return;
+  const claimed: number[] = [];
+  for (const relation of relations)
+    if (yield* awaited(context, sequences.claim(context.database, relation))) claimed.push(relation);
+  // A failure fails the transaction, which the next question finds.
+  yield* answered(context.inject(style, `SET LOCAL multimaster.claimed = '${claimed.join()}'`));
+}
+
+const SESSION_SQL = `(SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolname OPERATOR(pg_catalog.=) current_user),
+  pg_catalog.current_setting('synchronous_commit')`;
+
+/** COMMIT PREPARED or ROLLBACK PREPARED, outside a transaction block. Answers the error, if any. */
+export function* finishPrepared(context: Context, style: Style, { name, tag }: FinishPrepared): Procedure<CommitError> {
+  const { twoPhase } = context.commits;
+  if (twoPhase === undefined) return errorResponse(NO_CLUSTER);
+  const asked = context.inject(style, `SELECT ${nameAndRole(name)}, ${SESSION_SQL}`);
+  yield* answered(asked);
+  if (asked.failed !== undefined) return asked.failed;
+  const [hexName, hexRole, superuser, level] = asked.rows[0];
+  context.committing = true;
+  const finished = twoPhase.finish({
+    name: fromHex(hexName ?? ''),
+    commit: tag === 'COMMIT PREPARED',
+    database: context.database,
+    role: fromHex(hexRole ?? ''),
+    isSuperuser: superuser === 't',
+    level: level === 'remote_apply' ? level : 'on',
+  });
+  const result = yield* awaited(context, finished);
+  context.committing = false;
+  if (result instanceof PgError) return errorResponse(result);
+  reportToken(context, result);
+  return undefined;
+}
+
+/** Gives pg_prepared_xacts its rows, before a statement that names it. Answers why they are not known, if so. */
+export function* showPrepared(context: Context, style: Style): Procedure<PgError | undefined> {
+  const { twoPhase } = context.commits;
+  yield* settled(context);
+  if (twoPhase === undefined || context.link.status === 'E') return undefined;
+  const unavailable = yield* awaited(context, twoPhase.refresh());
+  if (unavailable !== undefined) return unavailable;
+  const rows = textOf(JSON.stringify(twoPhase.known()));
+  const set = context.inject(style, `SELECT pg_catalog.set_config('${PREPARED_SETTING}', ${rows}, false) IS NULL`);
+  yield* answered(set);
+  return set.error;
+}

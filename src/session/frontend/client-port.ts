@@ -1,0 +1,73 @@
+import { once } from 'node:events';
+import { lstatSync, rmSync } from 'node:fs';
+import { connect, createServer } from 'node:net';
+import type { ListenOptions, Server, Socket } from 'node:net';
+import { socketPath } from '../backend/connect.ts';
+
+export interface ClientAddress {
+  readonly host: string;
+  readonly port: number;
+  /** Where there is a Unix-domain socket as well. */
+  readonly socketDirectory?: string | undefined;
+}
+
+/** Bytes of `sun_path` on the systems where it is shortest, less the zero. Node.js would cut a longer path in silence. */
+const LONGEST_PATH = 103;
+
+/** Where clients connect. Nothing is read of a socket before whoever accepts it asks for that. */
+export class ClientPort {
+  readonly #accept: (socket: Socket) => void;
+  readonly #servers: Server[] = [];
+
+  constructor(accept: (socket: Socket) => void) {
+    this.#accept = accept;
+  }
+
+  /** Resolves to the port. */
+  async open({ host, port, socketDirectory }: ClientAddress): Promise<number> {
+    const address = (await this.#listen({ host, port })).address();
+    const opened = typeof address === 'object' && address !== null ? address.port : 0;
+    if (socketDirectory !== undefined) await this.#openSocket(socketPath(socketDirectory, opened));
+    return opened;
+  }
+
+  /** For every user, as PostgreSQL's: the directory's permissions and pg_hba.conf say who may connect. */
+  async #openSocket(path: string): Promise<void> {
+    try {
+      if (Buffer.byteLength(path) > LONGEST_PATH) throw new Error(`it is longer than ${LONGEST_PATH} bytes`);
+      if (await isLeftOver(path)) rmSync(path);
+      await this.#listen({ path, readableAll: true, writableAll: true });
+    } catch (error) {
+      this.close();
+      throw new Error(`listen.socket_directory: cannot listen at ${path}: ${(error as Error).message}`, {
+        cause: error,
+      });
+    }
+  }
+
+  async #listen(options: ListenOptions): Promise<Server> {
+    const server = createServer({ noDelay: true, pauseOnConnect: true }, this.#accept);
+    this.#servers.push(server);
+    await once(server.listen(options), 'listening');
+    return server;
+  }
+
+  /** Connections that were accepted go on. */
+  close(): void {
+    for (const server of this.#servers.splice(0)) server.close();
+  }
+}
+
+/** Whether it is the socket of a process that was killed. */
+async function isLeftOver(path: string): Promise<boolean> {
+  if (lstatSync(path, { throwIfNoEntry: false })?.isSocket() !== true) return false;
+  const socket = connect(path);
+  try {
+    await once(socket, 'connect');
+    return false;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'ECONNREFUSED';
+  } finally {
+    socket.destroy();
+  }
+}

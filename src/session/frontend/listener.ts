@@ -1,0 +1,52 @@
+import type { PgError } from '../../runtime/errors.ts';
+import { loadParser } from '../../sql/parser.ts';
+import { CountedPlaces } from '../access/limits.ts';
+import { ClientPort, type ClientAddress } from './client-port.ts';
+import type { ListenerTls } from './client-tls.ts';
+import type { SessionEvent, Traffic } from '../context.ts';
+import { Reception } from './reception.ts';
+import type { ReceptionOptions } from './reception.ts';
+
+export interface ListenerOptions extends Omit<ReceptionOptions, 'places' | 'count' | 'worker'> {
+  readonly listen: ClientAddress;
+  readonly metrics?: { readonly count: (event: SessionEvent) => void; readonly sessions: (open: number) => void };
+}
+
+export interface Listener {
+  /** Resolves to the port once clients can connect. */
+  start(): Promise<number>;
+  /**
+   * Takes no new clients; each session ends when its transaction does, with 57P01. What is left after `drain` milliseconds is cut
+   * off.
+   */
+  stop(drain: number): Promise<void>;
+  /** Ends each present session with this error as soon as it has no transaction open, however long that takes. */
+  drain(error: PgError): void;
+  /** Gives clients that connect from now on another certificate, or offers them no TLS. */
+  renewTls(tls: ListenerTls | undefined): void;
+  readonly sessions: number;
+  readonly traffic: Readonly<Traffic>;
+}
+
+/** With the sessions in this process. */
+export function createListener(options: ListenerOptions): Listener {
+  const places = new CountedPlaces(options.metrics?.sessions);
+  const reception = new Reception({ ...options, places, count: options.metrics?.count ?? ((): void => undefined) });
+  const port = new ClientPort((socket) => reception.accept(socket));
+  return {
+    start: async () => {
+      await loadParser();
+      return await port.open(options.listen);
+    },
+    stop: (drain) => {
+      port.close();
+      return reception.stop(drain);
+    },
+    drain: (error) => reception.drain(error),
+    renewTls: (tls) => reception.renewTls(tls),
+    get sessions() {
+      return places.sessions;
+    },
+    traffic: reception.traffic,
+  };
+}

@@ -1,0 +1,134 @@
+import { isUtf8 } from 'node:buffer';
+import { SEQUENCES } from '../../catalog/statement-settings.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { readBoolean } from '../../sql/transactions.ts';
+import { cstringEnd } from '../../wire/backend-messages.ts';
+import { takeSetting } from '../../wire/startup-packet.ts';
+
+/** What becomes of a StartupMessage. */
+export type StartupPlan =
+  | { readonly type: 'refused'; readonly error: PgError }
+  /** Passed through as it is: a walsender connection, or one that gets `instead` once the client has shown who it is. */
+  | { readonly type: 'relay'; readonly who: Who; readonly instead: PgError | undefined }
+  | {
+      readonly type: 'session';
+      readonly who: Who;
+      /** What the cluster calls the database. */
+      readonly database: string;
+      /** For the server. */
+      readonly parameters: ReadonlyMap<string, string>;
+      /** The client's own default_transaction_read_only; undefined where it says nothing. */
+      readonly readOnly: boolean | undefined;
+      /** Whether its default_transaction_isolation is SERIALIZABLE, likewise. */
+      readonly serializable: boolean | undefined;
+    };
+
+/** Whom a connection is for, by the names in PostgreSQL's catalogs. */
+export interface Who {
+  readonly user: string;
+  readonly database: string;
+  /** A walsender without a database. */
+  readonly physical: boolean;
+}
+
+const READ_ONLY = 'default_transaction_read_only';
+const ISOLATION = 'default_transaction_isolation';
+/** Tells the guard that a session goes through the proxy; see catalog/sql/guard.ts. */
+const PROXY = 'multimaster.proxy';
+
+/**
+ * Server sessions of a coordinated database run with default_transaction_read_only on: what is passed on as a read can't
+ * write, whatever functions and views it hides. The client's own setting is taken out and kept by the session. Parameters named in the packet
+ * override `options` (process_startup_options in PostgreSQL), so both places are looked at. `coordinated`: what the cluster calls the database, if it has it.
+ * `blocks`: sequences that the session makes are handed out in blocks.
+ */
+export function planStartup(
+  parameters: ReadonlyMap<string, string>,
+  coordinated: string | undefined,
+  blocks = false,
+): StartupPlan {
+  const user = parameters.get('user');
+  if (user === undefined || user === '') {
+    return { type: 'refused', error: fatal('28000', 'no PostgreSQL user name specified in startup packet') };
+  }
+  const replication = parameters.get('replication') ?? 'false';
+  const walsender = replication === 'database' ? true : readBoolean(replication);
+  if (walsender === undefined) return { type: 'refused', error: invalidReplication(replication) };
+  const database = databaseOf(parameters);
+  const who = { user: nameOf(user), database, physical: walsender && replication !== 'database' };
+  if (walsender) return { type: 'relay', who, instead: undefined };
+  if (coordinated === undefined) return { type: 'relay', who, instead: notCoordinated(database) };
+  const inOptions = takeSetting(parameters.get('options') ?? '', READ_ONLY);
+  const value = parameters.get(READ_ONLY) ?? inOptions.values.at(-1);
+  const isolation = parameters.get(ISOLATION) ?? takeSetting(inOptions.rest, ISOLATION).values.at(-1);
+  const forServer = new Map(parameters);
+  forServer.delete(READ_ONLY);
+  forServer.set(
+    'options',
+    [inOptions.rest, `-c ${READ_ONLY}=on -c ${PROXY}=on${blocks ? ` -c ${SEQUENCES}=blocks` : ''}`].join(' ').trim(),
+  );
+  return {
+    type: 'session',
+    ...{ who, database: coordinated },
+    parameters: forServer,
+    readOnly: value === undefined ? undefined : (readBoolean(value) ?? false),
+    serializable: isolation === undefined ? undefined : isolation.toLowerCase() === 'serializable',
+  };
+}
+
+/** The name of the database that a client asks for; the user's where it says none. */
+export function databaseOf(parameters: ReadonlyMap<string, string>): string {
+  const given = parameters.get('database') ?? '';
+  return nameOf(given === '' ? (parameters.get('user') ?? '') : given);
+}
+
+/** PostgreSQL's NAMEDATALEN, less the zero at the end. */
+const NAME_BYTES = 63;
+
+/** A name as the catalogs have it: the packet's bytes were read as latin1, and PostgreSQL cuts what is too long for a name. */
+function nameOf(latin1: string): string {
+  const bytes = Buffer.from(latin1, 'latin1');
+  if (!isUtf8(bytes)) return latin1.slice(0, NAME_BYTES);
+  let end = Math.min(bytes.length, NAME_BYTES);
+  while (end < bytes.length && (bytes[end] & 0xc0) === 0x80) end--;
+  return bytes.toString('utf8', 0, end);
+}
+
+const notCoordinated = (database: string): PgError =>
+  fatal('0A000', `database "${database}" is not coordinated by this cluster`, {
+    hint: 'It was not created through a proxy. Add it to databases: in the configuration of every node, or connect to the PostgreSQL server itself.',
+  });
+
+const invalidReplication = (value: string): PgError =>
+  fatal('22023', `invalid value for parameter "replication": "${value}"`, {
+    hint: 'Valid values are: "false", 0, "true", 1, "database".',
+  });
+
+/** An error before or instead of a session; FATAL as PostgreSQL's own are. */
+export function fatal(sqlstate: string, message: string, more: { hint?: string; detail?: string } = {}): PgError {
+  return new PgError(sqlstate, message, { severity: 'FATAL', ...more });
+}
+
+const AUTHENTICATION_SASL = 10;
+const CHANNEL_BINDING = 'SCRAM-SHA-256-PLUS';
+
+/**
+ * AuthenticationSASL without the mechanism that binds to the TLS channel, for a client that has not seen PostgreSQL's
+ * certificate. The same buffer when there is nothing to take out.
+ */
+export function withoutChannelBinding(message: Buffer): Buffer {
+  if (message.length < 10 || message.readInt32BE(5) !== AUTHENTICATION_SASL) return message;
+  const mechanisms: string[] = [];
+  for (let at = 9; at < message.length && message[at] !== 0;) {
+    const end = cstringEnd(message, at, message.length);
+    if (end === undefined) break;
+    mechanisms.push(message.toString('latin1', at, end));
+    at = end + 1;
+  }
+  if (!mechanisms.includes(CHANNEL_BINDING)) return message;
+  const kept = mechanisms.filter((mechanism) => mechanism !== CHANNEL_BINDING);
+  const body = Buffer.from(`${kept.map((mechanism) => `${mechanism}\0`).join('')}\0`, 'latin1');
+  const result = Buffer.concat([message.subarray(0, 9), body]);
+  result.writeUInt32BE(result.length - 1, 1);
+  return result;
+}

@@ -1,0 +1,75 @@
+import { MAYBE, takesSnapshot } from '../../sql/kinds.ts';
+import type { StatementKind } from '../../sql/kinds.ts';
+import { Frontend } from '../../wire/codes.ts';
+import { readBind, readParse } from '../../wire/frontend-fields.ts';
+import type { Context } from '../context.ts';
+import { judge, judgeParse, showsData } from './classify.ts';
+
+/** What the client's next message is, or the batch that it begins. `whole`: up to its end, or to where the client waits. */
+export function lookAhead(context: Context): { whole: boolean; extended: boolean; showsData: boolean } {
+  const found = { whole: false, extended: true, showsData: false };
+  const inBlock = context.link.status === 'T';
+  const kinds = new Map<string, StatementKind>();
+  found.whole = context.stream.lookAhead((type, bytes, start, end) => {
+    switch (type) {
+      case Frontend.query:
+        found.extended = false;
+        found.showsData ||= showsData(judge(context, bytes, start + 5, end - 1));
+        return true;
+      case Frontend.functionCall:
+        found.showsData = true;
+        return true;
+      case Frontend.parse: {
+        const fields = readParse(bytes, start, end);
+        if (fields === undefined) return false;
+        const kind = judgeParse(context, bytes, fields.textStart, fields.textEnd)?.kind ?? MAYBE;
+        kinds.set(fields.name, kind);
+        // Under REPEATABLE READ even that may take the snapshot of the transaction.
+        if (inBlock && takesSnapshot(kind)) found.showsData = true;
+        return false;
+      }
+      case Frontend.bind: {
+        const name = readBind(bytes, start, end)?.statement ?? '';
+        if (takesSnapshot(kinds.get(name) ?? context.statements.find(name).kind)) found.showsData = true;
+        return false;
+      }
+      case Frontend.describe:
+      case Frontend.execute:
+      case Frontend.close:
+        return false;
+      default:
+        return true;
+    }
+  });
+  return found;
+}
+
+/** Whether the next message, or the batch that it begins, does more than prepare and describe statements. */
+export function runsSomething(context: Context, next: number): boolean {
+  if (!isExtended(next)) return next !== Frontend.terminate && next !== Frontend.sync;
+  let prepares = false;
+  context.stream.lookAhead((type) => {
+    prepares = type === Frontend.sync;
+    return type !== Frontend.parse && type !== Frontend.describe && type !== Frontend.close;
+  });
+  return !prepares;
+}
+
+/** Begins something that the server answers. */
+export function isStatement(type: number): boolean {
+  return type === Frontend.query || type === Frontend.functionCall || isExtended(type);
+}
+
+export function isExtended(type: number): boolean {
+  switch (type) {
+    case Frontend.parse:
+    case Frontend.bind:
+    case Frontend.describe:
+    case Frontend.execute:
+    case Frontend.close:
+    case Frontend.flush:
+      return true;
+    default:
+      return false;
+  }
+}

@@ -1,0 +1,86 @@
+import type { Context, Procedure } from '../context.ts';
+import { asParsed, judgeLater, judgeParse } from './classify.ts';
+import type { ParsedText } from './classify.ts';
+import { parseMessage } from '../backend/injected.ts';
+import { isPersistent, isPersistentText, isRepeatable } from './repeatable.ts';
+import { asksPrepared } from '../features/prepared-view.ts';
+import { checksOf } from '../features/session-state.ts';
+import { asks } from '../features/questions.ts';
+import { UNKNOWN, type Prepared } from '../backend/statements.ts';
+import { readParse } from '../../wire/frontend-fields.ts';
+import type { ParseFields } from '../../wire/frontend-fields.ts';
+import { withDenials } from '../../sql/advisory.ts';
+import { changesReads, insteadOf, isBeginOrCommit, mayCommit } from '../../sql/kinds.ts';
+
+export interface Announced {
+  readonly prepared: Prepared;
+  /** To be sent instead of the client's message. */
+  readonly replacement: Buffer | undefined;
+}
+
+/**
+ * Judges a Parse and remembers the statement under its name. BEGIN is prepared as READ WRITE, since the server's default is
+ * the other way round; SHOW of the hidden setting as a query for the client's value. Undefined, and nothing done, where that takes longer than
+ * others may be kept waiting: then `announceLater`.
+ */
+export function announceParse(context: Context, bytes: Buffer, start: number, end: number): Announced | undefined {
+  const fields = readParse(bytes, start, end);
+  if (fields === undefined) return { prepared: UNKNOWN, replacement: undefined };
+  const judged = judgeParse(context, bytes, fields.textStart, fields.textEnd);
+  return judged === undefined ? undefined : announce(context, bytes, { start, end, fields }, judged);
+}
+
+/** The same of any Parse. */
+export function* announceLater(context: Context, bytes: Buffer, start: number, end: number): Procedure<Announced> {
+  const known = announceParse(context, bytes, start, end);
+  const fields = readParse(bytes, start, end);
+  if (known !== undefined || fields === undefined) return known ?? { prepared: UNKNOWN, replacement: undefined };
+  const judged = asParsed(yield* judgeLater(context, bytes, fields.textStart, fields.textEnd));
+  return announce(context, bytes, { start, end, fields }, judged);
+}
+
+function announce(
+  context: Context,
+  bytes: Buffer,
+  { start, end, fields }: { start: number; end: number; fields: ParseFields },
+  { kind, text, locks, query, setsReads }: ParsedText,
+): Announced {
+  const { name, nameEnd, textStart, textEnd } = fields;
+  // The other nodes run what this one does.
+  const kept = kind.type === 'ddl' ? (kind.instead?.sql ?? text) : text;
+  // Without spreads, which would make a class of its own for each object: some clients parse every statement.
+  const prepared: Prepared = {
+    name,
+    kind,
+    text: kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) ? context.clientText(kept ?? '') : undefined,
+    locks,
+    words: isBeginOrCommit(kind) ? [] : context.classifier.words(bytes, textStart, textEnd, context.link),
+    asks: asks(bytes, textStart, textEnd),
+    asksPrepared: asksPrepared(bytes, textStart, textEnd),
+    setsReads: setsReads === true || changesReads(kind),
+    checks: checksOf(kind, bytes.subarray(textStart, textEnd)),
+    parameterTypes: kind.type === 'lock' || mayCommit(kind) ? Buffer.from(bytes.subarray(textEnd + 1, end)) : undefined,
+    repeatable: isPersistent(kind)
+      ? isPersistentText(context, bytes, textStart, textEnd)
+      : query && setsReads !== true && isRepeatable(context, bytes, textStart, textEnd),
+  };
+  context.statements.announce(prepared);
+  const instead = replacementText(context, prepared, text);
+  if (instead === undefined) return { prepared, replacement: undefined };
+  const replacement = parseMessage(
+    bytes.subarray(start + 5, nameEnd),
+    context.encode(instead),
+    bytes.subarray(textEnd + 1, end),
+  );
+  return { prepared, replacement };
+}
+
+function replacementText(context: Context, { kind }: Prepared, text: Buffer | undefined): string | undefined {
+  if (kind.type === 'lock')
+    return kind.locks.calls.some(({ effect }) => effect === 'try')
+      ? withDenials(text === undefined ? '' : context.decode(text, 0, text.length), kind.locks)
+      : undefined;
+  if (kind.type === 'begin') return kind.readWrite;
+  if (kind.type !== 'show-read-only' || kind.name !== 'default_transaction_read_only') return insteadOf(kind)?.sql;
+  return `SELECT '${context.link.clientReadOnly ? 'on' : 'off'}'::pg_catalog.text AS ${kind.name}`;
+}

@@ -1,0 +1,376 @@
+import { PgError } from '../../runtime/errors.ts';
+import { withoutCalls } from '../../sql/advisory.ts';
+import type { Statement } from '../../sql/classify.ts';
+import { countCharacters } from '../../sql/encodings.ts';
+import type { JobStatement } from '../../sql/jobs.ts';
+import {
+  changesReads,
+  insteadOf,
+  isPlain,
+  isSetting,
+  locksTables,
+  mayCommit,
+  switchesChecks,
+  takesSnapshot,
+} from '../../sql/kinds.ts';
+import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
+import { errorResponse, textRow } from '../../wire/backend-messages.ts';
+import { atHome, needsHome, refused, settled } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import { askForKeys, settleLocks } from '../features/advisory-locks/taking.ts';
+import { followHidden } from '../features/advisory-locks/unforeseen.ts';
+import { queryMessage, queryParts } from '../backend/injected.ts';
+import type { ClientSegment } from '../backend/segments.ts';
+import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
+import { examineCall, runCall } from '../features/call.ts';
+import { askWhetherWritten, commitTransaction, rollBack } from '../commit/commit.ts';
+import { exclusive } from '../features/exclusive.ts';
+import { failTransaction } from './fail.ts';
+import { attendReads } from '../features/reads.ts';
+import { withCopyData } from './wrapped.ts';
+import { maySkipChecks, noteSkippedChecks, tellBeforeChange, tellBeforeReset } from '../features/session-state.ts';
+import { isTemporary, noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
+
+const IN_FAILED_TRANSACTION = new PgError(
+  '25P02',
+  'current transaction is aborted, commands ignored until end of transaction block',
+);
+
+/** A run of statements that go to the server as one Query. */
+interface Part {
+  readonly kind: StatementKind;
+  readonly setsReads: boolean;
+  /** Characters of the Query before it, where they are known. */
+  readonly before: number | undefined;
+  readonly start: number;
+  end: number;
+  locks: boolean;
+  /** Nothing but SET and RESET. */
+  onlySets: boolean;
+}
+
+/**
+ * A Query whose statements must be taken one by one: it holds transaction control, schema statements or something the
+ * session answers itself. Follows PostgreSQL's rules for several statements in one Query ("Multiple Statements in a Simple
+ * Query"): statements outside a block form an implicit one; BEGIN turns that into a real block; COMMIT and ROLLBACK end either;
+ * after an error the rest is skipped.
+ */
+export class Script {
+  readonly #context: Context;
+  readonly #text: Buffer;
+  readonly #parts: Part[];
+  readonly #isSingle: boolean;
+  readonly #block: Block;
+  /** The statement that was forwarded and has not been waited for. */
+  #running: ClientSegment | undefined;
+  /** The statement whose completion the client has not been told. */
+  #last: ClientSegment | undefined;
+  #failed = false;
+
+  constructor(context: Context, text: Buffer, statements: readonly Statement[]) {
+    this.#context = context;
+    this.#text = text;
+    this.#parts = joinPlain(statements);
+    this.#isSingle = statements.length === 1;
+    this.#block = new Block(context, {
+      style: 'simple',
+      cut: () => this.#cut(),
+      release: () => this.#last?.release(),
+      discard: () => {
+        this.#last = undefined;
+      },
+      fail: (error) => {
+        context.client.push(error);
+        this.#failed = true;
+      },
+    });
+  }
+
+  *run(): Procedure {
+    const context = this.#context;
+    yield* settled(context);
+    yield* followHidden(context);
+    this.#block.followServer();
+    if (this.#block.state === 'none' && this.#parts.some(({ kind }) => kind.type === 'begin' || isTemporary(kind)))
+      openTemporarySchema(context, 'simple');
+    if (this.#isExclusive) {
+      const [part] = this.#parts;
+      const { kind, locks } = part;
+      const offset = this.#before(part);
+      const [text, instead] = [this.#sqlToRun(part), insteadOf(kind)];
+      yield* exclusive(context, { text, instead, offset, isDdl: kind.type === 'ddl', locks });
+    } else if (!(yield* this.#committingCall())) {
+      yield* this.#each();
+    }
+    context.sendReady();
+  }
+
+  /** Answers whether the Query was a CALL or DO that ends transactions, as it may where it stands alone. */
+  *#committingCall(): Procedure<boolean> {
+    const [part] = this.#parts;
+    if (this.#block.state !== 'none' || !this.#isSingle || !mayCommit(part.kind)) return false;
+    const call = yield* examineCall(this.#context, 'simple', this.#sql(part));
+    if (call === undefined) return false;
+    const takesLocks = part.kind.type === 'locking';
+    yield* runCall(this.#context, call, { style: 'simple', messages: queryMessage, locks: part.locks, takesLocks });
+    return true;
+  }
+
+  /** One statement that locks whole tables, and nothing else. In a read-only session PostgreSQL's own error is the answer. */
+  get #isExclusive(): boolean {
+    return (
+      this.#block.state === 'none' &&
+      this.#parts.length === 1 &&
+      locksTables(this.#parts[0].kind) &&
+      !this.#context.link.clientReadOnly
+    );
+  }
+
+  *#each(): Procedure {
+    for (const part of this.#parts) {
+      this.#last?.release();
+      this.#last = undefined;
+      yield* this.#part(part);
+      if (!(yield* this.#cut())) break;
+    }
+    yield* this.#end();
+  }
+
+  *#end(): Procedure {
+    const context = this.#context;
+    if (this.#block.state !== 'implicit') {
+      yield* settleLocks(context, 'simple');
+      this.#last?.release();
+      return;
+    }
+    if (this.#failed) {
+      yield* rollBack(context, 'simple');
+      yield* settleLocks(context, 'simple');
+      return;
+    }
+    const error = yield* commitTransaction(context, 'simple', askWhetherWritten(context, 'simple'));
+    yield* settleLocks(context, 'simple');
+    if (error === undefined) this.#last?.release();
+    else context.client.push(error);
+  }
+
+  *#part(part: Part): Procedure {
+    const { kind } = part;
+    const { reads } = this.#context;
+    // Behind a statement of this Query that changed how new the session's reads must be.
+    if (reads.changed && takesSnapshot(kind)) {
+      const error = yield* attendReads(this.#context, 'simple');
+      if (error !== undefined) {
+        yield* failTransaction(this.#context, 'simple');
+        this.#fail(error);
+        return;
+      }
+    }
+    if (changesReads(kind) || part.setsReads) reads.touch();
+    else if (!isPlain(kind)) reads.control();
+    switch (kind.type) {
+      case 'begin':
+        if (this.#block.state === 'none' && needsHome(this.#context, kind)) yield* atHome(this.#context);
+        return yield* this.#begin(kind.readWrite, kind.unchanged);
+      case 'commit':
+        return yield* this.#block.commit(kind.chain, () => this.#forwardControl(part));
+      case 'rollback':
+        return yield* this.#block.rollback(kind.chain, () => this.#forwardControl(part));
+      case 'prepare-transaction':
+        return yield* this.#block.prepare(kind.name, () => this.#forwardControl(part));
+      case 'finish-prepared':
+        return yield* this.#block.state === 'none' && this.#isSingle ? this.#block.finish(kind) : this.#plain(part);
+      case 'ddl':
+        return yield* this.#ddl(part);
+      case 'job':
+        return yield* this.#job(part, kind.job);
+      case 'unsupported':
+        return yield* this.#block.refuse(refused(kind.reason, kind.hint, kind.sqlstate));
+      case 'set-read-only':
+        return yield* this.#setReadOnly(kind);
+      case 'show-read-only':
+        if (kind.name === 'transaction_read_only' && this.#block.state !== 'none') return yield* this.#plain(part);
+        {
+          this.#show(kind.name);
+          return;
+        }
+      case 'savepoint':
+        if (this.#block.state !== 'explicit') {
+          this.#ensureBlock();
+          this.#fail(onlyInBlock(kind.command));
+          return;
+        }
+        this.#context.savepoint();
+        return yield* this.#plain(part);
+      case 'lock':
+        return yield* this.#lock(part, kind.locks);
+      case 'locking':
+        return yield* this.#locking(part, kind.byOid);
+      case 'write':
+        return yield* this.#context.classifier.firesAdvisoryLocks ? this.#locking(part, false) : this.#plain(part);
+      case 'read':
+      case 'local':
+        return yield* this.#plain(part);
+    }
+  }
+
+  #sql({ start, end }: Part): Buffer {
+    return this.#text.subarray(start, end);
+  }
+
+  #sqlToRun(part: Part): Buffer {
+    const instead = insteadOf(part.kind);
+    return instead === undefined ? this.#sql(part) : this.#context.encode(instead.sql);
+  }
+
+  /** The server counts positions from the beginning of what it is given. */
+  #before({ before, start }: Part): number {
+    return before ?? countCharacters(this.#text, 0, start, this.#context.link.encoding);
+  }
+
+  /** Sends a part as it is, in a block. */
+  *#plain(part: Part): Procedure {
+    this.#ensureBlock();
+    if (switchesChecks(part.kind)) tellBeforeChange(this.#context, this.#sql(part));
+    else if (maySkipChecks(this.#sql(part))) noteSkippedChecks(this.#context);
+    this.#context.willRun(part.locks, part.onlySets);
+    if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
+    if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
+    const segment = this.#segment(part);
+    if (part.kind.type === 'write') noteOfSession(this.#context, part.kind);
+    const run = this.#send(segment, this.#sqlToRun(part));
+    yield* 'asksReadOnly' in part.kind ? this.#block.withClientsDefault(run) : run;
+    if (part.kind.type !== 'local') return;
+    this.#context.statements.forget(part.kind.forgets);
+    if (part.kind.forgets.what === 'everything') this.#context.advisory.discarded();
+  }
+
+  *#lock(part: Part, statement: LockStatement): Procedure {
+    const context = this.#context;
+    this.#ensureBlock();
+    context.willRun(part.locks);
+    yield* this.#block.lock(statement, {
+      forward: () => this.#forward(this.#segment(part), this.#sql(part)),
+      askForKeys: () => askForKeys(context, 'simple', statement),
+      runWithout: (denied) => {
+        const sql = withoutCalls(context.decode(this.#text, part.start, part.end), statement, denied);
+        return this.#send(this.#segment(part), context.encode(sql));
+      },
+    });
+  }
+
+  *#locking(part: Part, byOid: boolean): Procedure {
+    if (this.#context.link.status === 'E') return yield* this.#plain(part);
+    this.#ensureBlock();
+    yield* this.#block.locking(byOid, this.#plain(part));
+  }
+
+  #segment(part: Part): ClientSegment {
+    const segment = this.#context.clientSegment({ offset: this.#before(part) });
+    segment.instead = insteadOf(part.kind);
+    return segment;
+  }
+
+  #forward(segment: ClientSegment, sql: Buffer | string): void {
+    segment.closed = true;
+    this.#running = this.#context.link.add(segment, ...queryParts(sql));
+  }
+
+  #forwardControl(part: Part): void {
+    this.#forward(this.#context.clientSegment(), this.#sql(part));
+  }
+
+  *#cut(): Procedure<boolean> {
+    const segment = this.#running;
+    this.#running = undefined;
+    if (segment !== undefined) {
+      yield* withCopyData(this.#context, segment);
+      if (segment.failed !== undefined) this.#failed = true;
+      else this.#last = segment;
+    }
+    return !this.#failed;
+  }
+
+  *#send(segment: ClientSegment, sql: Buffer | string): Procedure {
+    this.#forward(segment, sql);
+    yield* this.#cut();
+  }
+
+  #ensureBlock(): void {
+    if (this.#block.state !== 'none') return;
+    this.#context.injectBegin('simple');
+    this.#block.state = 'implicit';
+  }
+
+  *#begin(readWrite: string, unchanged: string): Procedure {
+    const segment = this.#context.clientSegment();
+    if (this.#block.state === 'implicit') segment.suppressed = IN_TRANSACTION;
+    // Inside a block READ WRITE would be an error once a query has run.
+    yield* this.#send(
+      segment,
+      this.#context.link.clientReadOnly || this.#block.state !== 'none' ? unchanged : readWrite,
+    );
+    if (!this.#failed || this.#block.state === 'none') this.#block.state = 'explicit';
+  }
+
+  *#ddl(part: Part, prelude?: string): Procedure {
+    this.#ensureBlock();
+    this.#context.willRun(part.locks);
+    const sql = this.#sqlToRun(part);
+    yield* this.#block.ddl(this.#context.clientText(sql), () => this.#forward(this.#segment(part), sql), prelude);
+  }
+
+  /** In a block, and beside other statements in one Query, PostgreSQL has an error of its own for most of them. */
+  *#job(part: Part, job: JobStatement): Procedure {
+    const context = this.#context;
+    if (this.#block.state !== 'none' || this.#parts.length > 1)
+      return yield* job.inBlocks ? this.#ddl(part, job.prelude) : this.#plain(part);
+    yield* this.#block.job(job, context.clientText(this.#sql(part)), this.#before(part));
+  }
+
+  *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Procedure {
+    const { link } = this.#context;
+    if (link.status === 'E') {
+      this.#fail(IN_FAILED_TRANSACTION);
+      return;
+    }
+    if (this.#parts.length > 1) this.#ensureBlock();
+    tellBeforeReset(this.#context, kind);
+    if (kind.sql !== undefined) {
+      const segment = this.#context.clientSegment();
+      yield* this.#send(segment, kind.sql);
+      if (this.#failed) return;
+      segment.release();
+      this.#last = undefined;
+    } else {
+      this.#context.sendComplete(kind.tag);
+    }
+    link.setReadOnly(kind.value, this.#block.state !== 'none');
+  }
+
+  #show(name: string): void {
+    const { description, row } = textRow(name, this.#context.link.clientReadOnly ? 'on' : 'off');
+    this.#context.client.push(description, row);
+    this.#context.sendComplete('SHOW');
+  }
+
+  #fail(error: PgError): void {
+    this.#context.client.push(errorResponse(error));
+    this.#failed = true;
+  }
+}
+
+/** Neighbours that need no attention stay one Query, with whatever stands between them. */
+function joinPlain(statements: readonly Statement[]): Part[] {
+  const parts: Part[] = [];
+  for (const { kind, setsReads, before, start, end, locks } of statements) {
+    const last = parts.at(-1);
+    // What follows a statement that changes how new reads must be is read at the new level.
+    if (last !== undefined && isPlain(kind) && isPlain(last.kind) && !changesReads(last.kind) && !last.setsReads) {
+      last.end = end;
+      last.locks ||= locks;
+      last.onlySets &&= isSetting(kind);
+    } else parts.push({ kind, setsReads, before, start, end, locks, onlySets: isSetting(kind) });
+  }
+  return parts;
+}
