@@ -6,7 +6,7 @@ import type { LinkProtection } from '../cluster/links/peer-links.ts';
 import type { InDoubt } from '../cluster/in-doubt.ts';
 import type { RefereeStatus } from '../consensus/referee/referee.ts';
 import type { Bypasses } from '../cluster/bypass-record.ts';
-import type { RecloneStatus } from '../cluster/reclone/recloner.ts';
+import type { RecloneStatus } from '../reclone/recloner.ts';
 import type { JobStatus } from '../jobs/job-center.ts';
 import type { Progress } from '../cluster/catch-up/catch-up-progress.ts';
 

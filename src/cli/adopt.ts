@@ -1,6 +1,6 @@
 import { Command } from 'commander';
 import { loadConfig } from '../config/load.ts';
-import { adopt } from '../proxy/adopt.ts';
+import { adopt } from '../proxy/operations/adopt.ts';
 
 interface Options {
   readonly config: string;

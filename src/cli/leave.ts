@@ -1,6 +1,6 @@
 import { Command } from 'commander';
 import { loadConfig } from '../config/load.ts';
-import { leave, type LeaveOptions } from '../proxy/leave.ts';
+import { leave, type LeaveOptions } from '../proxy/operations/leave.ts';
 
 /** `pgmm leave` */
 export function leaveCommand(print: (line: string) => void = console.log): Command {

@@ -4,7 +4,7 @@ import { Argument, Command } from 'commander';
 import type { ClusterStatus } from '../admin/status.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
-import { IN_MAINTENANCE, MAINTENANCE_FILE } from '../proxy/maintenance.ts';
+import { IN_MAINTENANCE, MAINTENANCE_FILE } from '../proxy/operations/maintenance.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { poll } from './dev/poll.ts';

@@ -1,7 +1,7 @@
 import { chmodSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command } from 'commander';
-import { REQUEST_FILE } from '../cluster/reclone/recloner.ts';
+import { REQUEST_FILE } from '../reclone/recloner.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness } from '../config/schema.ts';
 import { otherNodes } from '../proxy/parts.ts';

@@ -3,7 +3,7 @@ import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command } from 'commander';
 import { loadConfig } from '../config/load.ts';
-import { RELOAD_ANSWER, RELOAD_REQUEST, type ReloadAnswer, type ReloadRequest } from '../proxy/reload.ts';
+import { RELOAD_ANSWER, RELOAD_REQUEST, type ReloadAnswer, type ReloadRequest } from '../proxy/operations/reload.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { poll } from './dev/poll.ts';
 

@@ -7,7 +7,7 @@ import { walEvents, type WalEvent } from '../backup/wal-events.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
-import { editedConfig, rewriteConfig } from '../proxy/config-file.ts';
+import { editedConfig, rewriteConfig } from '../proxy/operations/config-file.ts';
 import type { Print } from './progress.ts';
 import { listEvents } from './restore/list.ts';
 import { beginAnew } from './restore/new-cluster.ts';

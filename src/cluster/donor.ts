@@ -2,7 +2,7 @@ import { PgError } from '../runtime/errors.ts';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { BulkMessage, PeerMessage } from './messages.ts';
 import type { Replica } from './ports.ts';
-import type { CloneServer } from './reclone/clone-server.ts';
+import type { CloneServer } from '../reclone/clone-server.ts';
 
 type Request = Extract<PeerMessage, { t: 'fetch' | 'history' | 'clone' }>;
 

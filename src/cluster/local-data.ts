@@ -13,7 +13,7 @@ import type { HistoryClient } from './catch-up/history-client.ts';
 import type { BulkMessage, PeerMessage } from './messages.ts';
 import type { ClusterNode, PeerSender } from './node.ts';
 import type { Replica } from './ports.ts';
-import type { CloneClient } from './reclone/clone-client.ts';
+import type { CloneClient } from '../reclone/clone-client.ts';
 import { RemoteChanges } from './remote-changes.ts';
 
 export interface LocalDataOptions {

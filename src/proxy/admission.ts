@@ -2,16 +2,16 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Refusal } from '../cluster/identity/identity.ts';
 import { IdentityError, type NodeIdentity } from '../cluster/identity/node-identity.ts';
-import { REQUEST_FILE } from '../cluster/reclone/recloner.ts';
+import { REQUEST_FILE } from '../reclone/recloner.ts';
 import type { Config } from '../config/schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import type { ServerCheck } from '../replication/database-replica.ts';
 import { MissingDatabase } from '../replication/databases/known-databases.ts';
-import { maintenanceDatabase } from '../replication/logical-copy/names.ts';
+import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
 import { isUntouched, markPostgres, readPostgresIdentity } from '../replication/postgres-identity.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
-import { connect } from './adopt.ts';
+import { connect } from './operations/adopt.ts';
 
 export interface AdmissionParts {
   readonly identity: NodeIdentity;

@@ -21,7 +21,7 @@ import { dropUnusedOrigins, dropUnusedSlots, removeUnusedNotes } from '../replic
 import { isDiskFull, PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../subscriptions/subscriptions.ts';
-import { connect } from './adopt.ts';
+import { connect } from './operations/adopt.ts';
 
 /** Parts of the proxy that are connected to databases, by key. */
 interface Tenant {

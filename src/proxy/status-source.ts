@@ -16,12 +16,12 @@ import { shownSettings } from '../config/shown-settings.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
 import type { JobCenter } from '../jobs/job-center.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
-import type { Recloner } from '../cluster/reclone/recloner.ts';
+import type { Recloner } from '../reclone/recloner.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import type { TransactionSpool } from '../replication/decode/spool.ts';
 
 import type { Listener } from '../session/frontend/listener.ts';
-import type { Maintenance } from './maintenance.ts';
+import type { Maintenance } from './operations/maintenance.ts';
 import { dataNodes, witnessesOf } from './parts.ts';
 
 interface Parts {

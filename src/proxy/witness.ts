@@ -3,7 +3,7 @@ import { EventLog } from '../admin/events.ts';
 import { AdminServer } from '../admin/http.ts';
 import { Metrics } from '../admin/metrics.ts';
 import type { ClusterStatus, Readiness } from '../admin/status.ts';
-import { CloneServer } from '../cluster/reclone/clone-server.ts';
+import { CloneServer } from '../reclone/clone-server.ts';
 import { Donor, type DonorOptions } from '../cluster/donor.ts';
 import { IdentityFile, type Identity, judgeLog, memoryOf, newIdentity } from '../cluster/identity/identity.ts';
 import { refuseForeignLog } from '../cluster/identity/node-identity.ts';

@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { tableName } from '../replication/apply/statements.ts';
-import { copyIn, copyOut } from '../replication/logical-copy/copy-stream.ts';
+import { copyIn, copyOut } from '../reclone/logical-copy/copy-stream.ts';
 import { Message, readLsn, readRelation, readRelationId, readTruncate } from '../replication/pgoutput/messages.ts';
 import type { Relation } from '../replication/pgoutput/messages.ts';
 import { PgError } from '../runtime/errors.ts';

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { loadConfig } from '../../src/config/load.ts';
-import { editedConfig } from '../../src/proxy/config-file.ts';
+import { editedConfig } from '../../src/proxy/operations/config-file.ts';
 import { Inserters } from '../support/inserters.ts';
 import { Machine, startAll } from '../support/machine.ts';
 import { installedBin } from '../support/postgres.ts';

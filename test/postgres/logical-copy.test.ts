@@ -1,10 +1,10 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
-import type { CopyHeader } from '../../src/replication/logical-copy/frames.ts';
-import { CopyLoader, type TargetServer } from '../../src/replication/logical-copy/loader.ts';
-import { LogicalCopy } from '../../src/replication/logical-copy/logical-copy.ts';
-import { dropCopies, dropFormer, putInPlace } from '../../src/replication/logical-copy/swap.ts';
+import type { CopyHeader } from '../../src/reclone/logical-copy/frames.ts';
+import { CopyLoader, type TargetServer } from '../../src/reclone/logical-copy/loader.ts';
+import { LogicalCopy } from '../../src/reclone/logical-copy/logical-copy.ts';
+import { dropCopies, dropFormer, putInPlace } from '../../src/reclone/logical-copy/swap.ts';
 import { logIndex, nodeId } from '../../src/runtime/ids.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';

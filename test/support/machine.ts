@@ -16,7 +16,7 @@ import { nodesCommand } from '../../src/cli/nodes.ts';
 import type { Print } from '../../src/cli/progress.ts';
 import { reloadCommand } from '../../src/cli/reload.ts';
 import { restoreCommand } from '../../src/cli/restore.ts';
-import { DataDirectory } from '../../src/cluster/reclone/data-directory.ts';
+import { DataDirectory } from '../../src/reclone/data-directory.ts';
 import { program } from './cluster.ts';
 import { freePort } from './free-ports.ts';
 import { testedBin } from './postgres.ts';

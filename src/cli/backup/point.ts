@@ -1,6 +1,6 @@
 import { pointLabel } from '../../backup/wal-events.ts';
 import type { Config } from '../../config/schema.ts';
-import { inDatabase } from '../../proxy/own-connection.ts';
+import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { poll } from '../dev/poll.ts';
 import type { Print } from '../progress.ts';
 import { askOwnStatus } from '../status/ask.ts';

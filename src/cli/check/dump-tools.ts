@@ -1,6 +1,6 @@
 import type pg from 'pg';
 import type { Config } from '../../config/schema.ts';
-import { findTools, toolPlaces } from '../../replication/logical-copy/tools.ts';
+import { findTools, toolPlaces } from '../../reclone/logical-copy/tools.ts';
 import { ok, warning, type CheckResult } from './result.ts';
 
 /** Another node may ask this one for a logical copy of its data, which takes a pg_dump of this server's version. */

@@ -1,9 +1,9 @@
 import { homeDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
-import { readDatabases } from '../../proxy/adopt.ts';
-import { inDatabase } from '../../proxy/own-connection.ts';
+import { readDatabases } from '../../proxy/operations/adopt.ts';
+import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { dataNodes } from '../../proxy/parts.ts';
-import { endPrepared, findPrepared } from '../../proxy/prepared.ts';
+import { endPrepared, findPrepared } from '../../proxy/operations/prepared.ts';
 import type { Print } from '../progress.ts';
 import type { Restoration } from './recovery.ts';
 

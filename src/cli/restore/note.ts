@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { z } from 'zod';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { nodeNames } from '../../cluster/messages.ts';
-import { sync } from '../../cluster/reclone/files.ts';
+import { sync } from '../../reclone/files.ts';
 import type { Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { readNoted } from '../../runtime/noted.ts';

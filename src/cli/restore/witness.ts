@@ -1,6 +1,6 @@
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import type { Config } from '../../config/schema.ts';
-import { editedConfig, rewriteConfig } from '../../proxy/config-file.ts';
+import { editedConfig, rewriteConfig } from '../../proxy/operations/config-file.ts';
 import { lockDirectory } from '../../runtime/directory-lock.ts';
 import type { Print } from '../progress.ts';
 import { isRestoredFrom, putLogAside } from './note.ts';

@@ -86,7 +86,7 @@ export async function findDatabases(client: Pick<ControlClient, 'ask'>): Promise
   };
 }
 
-/** What a logical copy is loaded as, and what it leaves behind; see logical-copy/names.ts. */
+/** What a logical copy is loaded as, and what it leaves behind; see reclone/logical-copy/names.ts. */
 const COPY = /_pgmm_(?:copy|old_\w+)$/;
 
 /**

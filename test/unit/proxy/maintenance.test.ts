@@ -2,7 +2,7 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pino } from 'pino';
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
-import { Maintenance, MAINTENANCE_FILE } from '../../../src/proxy/maintenance.ts';
+import { Maintenance, MAINTENANCE_FILE } from '../../../src/proxy/operations/maintenance.ts';
 import { nodeId } from '../../../src/runtime/ids.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 

@@ -4,7 +4,7 @@ import { RecordReader } from '../../../src/replication/apply/record-reader.ts';
 import { sessionsOf } from '../../../src/replication/apply/client-session.ts';
 import { SentRows } from '../../../src/replication/apply/sent-rows.ts';
 import { goesAlone } from '../../../src/replication/decode/alone.ts';
-import { FrameSplitter, encodeData, encodeFrame } from '../../../src/replication/logical-copy/frames.ts';
+import { FrameSplitter, encodeData, encodeFrame } from '../../../src/reclone/logical-copy/frames.ts';
 import { readLogicalMessage, readRelation, readTruncate } from '../../../src/replication/pgoutput/messages.ts';
 import { TuplePlaces } from '../../../src/replication/pgoutput/tuple-places.ts';
 import { readRowChange } from '../../../src/replication/pgoutput/tuples.ts';

@@ -1,0 +1,126 @@
+import { CLIENTS_GIDS } from '../../catalog/sql/two-phase.ts';
+import { parseGid } from '../../commit/gid.ts';
+import { forgetBypasses } from '../../cluster/bypass-record.ts';
+import { IdentityFile, judgePostgres, newIdentity } from '../../cluster/identity/identity.ts';
+import { clientConfig } from '../../postgres/client-config.ts';
+import type { Config } from '../../config/schema.ts';
+import { ControlClient } from '../../postgres/control-client.ts';
+import { forgetSlots } from '../../replication/slots/database-slots.ts';
+import { chooseDatabases, findDatabases, type KnownDatabase } from '../../replication/databases/known-databases.ts';
+import { markPostgres, readPostgresIdentity } from '../../replication/postgres-identity.ts';
+import { lockDirectory } from '../../runtime/directory-lock.ts';
+import { logIndex } from '../../runtime/ids.ts';
+import { literal } from '../../runtime/sql-text.ts';
+import { OwnSequences } from '../../sequences/own-sequences.ts';
+
+/**
+ * An operator's word that this PostgreSQL, or an empty decision log, is from now on this node's; with the proxy stopped. Gives what was done,
+ * as lines.
+ */
+export async function adopt(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
+  const release = lockDirectory(config.dataDir);
+  try {
+    return await takeIn(config, lostLog, dryRun);
+  } finally {
+    release();
+  }
+}
+
+/** The same for a process that has `data_dir` for itself already. */
+export async function takeIn(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
+  const file = new IdentityFile(config.dataDir);
+  const before = file.current;
+  if (before === undefined && !lostLog)
+    throw new Error(`there is no identity in ${config.dataDir}: if its decision log is lost, give --lost-log`);
+  const { name } = config.cluster;
+  // What is remembered of the others stays true.
+  const fresh = { ...newIdentity(name, config.node), peers: before?.peers ?? {} };
+  const identity = lostLog || before === undefined ? fresh : { ...before, postgres: null };
+  const sequences = await ownSequences(config);
+  const client = await connect(config);
+  try {
+    const found = await readPostgresIdentity(client);
+    const marked = { ...found, mark: { cluster: name, node: config.node, log: identity.log } };
+    const refused = judgePostgres(identity, false, marked, logIndex(Number.MAX_SAFE_INTEGER));
+    if (refused !== undefined) throw new Error(refused.reason);
+    if (found.mark === undefined)
+      throw new Error('this PostgreSQL has never been part of a cluster: there is nothing in it to go on from');
+    if (found.mark.cluster !== name) throw new Error(`this PostgreSQL belongs to cluster "${found.mark.cluster}"`);
+    const from = found.mark.node === config.node ? 'its own earlier data' : `a copy of node ${found.mark.node}`;
+    if (dryRun) return [`node ${config.node} would go on with ${from}, which has committed entry ${found.committed}`];
+    if (found.mark.node !== config.node) {
+      await dropPrepared(config, found.mark.node);
+      await sequences.goBeyond();
+      forgetBypasses(config.dataDir);
+      forgetSlots(config.dataDir);
+    }
+    await client.ask('BEGIN');
+    await client.ask('SET LOCAL session_replication_role = replica');
+    await markPostgres(client, marked.mark);
+    await file.save(identity);
+    await client.ask('COMMIT');
+    await sequences.forget();
+    return [`node ${config.node} goes on with ${from}, which has committed entry ${found.committed}`];
+  } finally {
+    await client.end();
+  }
+}
+
+/**
+ * A copy has what was prepared on the other node at that moment. Of the transactions of others this node has voted for none: what the log commits of them is fetched as
+ * a whole, and until then they would only stand in the way, of new replication slots above all. The other node's own stay: the copy may have been made between two
+ * commits of a group, of which the rest is to follow (docs/groups.md).
+ * What its clients have prepared themselves is in no group, and may stay for days: that goes too.
+ */
+async function dropPrepared(config: Config, copied: number): Promise<void> {
+  for (const { name: database } of await readDatabases(config)) {
+    const client = await connect(config, database);
+    try {
+      const { rows } = await client.ask<{ gid: string }>(
+        'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()',
+      );
+      const parked = new Set((await client.ask<{ gid: string }>(CLIENTS_GIDS)).rows.map(({ gid }) => gid));
+      for (const { gid } of rows) {
+        const name = parseGid(gid);
+        if (name?.cluster === config.cluster.name && (name.node !== copied || parked.has(gid)))
+          await client.ask(`ROLLBACK PREPARED ${literal(gid)}`);
+      }
+    } finally {
+      await client.end();
+    }
+  }
+}
+
+/** Those of the cluster, as this node's PostgreSQL has them now. */
+export async function readDatabases(config: Config): Promise<readonly KnownDatabase[]> {
+  const client = await connect(config);
+  try {
+    return chooseDatabases(await findDatabases(client), config.databases);
+  } finally {
+    await client.end();
+  }
+}
+
+export async function ownSequences(config: Config): Promise<OwnSequences> {
+  const { dataDir, node } = config;
+  return new OwnSequences({ dataDir, node, databases: await readDatabases(config) }, (name) => connect(config, name));
+}
+
+export async function connect(
+  config: Config,
+  database = config.databases[0],
+  applicationName = 'pgmm adopt',
+): Promise<ControlClient> {
+  const { host, port, user, password, ssl } = clientConfig(config.postgres);
+  const client = new ControlClient({
+    host: host ?? config.postgres.host,
+    port: port ?? config.postgres.port,
+    user: user ?? config.postgres.user,
+    password: typeof password === 'string' ? password : undefined,
+    ssl,
+    database,
+    applicationName,
+  });
+  await client.connect();
+  return client;
+}

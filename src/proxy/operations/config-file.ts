@@ -1,0 +1,45 @@
+import { accessSync, constants, readFileSync, realpathSync } from 'node:fs';
+import { chmod, chown, rename, stat, writeFile } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { isMap, parseDocument, type Document, type YAMLSeq } from 'yaml';
+import { sync } from '../../reclone/files.ts';
+import { parseConfig } from '../../config/load.ts';
+
+/** The text of a configuration file after a change, with its comments. Throws unless it loads and can be written. */
+export function editedConfig(file: string, edit: (document: Document) => void): string {
+  const path = realpathSync(file);
+  try {
+    for (const one of [path, dirname(path)]) accessSync(one, constants.W_OK);
+  } catch (error) {
+    throw new Error(`${file} has to be changed: run this as a user who may write it and its directory`, {
+      cause: error,
+    });
+  }
+  const document = parseDocument(readFileSync(path, 'utf8'));
+  edit(document);
+  const text = document.toString({ lineWidth: 0 });
+  parseConfig(text, file);
+  return text;
+}
+
+/** The same with this entry under `nodes`, or without the node. */
+export const withNode = (file: string, id: number, entry: object | undefined): string =>
+  editedConfig(file, (document) => {
+    const { items } = document.get('nodes') as YAMLSeq;
+    const at = items.findIndex((item) => isMap(item) && item.get('id') === id);
+    const entries = entry === undefined ? [] : [document.createNode(entry, { flow: true })];
+    items.splice(at === -1 ? items.length : at, 1, ...entries);
+  });
+
+/** All of the text or none of it. Owner and mode stay, as root may change the file of a proxy that is not root. */
+export async function rewriteConfig(file: string, text: string): Promise<void> {
+  const path = realpathSync(file);
+  const next = `${path}.new`;
+  const { uid, gid, mode } = await stat(path);
+  await writeFile(next, text, { mode: 0o600 });
+  await chown(next, uid, gid);
+  await chmod(next, mode);
+  await sync(next);
+  await rename(next, path);
+  await sync(dirname(path));
+}

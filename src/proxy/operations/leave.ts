@@ -1,0 +1,111 @@
+import pg from 'pg';
+import { uninstallCatalog } from '../../catalog/install.ts';
+import { clientConfig } from '../../postgres/client-config.ts';
+import type { Config } from '../../config/schema.ts';
+import { lockDirectory } from '../../runtime/directory-lock.ts';
+import { endPrepared, findPrepared } from './prepared.ts';
+
+/** Slots and origins of the proxy's begin with this. */
+const OWN = 'pgmm_';
+
+/** An ordinary server counts on without a look at blocks, so it has to begin behind those that other nodes used. */
+const PASS_USED_BLOCKS = `
+DO $do$ BEGIN
+  SET LOCAL session_replication_role = replica;
+  SET LOCAL search_path = pg_catalog;
+  IF to_regclass('multimaster.sequence_block') IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.put_sequence_to(u.sequence, multimaster.next_in_class(u.behind, now.next, now.step), true)
+  FROM (
+    SELECT b.sequence, max(upper(b.held)) AS behind
+    FROM multimaster.sequence_block b JOIN pg_class c ON c.oid = b.sequence WHERE b.used GROUP BY b.sequence
+  ) u, multimaster.sequence_now(u.sequence) now
+  WHERE EXISTS (SELECT FROM multimaster.sequence_block b
+    WHERE b.sequence = u.sequence AND b.used AND b.node <> multimaster.own_node() AND upper(b.held) > now.next);
+END $do$`;
+
+export interface LeaveOptions {
+  /** The cluster goes on elsewhere, so nothing depends on what is prepared here. */
+  readonly removed?: boolean;
+  readonly dryRun?: boolean;
+}
+
+/**
+ * Takes out of this node's PostgreSQL what the proxy has put there, in every database: it is an ordinary server then, with all its data. With the
+ * proxy stopped. Gives what was done, as lines.
+ */
+export async function leave(config: Config, { removed = false, dryRun = false }: LeaveOptions = {}): Promise<string[]> {
+  const release = lockDirectory(config.dataDir);
+  try {
+    const prepared = await findPrepared(config, config.cluster.name);
+    if (!removed) refuseInDoubt(prepared.length);
+    if (dryRun)
+      return [
+        `would roll back ${prepared.length} prepared transactions`,
+        `would take pgmm's slots, triggers and schema out of ${config.postgres.host}:${config.postgres.port}`,
+      ];
+    await endPrepared(config, prepared);
+    const names = await withClient(config, config.postgres.database, async (client) => {
+      await dropSlots(client);
+      const { rows } = await client.query<{ datname: string }>(
+        'SELECT datname FROM pg_catalog.pg_database WHERE datallowconn ORDER BY datname',
+      );
+      return rows.map(({ datname }) => datname);
+    });
+    const left: string[] = [];
+    for (const name of names) if (await withClient(config, name, uninstall)) left.push(name);
+    await withClient(config, config.postgres.database, dropOrigins);
+    return [
+      left.length === 0 ? 'nothing of pgmm was left in any database' : `removed from ${left.join(', ')}`,
+      `PostgreSQL at ${config.postgres.host}:${config.postgres.port} is an ordinary server now; ${config.dataDir} can be deleted`,
+    ];
+  } finally {
+    release();
+  }
+}
+
+async function withClient<Result>(config: Config, database: string, act: (client: pg.Client) => Promise<Result>) {
+  const client = new pg.Client({ ...clientConfig(config.postgres), database, application_name: 'pgmm leave' });
+  client.on('error', () => undefined);
+  await client.connect();
+  try {
+    return await act(client);
+  } finally {
+    await client.end();
+  }
+}
+
+/** Nobody but the cluster knows whether these are committed elsewhere. */
+function refuseInDoubt(prepared: number): void {
+  if (prepared === 0) return;
+  throw new Error(
+    `${prepared} transactions are prepared here, and may be committed on the other nodes: start the proxy once more, ` +
+      'and stop it when pgmm status shows none in doubt; or give --removed, if the cluster goes on without this node',
+  );
+}
+
+async function dropSlots(client: pg.Client): Promise<void> {
+  await client.query(
+    `SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots
+     WHERE pg_catalog.starts_with(slot_name, $1)`,
+    [OWN],
+  );
+}
+
+async function dropOrigins(client: pg.Client): Promise<void> {
+  await client.query(
+    `SELECT pg_catalog.pg_replication_origin_drop(roname) FROM pg_catalog.pg_replication_origin
+     WHERE pg_catalog.starts_with(roname, $1)`,
+    [OWN],
+  );
+}
+
+/** Answers whether there was something. */
+async function uninstall(client: pg.Client): Promise<boolean> {
+  const { rows } = await client.query<{ found: boolean }>(
+    `SELECT pg_catalog.to_regnamespace('multimaster') IS NOT NULL AS found`,
+  );
+  if (!rows[0].found) return false;
+  await client.query(PASS_USED_BLOCKS);
+  await uninstallCatalog(client);
+  return true;
+}

@@ -1,0 +1,31 @@
+import type { Config } from '../../config/schema.ts';
+import { literal } from '../../runtime/sql-text.ts';
+import { inDatabase } from './own-connection.ts';
+
+export interface Prepared {
+  readonly gid: string;
+  readonly database: string;
+}
+
+/** The transactions of a cluster that are prepared in this node's PostgreSQL. */
+export async function findPrepared(config: Config, cluster: string): Promise<readonly Prepared[]> {
+  const { rows } = await inDatabase(config, config.postgres.database, (client) =>
+    client.ask<Prepared>(
+      'SELECT gid, database FROM pg_catalog.pg_prepared_xacts WHERE pg_catalog.starts_with(gid, $1)',
+      [`pgmm:${cluster}:`],
+    ),
+  );
+  return rows;
+}
+
+/** For data that no decision log speaks for any more: all is rolled back but `toCommit`. */
+export async function endPrepared(
+  config: Config,
+  prepared: readonly Prepared[],
+  toCommit: readonly string[] = [],
+): Promise<void> {
+  for (const { gid, database } of prepared)
+    await inDatabase(config, database, (client) =>
+      client.ask(`${toCommit.includes(gid) ? 'COMMIT' : 'ROLLBACK'} PREPARED ${literal(gid)}`),
+    );
+}

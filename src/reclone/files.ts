@@ -1,0 +1,59 @@
+import { createHash } from 'node:crypto';
+import { createReadStream, type Dirent } from 'node:fs';
+import { open, readdir, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { ManifestFile } from './base-backup/manifest.ts';
+
+export async function exists(path: string): Promise<boolean> {
+  try {
+    await stat(path);
+    return true;
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return false;
+    throw error;
+  }
+}
+
+/** Symbolic links are not followed. `directories` has the directory itself. */
+export async function filesBelow(directory: string): Promise<{ files: string[]; directories: string[] }> {
+  const entries = await readdir(directory, { recursive: true, withFileTypes: true });
+  const path = (entry: Dirent): string => join(entry.parentPath, entry.name);
+  return {
+    files: entries.filter((entry) => entry.isFile()).map(path),
+    directories: [...entries.filter((entry) => entry.isDirectory()).map(path), directory],
+  };
+}
+
+/** SHA-256 of a file, in hexadecimal. */
+async function hashOf(path: string): Promise<string> {
+  const hash = createHash('sha256');
+  for await (const chunk of createReadStream(path)) hash.update(chunk as Buffer);
+  return hash.digest('hex');
+}
+
+/** Throws unless `file` is what the manifest of its backup says. */
+export async function checkFile(file: string, { path, size, sha256 }: ManifestFile): Promise<void> {
+  const { size: actual } = await stat(file);
+  if (actual !== size) throw new Error(`the copy of ${path} has ${actual} bytes instead of ${size}`);
+  if ((await hashOf(file)) !== sha256) throw new Error(`the copy of ${path} is damaged`);
+}
+
+/** Makes a file durable, or what a directory lists. */
+export async function sync(path: string): Promise<void> {
+  const handle = await open(path, 'r');
+  try {
+    await handle.sync();
+  } finally {
+    await handle.close();
+  }
+}
+
+/** Files that are worked on at a time: a database has thousands of small ones, and their syncs share the disk's. */
+const AT_A_TIME = 16;
+
+/** Nothing is under way any more when it rejects, so the files can be removed then. */
+export async function forEachFile<File>(files: readonly File[], work: (file: File) => Promise<void>): Promise<void> {
+  for (let at = 0; at < files.length; at += AT_A_TIME)
+    for (const result of await Promise.allSettled(files.slice(at, at + AT_A_TIME).map(work)))
+      if (result.status === 'rejected') throw result.reason;
+}

@@ -1,0 +1,46 @@
+import { setImmediate as nextTurn } from 'node:timers/promises';
+import { describe, expect, it } from 'vitest';
+import { parseConfig } from '../../../src/config/load.ts';
+import { Databases } from '../../../src/proxy/databases.ts';
+import { SequenceKeeper } from '../../../src/sequences/sequence-keeper.ts';
+import { createLogger } from '../../../src/runtime/log.ts';
+
+const nodes = [{ id: 1, peer: { host: 'node1', port: 1 } }];
+const config = parseConfig(JSON.stringify({ node: 1, cluster: { name: 'c', secret: 'x'.repeat(16) }, nodes }), 'f');
+const log = createLogger('silent');
+
+const unused = (): never => {
+  throw new Error('not to be called');
+};
+
+/** With the databases that it has tried to connect to, each time in vain. */
+function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
+  const tried: string[] = [];
+  const keeper = new SequenceKeeper({
+    ...{ objects, log, databases: () => [], nodes: () => [], isDue: () => true, carry: unused },
+    commits: { refusal: () => undefined, allocate: unused, begin: unused },
+    connect: (database) => {
+      tried.push(database);
+      return Promise.reject(new Error('no server'));
+    },
+  });
+  return [keeper, tried];
+}
+
+describe('new values of a sequence', () => {
+  it('wait while a job has closed their database, and for no other', async () => {
+    const objects = new Databases({
+      ...{ config, log, replica: unused },
+      ...{ parked: () => [], tenants: () => [], isDroppedElsewhere: unused },
+    });
+    const [keeper, tried] = keeperOf(objects);
+    objects.hold(['shop']);
+    const waiting = keeper.extend('shop', 20_000);
+    await keeper.extend('other', 20_000);
+    await nextTurn();
+    expect(new Set(tried)).toEqual(new Set(['other']));
+    objects.hold([]);
+    await waiting;
+    expect(new Set(tried)).toEqual(new Set(['other', 'shop']));
+  });
+});
