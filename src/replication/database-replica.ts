@@ -14,7 +14,13 @@ import { findBlockers, readAllWaits, type Blocked } from './apply/blockers.ts';
 import { SignedStatements } from './apply/signed-statements.ts';
 import { CommitProgress, type LanePositions } from '../commit/core/commit-progress.ts';
 import { OriginCommitConnection, type CommitHelpers } from './commit/commit-connection.ts';
-import { commitOrigin, hasRoomForLanes, noteCommitted, prepareLanes, readCommitPositions } from './commit/commit-origins.ts';
+import {
+  commitOrigin,
+  hasRoomForLanes,
+  noteCommitted,
+  prepareLanes,
+  readCommitPositions,
+} from './commit/commit-origins.ts';
 import { ControlClient } from '../postgres/control-client.ts';
 import { countChangedRows, isWritten } from './databases/database-activity.ts';
 import { DatabaseSlots, type SlotEvents } from './slots/database-slots.ts';

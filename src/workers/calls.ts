@@ -18,7 +18,7 @@ import type { SafetyNames } from '../sql/names.ts';
 import type { Channel } from './channel.ts';
 
 /**
- * What a worker and the core call of each other: the ports of session/ports.ts, with numbers in the place of objects.
+ * What a worker and the core call of each other: the ports of ports/, with numbers in the place of objects.
  * The worker chooses the numbers.
  */
 

@@ -2,7 +2,15 @@ import { performance } from 'node:perf_hooks';
 import { PgError } from '../../runtime/errors.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 import { LOCKS_LOST } from '../../session/features/advisory-locks/session-locks.ts';
-import type { AcquireOptions, ClusterLocks, HeldLock, LockSession, LockWait, UnforeseenLocks, UnforeseenOptions } from '../../ports/locks.ts';
+import type {
+  AcquireOptions,
+  ClusterLocks,
+  HeldLock,
+  LockSession,
+  LockWait,
+  UnforeseenLocks,
+  UnforeseenOptions,
+} from '../../ports/locks.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { LockAnswer, LockEffect, LockRequest } from '../core/lock-agent.ts';
 import type { NodeEvent } from '../core/types.ts';

@@ -1,5 +1,13 @@
 import type { PgError } from '../../runtime/errors.ts';
-import type { AcquireOptions, ClusterLocks, HeldLock, LockSession, LockWait, UnforeseenLocks, UnforeseenOptions } from '../../ports/locks.ts';
+import type {
+  AcquireOptions,
+  ClusterLocks,
+  HeldLock,
+  LockSession,
+  LockWait,
+  UnforeseenLocks,
+  UnforeseenOptions,
+} from '../../ports/locks.ts';
 import type { LockAsker, LockResult, ToCore } from '../calls.ts';
 
 /** `ClusterLocks` in a worker. */

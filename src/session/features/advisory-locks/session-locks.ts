@@ -1,5 +1,13 @@
 import { PgError } from '../../../runtime/errors.ts';
-import type { AcquireOptions, ClusterLocks, HeldLock, LockSession, LockWait, UnforeseenLocks, UnforeseenOptions } from '../../../ports/locks.ts';
+import type {
+  AcquireOptions,
+  ClusterLocks,
+  HeldLock,
+  LockSession,
+  LockWait,
+  UnforeseenLocks,
+  UnforeseenOptions,
+} from '../../../ports/locks.ts';
 
 /** The session ends because others may be given its locks. */
 export const LOCKS_LOST = new PgError(
