@@ -16,6 +16,11 @@ const PATIENCE = { timeout: 300_000 + SCALE * 10_000 };
 const CONFIG = '/etc/pgmm/pgmm.yaml';
 const HBA = '/etc/postgresql/15/main/pg_hba.conf';
 
+const INSTALL = 'tutorial/three-servers';
+const NODES = 'how-to/nodes';
+const BACKUP = 'how-to/backup';
+const UPGRADE = 'how-to/upgrade';
+
 const followed = new Set<string>();
 let site: Site;
 
@@ -44,14 +49,14 @@ async function newSite(): Promise<void> {
   npm('install', '--global', '--prefer-offline', '--prefix', join(site.dir, site.client.address), packed);
 }
 
-/** Steps 1 and 2 of install.md. Only the first machine takes the time to unpack the program. */
+/** Steps 1 and 2 of the tutorial. Only the first machine takes the time to unpack the program. */
 async function newMachine(): Promise<Host> {
   const host = await site.add();
-  const install = followed.size === 0 ? block('install', '0.1.0.tgz') : `cp -al ${site.client.address}/{bin,lib} $HOST`;
+  const install = followed.size === 0 ? block(INSTALL, '0.1.0.tgz') : `cp -al ${site.client.address}/{bin,lib} $HOST`;
   await host.run(install);
   await host.run('pg_createcluster 15 main --start -- --no-sync');
-  await host.run(block('install', 'listen_addresses') + fed(`cat >${HBA}`, block('install', 'samehost', 'conf')));
-  await host.run(block('install', /^sudo systemctl restart postgresql/));
+  await host.run(block(INSTALL, 'listen_addresses') + fed(`cat >${HBA}`, block(INSTALL, 'samehost', 'conf')));
+  await host.run(block(INSTALL, /^sudo systemctl restart postgresql/));
   return host;
 }
 
@@ -61,7 +66,7 @@ async function createDatabase(host: Host, scale: number): Promise<void> {
 }
 
 async function expectEqual(host: Host, nodes: string): Promise<void> {
-  expect(await host.run(block('install', 'pgmm verify'))).toContain(`the same on ${nodes}`);
+  expect(await host.run(block(INSTALL, 'pgmm verify'))).toContain(`the same on ${nodes}`);
 }
 
 describe.runIf(canHaveHosts)('the manual, followed word for word while an application writes', PATIENCE, () => {
@@ -71,13 +76,13 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
 
   async function withService(): Promise<Host> {
     const host = await newMachine();
-    await host.run(block('install', 'daemon-reload'));
+    await host.run(block(INSTALL, 'daemon-reload'));
     return host;
   }
 
   async function joined(): Promise<Host> {
     const host = await withService();
-    expect(await host.run(block('install', 'pgmm join'))).toContain('is a member, and takes writes');
+    expect(await host.run(block(INSTALL, 'pgmm join'))).toContain('is a member, and takes writes');
     application.nodes = [...application.nodes, host];
     return host;
   }
@@ -99,7 +104,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
   it('makes a database the first node', async () => {
     one = await withService();
     await createDatabase(one, SCALE);
-    await one.run(block('install', 'pgmm init'));
+    await one.run(block(INSTALL, 'pgmm init'));
     await one.run(`sed -n 's/^ *secret: //p' ${CONFIG} >secret`);
     await ready([one]);
     // It takes all parts of the SQL parser, in the version that an installation gets.
@@ -111,7 +116,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
       two = await joined();
       three = await joined();
       await one.run(`echo 'log: { slow_commit: 5s }' >>${CONFIG}`);
-      expect(await one.run(block('install', 'pgmm reload'))).toContain('applied: log.slow_commit');
+      expect(await one.run(block(INSTALL, 'pgmm reload'))).toContain('applied: log.slow_commit');
     });
     await expectEqual(one, 'node 1, node 2, node 3');
   });
@@ -120,41 +125,41 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     await three.switchOff();
     await underLoad([one, two], async () => {
       three = await withService();
-      const told = await three.run(block('operations', 'replace --node'), 'postgres');
+      const told = await three.run(block(NODES, 'replace --node'), 'postgres');
       const command = /pgmm nodes add.*/.exec(told)![0].replace('FILE', CONFIG);
       for (const host of [one, two]) await host.run(command, 'postgres');
       await three.run('sudo systemctl restart postgresql; sudo systemctl enable --now pgmm');
       await ready([three]);
-      expect(await three.run(block('operations', 'replace --config'), 'postgres')).toContain('is a member');
+      expect(await three.run(block(NODES, 'replace --config'), 'postgres')).toContain('is a member');
     });
   });
 
   it('adds a fourth node, and lets the first leave', () =>
     underLoad([one, two, three], async () => {
       four = await joined();
-      await one.run(block('operations', 'maintenance on'));
-      for (const host of [two, three, four]) await host.run(block('operations', 'nodes remove'), 'postgres');
-      await one.run(block('operations', 'leave --removed'), 'postgres');
+      await one.run(block(NODES, 'maintenance on'));
+      for (const host of [two, three, four]) await host.run(block(NODES, 'nodes remove'), 'postgres');
+      await one.run(block(NODES, 'leave --removed'), 'postgres');
     }));
 
   it('upgrades each proxy', () =>
     underLoad([two, three, four], async () => {
-      for (const host of [two, three, four]) await host.run(block('install', '0.2.0.tgz'));
+      for (const host of [two, three, four]) await host.run(block(INSTALL, '0.2.0.tgz'));
     }));
 
   it('takes the cluster back to before a table was dropped', async () => {
     const all = [two, three, four];
     await two.run('install -d -o postgres backup backup/wal');
-    await two.run(fed('psql', block('backup', 'archive_mode', 'sql')), 'postgres');
+    await two.run(fed('psql', block(BACKUP, 'archive_mode', 'sql')), 'postgres');
     await two.run('sudo systemctl stop pgmm postgresql; sudo systemctl start postgresql pgmm');
     await ready(all);
-    await underLoad(all, () => two.run(block('backup', '--to '), 'postgres'));
+    await underLoad(all, () => two.run(block(BACKUP, '--to '), 'postgres'));
     await site.client.run(`psql -c 'DROP TABLE pgbench_history' ${appUri([two])}`);
     await two.run(`pgmm backup --config ${CONFIG} --point now`, 'postgres');
     await onEach(all, 'sudo systemctl stop pgmm');
-    const listed = await two.run(/\$ (.*)/.exec(block('backup', '--list', 'console'))![1], 'postgres');
+    const listed = await two.run(/\$ (.*)/.exec(block(BACKUP, '--list', 'console'))![1], 'postgres');
     const before = Number(/(\d+) +\S+ +DROP TABLE/.exec(listed)?.[1]) - 1;
-    await onEach(all, block('backup', '--to-index').replace('index 9050', `index ${before}`), 'postgres');
+    await onEach(all, block(BACKUP, '--to-index').replace('index 9050', `index ${before}`), 'postgres');
     await onEach(all, 'sudo systemctl start pgmm');
     await ready(all);
     expect(await transfers(four)).toBe(acknowledged);
@@ -167,18 +172,18 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
       echo "listen_addresses = '*'\nunix_socket_directories = '/var/run/postgresql'" >>next/postgresql.conf`;
     await underLoad([two, three, four], async () => {
       for (const host of [two, three, four]) {
-        await host.run(block('upgrade', 'maintenance on'));
+        await host.run(block(UPGRADE, 'maintenance on'));
         await host.run(newServer, 'postgres');
-        await host.run(`sudo systemctl start postgresql\n${block('upgrade', 'pgmm replace')}`);
+        await host.run(`sudo systemctl start postgresql\n${block(UPGRADE, 'pgmm replace')}`);
       }
     });
     await expectEqual(two, 'node 2, node 3, node 4');
   });
 
   it('goes back to plain PostgreSQL', async () => {
-    await two.run(block('install', /^.*maintenance on.*\n$/));
+    await two.run(block(INSTALL, /^.*maintenance on.*\n$/));
     await onEach([three, four], 'sudo systemctl stop pgmm');
-    await two.run(block('install', 'pgmm leave'));
+    await two.run(block(INSTALL, 'pgmm leave'));
     expect(await transfers(two, 5432)).toBe(acknowledged);
   });
 });
@@ -190,17 +195,17 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
   it('make two nodes of a server and its standby, with a witness', async () => {
     const [one, two, witness] = [await newMachine(), await newMachine(), await newMachine()];
     await createDatabase(one, 1);
-    await one.run(`${block('install', 'wal_level')}sudo systemctl restart postgresql`);
-    await two.run(block('install', 'pg_basebackup'));
-    const config = block('install', 'node: 1', 'yaml').replace(/- \{ id: 3.*/, block('install', 'witness', 'yaml'));
+    await one.run(`${block(INSTALL, 'wal_level')}sudo systemctl restart postgresql`);
+    await two.run(block(INSTALL, 'pg_basebackup'));
+    const config = block(INSTALL, 'node: 1', 'yaml').replace(/- \{ id: 3.*/, block(INSTALL, 'witness', 'yaml'));
     for (const [n, host] of [one, two, witness].entries())
       await host.run(fed(`mkdir /etc/pgmm; cat >${CONFIG}`, config.replace('node: 1', `node: ${n + 1}`)));
-    await one.run(block('install', 'root:postgres'));
-    await expect(two.run(block('install', 'root:postgres'))).rejects.toThrow("a standby can't be written");
-    await expect.poll(() => one.run(block('install', 'behind')), { timeout: 30_000 }).toMatch(/10.0.0.2 +\| +0\n/);
-    await two.run(block('install', 'pg_promote'));
-    await onEach([one, two], block('install', /^sudo systemctl enable/));
-    await witness.run(block('install', 'useradd'));
+    await one.run(block(INSTALL, 'root:postgres'));
+    await expect(two.run(block(INSTALL, 'root:postgres'))).rejects.toThrow("a standby can't be written");
+    await expect.poll(() => one.run(block(INSTALL, 'behind')), { timeout: 30_000 }).toMatch(/10.0.0.2 +\| +0\n/);
+    await two.run(block(INSTALL, 'pg_promote'));
+    await onEach([one, two], block(INSTALL, /^sudo systemctl enable/));
+    await witness.run(block(INSTALL, 'useradd'));
     await ready([one, two]);
     await expectEqual(one, 'node 1, node 2');
     await one.switchOff();
@@ -211,7 +216,7 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
   it('run the playground', async () => {
     await site.client.run(`pgmm dev up &>up.log &
       timeout 120 sh -c 'until curl -fs --fail-early "http://127.0.0.1:630[1-3]/readyz"; do sleep 0.2; done'`);
-    expect(await site.client.run(block('playground', 'dev down'))).toContain('member');
+    expect(await site.client.run(block('tutorial/playground', 'dev down'))).toContain('member');
   });
 
   it('leave out only what needs a clone, or has a test of its own', () => {

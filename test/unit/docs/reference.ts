@@ -9,7 +9,7 @@ const HEAD = `# Configuration
 
 <!-- Made by "npm run docs:configuration" from src/config and the comments of config.example.yaml. -->
 
-Each node has one YAML file, such as [config.example.yaml](../config.example.yaml). \`pgmm check --config FILE\` checks
+Each node has one YAML file, such as [config.example.yaml](../../config.example.yaml). \`pgmm check --config FILE\` checks
 it. \`pgmm reload --config FILE\` applies the changes that need no restart, and names the others.
 
 Durations take ms, s, min or h. Sizes take B, kB, MB or GB, where 1 kB is 1024 bytes. Relative paths start at the file's
@@ -65,5 +65,5 @@ const asMarkdown = (comment: string): string =>
   comment
     .replaceAll(/^ *# {3}(\S+) {2,}/gm, '- `$1`: ')
     .replaceAll(/^ *# +/gm, '')
-    .replaceAll(/docs\/([\w-]+\.md)/g, '[$1]($1)')
+    .replaceAll(/docs\/([\w/-]+\.md)/g, '[$1](../$1)')
     .trim();

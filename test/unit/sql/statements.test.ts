@@ -24,7 +24,7 @@ function outcome(kind: StatementKind): string {
   if (kind.type === 'write' && (kind.temporary !== undefined || kind.listens === true)) return 'local';
   if (kind.type === 'write' && !kind.certain) return 'replicated where it writes';
   if (kind.type === 'job' && kind.job.action === 'subscription')
-    return 'replicated; [a proxy runs it](subscriptions.md)';
+    return 'replicated; [a proxy runs it](../how-to/subscriptions.md)';
   // Described to the other nodes by what it has made, not announced.
   if (kind.type === 'ddl' || kind.type === 'write') return 'replicated';
   return kind.type === 'unsupported' ? `refused: ${kind.reason}` : kind.type;
