@@ -21,7 +21,7 @@ cluster:
   #secret_file: /etc/pgmm/secret
 
 # Where this node keeps the decision log and spooled transactions: a directory on a disk that survives a power failure, of
-# the proxy's own. If it is lost, `pgmm adopt --lost-log` brings the node back, once the others are there (docs/identity.md).
+# the proxy's own. If it is lost, `pgmm adopt --lost-log` brings the node back, once the others are there (docs/reference/identity.md).
 data_dir: /var/lib/pgmm
 
 # Where applications connect, as they would to PostgreSQL.
@@ -85,11 +85,11 @@ postgres:
 
 # Which of the server's existing databases are replicated: names, or patterns such as `test_*`. A database created
 # through a proxy is always replicated; others can't be reached through it. The first one given by name holds the
-# cluster's own records and can't be dropped (docs/databases.md). The same on every node.
+# cluster's own records and can't be dropped (docs/reference/databases.md). The same on every node.
 databases:
   - postgres
 
-# Required. All nodes, this one included; the same list on every node. `pgmm join` adds one to a cluster that runs (docs/install.md).
+# Required. All nodes, this one included; the same list on every node. `pgmm join` adds one to a cluster that runs (docs/tutorial/three-servers.md).
 nodes:
   # A number from 1 to 63, at most `sequences.stride`; never given to another machine later.
   - id: 1
@@ -109,7 +109,7 @@ nodes:
   - id: 3
     peer: { host: 10.0.0.3, port: 6433 }
 
-# For exactly two nodes: a Redis that casts the third vote, so that one node can go on without the other (docs/referee.md). The same on
+# For exactly two nodes: a Redis that casts the third vote, so that one node can go on without the other (docs/internals/referee.md). The same on
 # both nodes. It holds a few numbers and no data; it must have `appendonly yes` and `appendfsync always`, and be one server: no Sentinel, no
 # Cluster, no replica. `referee: redis://host` alone will do; with all its settings, of which only `url` is required:
 #   url             redis://[user:password@]host[:port][/database], or rediss:// for TLS
@@ -141,7 +141,7 @@ commit:
   # transaction's name: 100ms to 1h. Decides nothing by itself. A transaction whose votes have not come by then is given up,
   # and who owes them is excluded: let it be longer than `member.vote_timeout`.
   decision_timeout: 30s
-  # In which order this node's PostgreSQL commits what was decided (docs/commit-order.md). Each node may have its own. Choices:
+  # In which order this node's PostgreSQL commits what was decided (docs/internals/commit-order.md). Each node may have its own. Choices:
   #   strict   in the order of the log: no reader sees a commit before an earlier one. One fsync after the other
   #   relaxed  several at a time, which share their fsyncs, for slow disks: for a moment a reader may see a later commit and an
   #            earlier one not yet
@@ -150,7 +150,7 @@ commit:
   committers: 4
 
 reads:
-  # How new what a session reads must be, unless it says otherwise by SET multimaster.read_level or ALTER ROLE … SET (docs/reads.md). Choices:
+  # How new what a session reads must be, unless it says otherwise by SET multimaster.read_level or ALTER ROLE … SET (docs/reference/reads.md). Choices:
   #   local    what this node has committed; asks nobody
   #   session  the same, and clients are told after each commit which token shows it on another node
   #   strict   all that was decided when the read began; costs a round trip to the leader, and works on the majority's side only
@@ -163,7 +163,7 @@ reads:
   outside_cluster: serve
 
 # What advisory locks (pg_advisory_lock and its relatives) exclude. Choices:
-#   cluster   sessions on all nodes, as on one server; each lock and each unlock costs a round trip to the log (docs/advisory-locks.md)
+#   cluster   sessions on all nodes, as on one server; each lock and each unlock costs a round trip to the log (docs/reference/advisory-locks.md)
 #   local     sessions on the same node only, at no cost
 # The same on every node. `local` while some proxy is of a version that has no such setting: it stops at the first lock in the log.
 advisory_locks: cluster
@@ -171,12 +171,12 @@ advisory_locks: cluster
 # Whether PostgreSQL refuses writes and schema changes that don't come through the proxy. Choices:
 #   off   they go through, make this node differ from the others, and are logged and counted
 #   on    ordinary roles get 25006 with the proxy's address; superusers are not held up. Reads go on. A trigger on every table
-# Of this node alone: turn it on on every node. See docs/guard.md.
+# Of this node alone: turn it on on every node. See docs/how-to/guard.md.
 guard: off
 
 apply:
   # Connections per database that replay the other nodes' transactions: 1 to 256. They also commit this node's own in
-  # parallel, so a slow disk wants more of them: see docs/performance.md.
+  # parallel, so a slow disk wants more of them: see docs/reference/performance.md.
   sessions: 8
   # Prepared statements kept on each of them: 0 to 100000.
   statement_cache: 200
@@ -185,7 +185,7 @@ apply:
   conflict_check_after: 2ms
 
 # What a node does whose data can't be brought up to date any more: it was away for longer than the others keep history (`retention`), or its
-# data is not its own (docs/identity.md). A copy of another node's data directory takes the place of its own (docs/reclone.md).
+# data is not its own (docs/reference/identity.md). A copy of another node's data directory takes the place of its own (docs/how-to/reclone.md).
 reclone:
   # `automatic`: without being asked, when no other node can help. `off`: only on `pgmm reclone`.
   mode: off
@@ -223,11 +223,11 @@ spool:
 
 sequences:
   # Of clusters that were made before sequences were handed out in blocks: 1 to 63, at least the highest number of a node. Sequences count in
-  # steps of so many there until all nodes are upgraded (docs/sequences.md). The same on all nodes; it can't be changed later.
+  # steps of so many there until all nodes are upgraded (docs/reference/sequences.md). The same on all nodes; it can't be changed later.
   stride: 16
 
 session:
-  # Processes that serve clients beside the one that commits (docs/workers.md): auto, or 0 to 64. With 0 one process
+  # Processes that serve clients beside the one that commits (docs/internals/workers.md): auto, or 0 to 64. With 0 one process
   # does both. auto is 0 on up to three cores, else one for every three cores, and 8 at the most.
   workers: auto
   # Client connections, each of which holds one connection to PostgreSQL: 1 to 100000. PostgreSQL's max_connections must be
@@ -244,19 +244,19 @@ session:
   # How often an INSERT, UPDATE, DELETE, MERGE or writing SELECT that is a transaction by itself is run again here when it loses a conflict (40001,
   # 40P01), before its client is told: 0 to 1000. So clients that send single statements see no conflicts, as on one server. 0 leaves it to the client:
   # for functions whose work goes beyond their transaction, as that happens in each attempt, or whose NOTICEs are wanted at once, as they wait for up
-  # to a second. See docs/isolation.md, "Many clients, few rows".
+  # to a second. See docs/reference/isolation.md, "Many clients, few rows".
   statement_retries: 100
   # Parsed statements of up to 8 kB remembered for each database. Ordinary queries are not parsed.
   statement_cache: 5000
   # How long a client may take to log in: 1s to 1h.
   startup_timeout: 60s
-  # What becomes of clients for which pg_hba.conf has no line (docs/connecting.md). Choices:
+  # What becomes of clients for which pg_hba.conf has no line (docs/how-to/client-access.md). Choices:
   #   refuse    as by PostgreSQL
   #   password  they get in with the password that PostgreSQL asks the proxy's connection for
   # Without: refuse, or password where a version made data_dir that did not ask pg_hba.conf about clients.
   #unlisted_clients: refuse
 
-# The proxy's own rules for clients, checked before pg_hba.conf (docs/connecting.md). The first rule that matches
+# The proxy's own rules for clients, checked before pg_hba.conf (docs/how-to/client-access.md). The first rule that matches
 # decides, and a client that matches none is refused. Without: pg_hba.conf alone decides. Only `action` is required:
 #   addresses                 IP addresses or networks. Without: all
 #   users                     names of roles, or patterns with `*`. Without: all
@@ -301,7 +301,7 @@ log:
   # A commit that takes this long is logged with its slowest phase and the node that it waited for.
   slow_commit: 1s
 
-# Traces of commits for OpenTelemetry (docs/monitoring.md).
+# Traces of commits for OpenTelemetry (docs/how-to/monitoring.md).
 telemetry:
   # The full URL at which a collector takes traces by OTLP over HTTP. Without: no traces, and the library is not loaded.
   #endpoint: http://127.0.0.1:4318/v1/traces

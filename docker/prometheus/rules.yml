@@ -1,4 +1,4 @@
-# Alerts for the metrics that pgmm serves. docs/monitoring.md says what to do about each.
+# Alerts for the metrics that pgmm serves. docs/how-to/monitoring.md says what to do about each.
 groups:
   - name: pg-multimaster
     rules:

@@ -12,7 +12,7 @@ import type { ArchivedWal } from './archived-wal.ts';
 export interface WalCommit {
   readonly gid: string;
   readonly previous: Lsn;
-  /** The plain COMMIT of a held transaction (docs/held.md): such a recovery leaves nothing of it. */
+  /** The plain COMMIT of a held transaction (docs/internals/unprepared.md): such a recovery leaves nothing of it. */
   readonly held?: boolean;
 }
 
@@ -22,7 +22,7 @@ export type WalEvent =
       readonly kind: 'entry';
       readonly index: number;
       readonly time: Date;
-      /** Several on the node where the members of a group were written (docs/groups.md). */
+      /** Several on the node where the members of a group were written (docs/internals/groups.md). */
       readonly commits: readonly WalCommit[];
       readonly statements: readonly DdlStatement[];
     }

@@ -1,7 +1,7 @@
 import type { Gid } from '../runtime/ids.ts';
 import { signed, verified } from './signature.ts';
 
-/** The logical message behind all that a held transaction has written (docs/held.md). */
+/** The logical message behind all that a held transaction has written (docs/internals/unprepared.md). */
 export const HELD_PREFIX = 'pgmm:held';
 
 /**

@@ -15,7 +15,7 @@ export function adoptCommand(print: (line: string) => void = console.log): Comma
       "take the PostgreSQL that is there for this node's own, after it was copied from another node; with the proxy stopped",
     )
     .requiredOption('--config <file>', 'the configuration file')
-    .option('--lost-log', 'the decision log is lost: begin with an empty one (read docs/identity.md first)')
+    .option('--lost-log', 'the decision log is lost: begin with an empty one (read docs/reference/identity.md first)')
     .option('--dry-run', 'only say whether it can be done')
     .action(async ({ config, lostLog, dryRun }: Options) => {
       for (const line of await adopt(loadConfig(config), lostLog === true, dryRun === true)) print(line);

@@ -16,7 +16,7 @@ interface Options {
 /** `pgmm backup` */
 export function backupCommand(print: Print = console.log): Command {
   return new Command('backup')
-    .description('take a base backup of the cluster from this node, or name a restore point (docs/backup.md)')
+    .description('take a base backup of the cluster from this node, or name a restore point (docs/how-to/backup.md)')
     .requiredOption('--config <file>', 'the configuration file')
     .option('--to <directory>', 'where the base backup goes: a new or empty directory')
     .option('--point <name>', 'name the present entry of the log, and wait until the WAL archive has it', pointName)

@@ -17,7 +17,7 @@ interface Options {
 /** `pgmm reclone`: an operator's word that this node's data are to be replaced by a copy of another node's. */
 export function recloneCommand(print: (line: string) => void = console.log): Command {
   return new Command('reclone')
-    .description("let the running proxy replace this node's data by a copy of another node's (docs/reclone.md)")
+    .description("let the running proxy replace this node's data by a copy of another node's (docs/how-to/reclone.md)")
     .requiredOption('--config <file>', 'the configuration file')
     .option('--from <node>', 'the id of the node to copy (any member)')
     .option('--wait', 'show how far the copy is, until the node is a member with it')

@@ -96,7 +96,7 @@ export interface LentOrigin {
   readonly seal: string;
 }
 
-/** A transaction that its session holds open until the outcome is known, as PostgreSQL does not prepare it (docs/held.md). */
+/** A transaction that its session holds open until the outcome is known, as PostgreSQL does not prepare it (docs/internals/unprepared.md). */
 export interface HeldTransaction {
   /** Its id in PostgreSQL, by which an origin is sealed for it. */
   readonly xid: bigint;

@@ -67,7 +67,7 @@ export interface RecloneOptions {
 
 const ASKED = 'a copy of the data was asked for';
 const HOPELESS = "no other node has the history any more that this node's data lack";
-const BY_HAND = 'take a copy of the data of another one with "pgmm reclone" (docs/reclone.md)';
+const BY_HAND = 'take a copy of the data of another one with "pgmm reclone" (docs/how-to/reclone.md)';
 /** Milliseconds between looks, and after a failure. */
 const INTERVAL = 1000;
 const RETRY_DELAY = 5000;

@@ -50,7 +50,7 @@ describe('a node whose memory is not its own', () => {
     await cluster.dev('start', String(node), 'both');
     const reason = async () => {
       const response = await fetch(new URL('/readyz', cluster.node(node).metrics));
-      return (await response.text()).includes(`docs/identity.md: ${code}`);
+      return (await response.text()).includes(`docs/reference/identity.md: ${code}`);
     };
     await waitFor(`node ${node} is refused for ${code}`, reason, PATIENCE);
     await write(1);
@@ -190,7 +190,7 @@ describe('a node whose memory is not its own', () => {
     await direct(3, 'SELECT pg_promote()');
     const promoted = async () => {
       const response = await fetch(new URL('/readyz', cluster.node(3).metrics));
-      return (await response.text()).includes('docs/identity.md: other-timeline');
+      return (await response.text()).includes('docs/reference/identity.md: other-timeline');
     };
     await waitFor('node 3 is refused for its timeline', promoted, PATIENCE);
     await cluster.dev('kill', '3', 'proxy');

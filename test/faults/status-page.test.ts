@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-/** `PGMM_SCREENSHOTS=docs/images` renews the pictures of docs/monitoring.md. */
+/** `PGMM_SCREENSHOTS=docs/images` renews the pictures of docs/how-to/monitoring.md. */
 const SCREENSHOTS = process.env['PGMM_SCREENSHOTS'];
 const PATIENCE = { timeoutMs: 30_000 };
 

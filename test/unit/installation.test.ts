@@ -52,7 +52,7 @@ describe('docker/', () => {
 });
 
 describe('docs', () => {
-  const pages = ['README.md', 'docs/install.md'];
+  const pages = ['README.md', 'docs/tutorial/three-servers.md'];
 
   it.each(pages)('%s names the versions of Node.js that package.json asks for', (page) => {
     const { engines } = JSON.parse(read('package.json')) as { engines: { node: string } };

@@ -6,7 +6,7 @@ export const USES_POSTGRES_FDW = `(pg_catalog.current_setting('postgres_fdw.appl
 
 /**
  * Transactions that PostgreSQL does not prepare: their sessions hold them open until the outcome is known, and commit
- * them then (docs/held.md).
+ * them then (docs/internals/unprepared.md).
  */
 export const HELD_SQL = `
 CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);

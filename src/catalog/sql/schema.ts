@@ -45,7 +45,7 @@ CREATE TABLE IF NOT EXISTS multimaster.membership (
   node integer NOT NULL,
   log text NOT NULL
 );
-COMMENT ON TABLE multimaster.membership IS 'Which decision log of which node this server belongs to; see docs/identity.md.';
+COMMENT ON TABLE multimaster.membership IS 'Which decision log of which node this server belongs to; see docs/reference/identity.md.';
 
 REVOKE ALL ON ALL TABLES IN SCHEMA multimaster FROM PUBLIC;
 

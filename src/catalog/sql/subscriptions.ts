@@ -1,7 +1,7 @@
 const HERE = 's.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())';
 
 /**
- * Subscriptions that a proxy runs (docs/subscriptions.md). PostgreSQL keeps their definitions and takes each for
+ * Subscriptions that a proxy runs (docs/how-to/subscriptions.md). PostgreSQL keeps their definitions and takes each for
  * disabled, as its own worker would write past the proxy. The tables here are the same on all nodes.
  */
 export const SUBSCRIPTIONS_SQL = `

@@ -19,7 +19,7 @@ export class IdentityError extends Error {
   readonly code: Refusal['code'];
 
   constructor({ code, reason }: Refusal) {
-    super(`${reason} (docs/identity.md: ${code})`);
+    super(`${reason} (docs/reference/identity.md: ${code})`);
     this.code = code;
   }
 }

@@ -13,10 +13,10 @@ import * as reports from './reports.ts';
  * A transaction that is not proposed may be rolled back at will. Once proposed, only the log decides: it is proposed again
  * to every new leader until COMMIT(gid) or the end of its epoch stands in the log (I6).
  *
- * Several may go as one *group* (docs/groups.md): a transaction with a name of its own that stands for all of them from `collecting` on. Where a
+ * Several may go as one *group* (docs/internals/groups.md): a transaction with a name of its own that stands for all of them from `collecting` on. Where a
  * single one would be aborted the group is dissolved: nothing of it is left on any node, and its members go on alone. So nobody fails for another.
  *
- * One that PostgreSQL does not prepare is *held* open by its session (docs/held.md), and so are its locks. If the session is lost, others may change the same rows
+ * One that PostgreSQL does not prepare is *held* open by its session (docs/internals/unprepared.md), and so are its locks. If the session is lost, others may change the same rows
  * before anybody knows. So nothing that was prepared here later is proposed before its end, and a vote for it counts only if the session still has
  * it afterwards: from then on the voter's copy keeps off the transactions of other nodes.
  *

@@ -13,7 +13,7 @@ export interface OwnTransaction {
   readonly everywhere: boolean;
   readonly serializable: LogIndex | undefined;
   readonly dependsOn: LogIndex;
-  /** It is not prepared: its session holds it open until the outcome is known, and then ends it (docs/held.md). */
+  /** It is not prepared: its session holds it open until the outcome is known, and then ends it (docs/internals/unprepared.md). */
   readonly held: boolean;
   /** Its client has prepared it: the log is to park it under this name, not to commit it. */
   readonly parkAs: ClientName | undefined;
@@ -22,7 +22,7 @@ export interface OwnTransaction {
   readonly members: readonly OwnTransaction[];
   /** The group that it goes with. */
   group: OwnTransaction | undefined;
-  /** Of a group: under which names it is still to be committed here, the last of them at the end (docs/groups.md). */
+  /** Of a group: under which names it is still to be committed here, the last of them at the end (docs/internals/groups.md). */
   left: readonly Gid[] | undefined;
   phase: Phase;
   prepared: boolean;

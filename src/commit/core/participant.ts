@@ -497,7 +497,7 @@ export class Participant {
 
   /**
    * A group of this node's own, of an earlier run; or of the node that this one's data are a copy of. The last member is committed when all others are, so
-   * while it is prepared the others are either prepared as well or committed (docs/groups.md).
+   * while it is prepared the others are either prepared as well or committed (docs/internals/groups.md).
    */
   #decideParts(gid: Gid, index: LogIndex, database: string, members: readonly Gid[]): void {
     const parts = members.filter((name) => this.#transactions.has(name));

@@ -1,7 +1,7 @@
 import type { LogCommand } from './types.ts';
 
 /**
- * What this program can read in a decision log and in its peers' messages. A number stands for all that one release added; docs/upgrade.md names the
+ * What this program can read in a decision log and in its peers' messages. A number stands for all that one release added; docs/how-to/upgrade.md names the
  * first commit of each. Whoever adds a kind of entry or message raises it, and says here what needs it.
  */
 export const PROTOCOL_VERSION = 6;
@@ -33,7 +33,7 @@ export const SEQUENCE_BLOCKS_VERSION = 2;
 /** Since when every node keeps the state of subscriptions (catalog/sql/subscriptions.ts). */
 export const SUBSCRIPTIONS_SINCE = 5;
 
-/** Several transactions under one name (docs/groups.md): in the log, and among peers. */
+/** Several transactions under one name (docs/internals/groups.md): in the log, and among peers. */
 export const GROUPS_SINCE = 2;
 
 /** Kinds of log entries that came later. `upgrade` itself is proposed only when all nodes can read what it announces. */

@@ -3,7 +3,7 @@
  * its term, whom it voted for, and the *position* (term, index) of its last entry, and never an entry.
  *
  * A position says as much as a log does: by the Log Matching property an entry's term and index fix it and all before it. So the
- * referee is a Raft follower whose log is "everything up to that position"; see docs/referee.md for the whole argument. This
+ * referee is a Raft follower whose log is "everything up to that position"; see docs/internals/referee.md for the whole argument. This
  * file is the pure half: what Raft's messages to that voter ask of the store, and what its answers mean to Raft.
  */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';

@@ -69,7 +69,7 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
 /**
  * A copy has what was prepared on the other node at that moment. Of the transactions of others this node has voted for none: what the log commits of them is fetched as
  * a whole, and until then they would only stand in the way, of new replication slots above all. The other node's own stay: the copy may have been made between two
- * commits of a group, of which the rest is to follow (docs/groups.md).
+ * commits of a group, of which the rest is to follow (docs/internals/groups.md).
  * What its clients have prepared themselves is in no group, and may stay for days: that goes too.
  */
 async function dropPrepared(config: Config, copied: number): Promise<void> {

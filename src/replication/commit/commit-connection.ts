@@ -49,7 +49,7 @@ export class OriginCommitConnection implements CommitConnection {
 
   /**
    * What is prepared here under one name goes in one pipeline. Of a group that is prepared member by member the last one goes with what follows, when all others are
-   * committed: only it moves the origin on (docs/groups.md).
+   * committed: only it moves the origin on (docs/internals/groups.md).
    */
   async commit(
     entries: readonly DueCommit[],

@@ -2,7 +2,7 @@ import { GID_PREFIX } from '../apply/transaction-replay.ts';
 import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
 
 /**
- * Whether a transaction must not go in a group with others (docs/groups.md): it does more than change rows. Its records say so: schema statements and what is said of
+ * Whether a transaction must not go in a group with others (docs/internals/groups.md): it does more than change rows. Its records say so: schema statements and what is said of
  * sequences are signed for its own name, TRUNCATE and locks keep off more than the rows that are changed.
  */
 export function goesAlone(records: Buffer): boolean {

@@ -40,7 +40,7 @@ export interface DecoderHandlers {
   firing(gid: Gid): void;
   /** It notifies listeners, when it is committed. */
   notifies(gid: Gid, messages: readonly Buffer[]): void;
-  /** All of it was handed over. `end`: the position behind its last record. `held`: it is not prepared, but still in progress (docs/held.md). */
+  /** All of it was handed over. `end`: the position behind its last record. `held`: it is not prepared, but still in progress (docs/internals/unprepared.md). */
   prepared(gid: Gid, xid: number, end: Lsn, held: boolean): void;
   /** A transaction that changed these tables without going through this program. */
   bypass(xid: number, relations: readonly string[]): void;

@@ -10,7 +10,7 @@ export interface Unit {
 }
 
 /**
- * On their origin the members of a group are committed one by one, each under its own name, and only the last with the log index (docs/groups.md). Those
+ * On their origin the members of a group are committed one by one, each under its own name, and only the last with the log index (docs/internals/groups.md). Those
  * that came are kept until it does. Which belong together the committer says in the WAL before the last one.
  */
 export class GroupParts {

@@ -12,7 +12,7 @@ import { encodeLocks, type LockMode, type RowLocks, type TableLock } from './loc
 import { TransactionLocks, type LockedFile, type LockStrength, type RowLock } from './transaction-locks.ts';
 import { WAL_PAGE, WalReader } from './wal-reader.ts';
 
-/** What to look for, and where: a transaction that is prepared, so that its WAL is on disk, or `held` by its session (docs/held.md). */
+/** What to look for, and where: a transaction that is prepared, so that its WAL is on disk, or `held` by its session (docs/internals/unprepared.md). */
 export interface LockQuestion {
   readonly xid: number;
   readonly held?: boolean;

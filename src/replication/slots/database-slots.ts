@@ -52,7 +52,7 @@ const LIVE_ANEW =
 /**
  * One database's slots: the live one, which its decoder reads at once, and the history slot. Either may be missing: at the first start, when somebody
  * has dropped it, or when PostgreSQL has given it up. What the live slot had not handed over yet is owed to nobody: what was prepared under an
- * earlier epoch is committed only if it is prepared on every member already (docs/failure.md). But writes past the proxy are found in it alone.
+ * earlier epoch is committed only if it is prepared on every member already (docs/reference/failures.md). But writes past the proxy are found in it alone.
  */
 export class DatabaseSlots {
   readonly live: string;

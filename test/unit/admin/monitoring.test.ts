@@ -48,7 +48,7 @@ describe('dashboard and alerts', () => {
   });
 
   it('documents every alert', () => {
-    const page = read('docs/monitoring.md');
+    const page = read('docs/how-to/monitoring.md');
     for (const { alert } of groups.flatMap(({ rules }) => rules)) expect(page).toContain(`\`${alert}\``);
   });
 });

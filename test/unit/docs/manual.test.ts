@@ -63,7 +63,7 @@ const CONDITIONS: Readonly<Partial<Record<string, string>>> = {
 
 describe('the manual', () => {
   it('has the configuration reference that "npm run docs:configuration" makes', async () => {
-    expect(read('docs/configuration.md')).toBe(await configurationReference());
+    expect(read('docs/reference/configuration.md')).toBe(await configurationReference());
   });
 
   it('shows commands and options that pgmm has', () => {
@@ -90,7 +90,7 @@ describe('the manual', () => {
       /(?:PgError\((?:[^,']*\? )?|fatal\(|super\(|sqlstate: |ERRCODE = )\s*'([0-9A-Z]{5}|[a-z]+_[a-z_]+)'/g;
     const raised = filesIn('src', '.ts').flatMap((file) => [...read(file).matchAll(raising)]);
     const codes = [...new Set(raised.map(([, code]) => CONDITIONS[code] ?? code))];
-    const firstColumn = read('docs/sqlstates.md')
+    const firstColumn = read('docs/reference/errors.md')
       .match(/^\|[^|]+/gm)!
       .join();
     expect(codes.length).toBeGreaterThan(30);
@@ -111,6 +111,20 @@ describe('the manual', () => {
         return !headings.some((title) => `#${title.replaceAll(/[^\w -]/g, '').replaceAll(' ', '-')}` === target.hash);
       });
     expect(broken).toEqual([]);
+  });
+
+  it('has every page that the program, its tests and its example files name', () => {
+    const files = [
+      ...['src', 'test', 'bench'].flatMap((folder) => filesIn(folder, '.ts')),
+      ...['.json', '.yaml', '.yml', 'Dockerfile'].flatMap((ending) => filesIn('docker', ending)),
+      ...filesIn('packaging', ''),
+      ...['config.example.yaml', 'CONTRIBUTING.md', ...PAGES],
+    ];
+    const mentions = files.flatMap((file) =>
+      [...read(file).matchAll(/(?<![\w/])docs\/[\w/-]+\.md/g)].map(([page]) => ({ file, page })),
+    );
+    expect(mentions.length).toBeGreaterThan(50);
+    expect(mentions.filter(({ page }) => !PAGES.includes(page))).toEqual([]);
   });
 
   const hasOpenSsl = /^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout));

@@ -15,7 +15,7 @@ it. \`pgmm reload --config FILE\` applies the changes that need no restart, and 
 Durations take ms, s, min or h. Sizes take B, kB, MB or GB, where 1 kB is 1024 bytes. Relative paths start at the file's
 folder. An unknown setting is an error. In an optional group, "required" holds only where the group is given.`;
 
-/** The text of docs/configuration.md: values, defaults and reloads from the program, purposes from the example. */
+/** The text of docs/reference/configuration.md: values, defaults and reloads from the program, purposes from the example. */
 export function configurationReference(): Promise<string> {
   const settings = settingSchemas();
   const purposes = readPurposes();

@@ -9,7 +9,7 @@ beforeAll(loadParser);
 const read = (path: string): string => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
 
 /** The rows of the second table: an example and what is said of it. */
-const [, TABLE] = read('docs/statements.md').split(/^\| statement .*$/m);
+const [, TABLE] = read('docs/reference/statements.md').split(/^\| statement .*$/m);
 const ROWS = [...TABLE.matchAll(/^\| `([^`]+)`\s*\| (.*?)\s*\|$/gm)].map(([, sql, said]) => [sql, said] as const);
 
 /** Nodes of the grammar that no text of a statement gives. */
@@ -30,7 +30,7 @@ function outcome(kind: StatementKind): string {
   return kind.type === 'unsupported' ? `refused: ${kind.reason}` : kind.type;
 }
 
-describe('docs/statements.md', () => {
+describe('docs/reference/statements.md', () => {
   it.each(ROWS)('is right about %s', (sql, said) => {
     const kind = classify(sql)?.at(0)?.kind;
     expect(kind && outcome(kind)).toBe(said);
