@@ -2,57 +2,57 @@ import { createHash } from 'node:crypto';
 import type { ClientBase } from 'pg';
 import type { NodeId } from '../runtime/ids.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
-import { AS_OWNER_SQL } from './sql/as-owner.ts';
-import { CATALOG_WRITES_PRIVILEGES_SQL, CATALOG_WRITES_SQL } from './sql/catalog-writes.ts';
-import { DDL_SQL } from './sql/ddl.ts';
-import { FIRING_SQL, FIRING_UNINSTALL_SQL } from './sql/firing.ts';
-import { GATE_PRIVILEGES_SQL, GATE_SQL } from './sql/gate.ts';
-import { GENERATED_COLUMNS_PRIVILEGES_SQL, GENERATED_COLUMNS_SQL } from './sql/generated-columns.ts';
-import { GUARD_SQL } from './sql/guard.ts';
-import { HELD_PRIVILEGES_SQL, HELD_SQL } from './sql/held.ts';
-import { IDENTITY_SQL } from './sql/identity.ts';
-import { IMPORTED_TABLES_SQL } from './sql/imported-tables.ts';
-import { JOBS_SQL } from './sql/jobs.ts';
-import { KEPT_CURSORS_PRIVILEGES_SQL, KEPT_CURSORS_SQL } from './sql/kept-cursors.ts';
-import { LARGE_OBJECTS_SQL } from './sql/large-objects.ts';
-import { LAST_LOOK_PRIVILEGES_SQL, LAST_LOOK_SQL } from './sql/last-look.ts';
-import { LOCKED_TYPES_SQL } from './sql/locked-types.ts';
-import { MADE_TABLES_PRIVILEGES_SQL, MADE_TABLES_SQL } from './sql/made-tables.ts';
-import { NAMES_SQL } from './sql/names.ts';
-import { NOTIFICATIONS_SQL, NOTIFICATIONS_UNINSTALL_SQL } from './sql/notifications.ts';
-import { noteOwnRole, OWN_ACCESS_PRIVILEGES_SQL, OWN_ACCESS_SQL } from './sql/own-access.ts';
-import { CLAIM_SQL, OWN_OBJECTS_SQL, RELEASE_SQL } from './sql/own-objects.ts';
-import { OWN_TRIGGERS_PRIVILEGES_SQL, OWN_TRIGGERS_SQL } from './sql/own-triggers.ts';
-import { RENAMED_ROLES_PRIVILEGES_SQL, RENAMED_ROLES_SQL } from './sql/renamed-roles.ts';
-import { CLUSTER_VIEWS_PRIVILEGES_SQL, CLUSTER_VIEWS_SQL } from './sql/cluster-views.ts';
-import { OUTCOME_PRIVILEGES_SQL, OUTCOME_SQL } from './sql/outcome.ts';
-import { ROW_SIZE_SQL } from './sql/row-size.ts';
-import { OWNERS_PRIVILEGES_SQL, OWNERS_SQL } from './sql/owners.ts';
-import { MOVE_ALL_PRIVILEGES_SQL, MOVE_ALL_SQL } from './sql/move-all.ts';
-import { REFRESH_PRIVILEGES_SQL, REFRESH_SQL } from './sql/refresh.ts';
-import { REWRITE_SQL } from './sql/rewrite.ts';
-import { ROWS_SQL } from './sql/rows.ts';
-import { PRIVILEGES_SQL, SCHEMA_SQL } from './sql/schema.ts';
-import { SEQUENCE_BLOCKS_PRIVILEGES_SQL, SEQUENCE_BLOCKS_SQL } from './sql/sequence-blocks.ts';
-import { SEQUENCE_BOUNDS_PRIVILEGES_SQL, SEQUENCE_BOUNDS_SQL } from './sql/sequence-bounds.ts';
-import { REPLAYED_LARGE_OBJECTS_SQL } from './sql/replayed-large-objects.ts';
-import { SEQUENCES_SQL } from './sql/sequences.ts';
-import { TEMPORARY_FUNCTIONS_PRIVILEGES_SQL, TEMPORARY_FUNCTIONS_SQL } from './sql/temporary-functions.ts';
-import { TEMPORARY_TABLES_PRIVILEGES_SQL, TEMPORARY_TABLES_SQL } from './sql/temporary-tables.ts';
+import type { CatalogModule } from './module.ts';
+import { AS_OWNER } from './sql/as-owner.ts';
+import { CATALOG_WRITES } from './sql/catalog-writes.ts';
+import { CLUSTER_VIEWS } from './sql/cluster-views.ts';
+import { DDL } from './sql/ddl.ts';
+import { FIRING } from './sql/firing.ts';
+import { GATE } from './sql/gate.ts';
+import { GENERATED_COLUMNS } from './sql/generated-columns.ts';
+import { GUARD } from './sql/guard.ts';
+import { HELD } from './sql/held.ts';
+import { IDENTITY } from './sql/identity.ts';
+import { IMPORTED_TABLES } from './sql/imported-tables.ts';
+import { JOBS } from './sql/jobs.ts';
+import { KEPT_CURSORS } from './sql/kept-cursors.ts';
+import { LARGE_OBJECTS } from './sql/large-objects.ts';
+import { LAST_LOOK } from './sql/last-look.ts';
+import { LOCKED_TYPES } from './sql/locked-types.ts';
+import { MADE_TABLES } from './sql/made-tables.ts';
+import { MOVE_ALL } from './sql/move-all.ts';
+import { NAMES } from './sql/names.ts';
+import { NOTIFICATIONS } from './sql/notifications.ts';
+import { OUTCOME } from './sql/outcome.ts';
+import { noteOwnRole, OWN_ACCESS } from './sql/own-access.ts';
+import { CLAIM_SQL, OWN_OBJECTS, RELEASE_SQL } from './sql/own-objects.ts';
+import { OWN_TRIGGERS } from './sql/own-triggers.ts';
+import { OWNERS } from './sql/owners.ts';
+import { REFRESH } from './sql/refresh.ts';
+import { RENAMED_ROLES } from './sql/renamed-roles.ts';
+import { REPLAYED_LARGE_OBJECTS } from './sql/replayed-large-objects.ts';
+import { REWRITE } from './sql/rewrite.ts';
+import { ROW_SIZE } from './sql/row-size.ts';
+import { ROWS } from './sql/rows.ts';
+import { SCHEMA } from './sql/schema.ts';
+import { SECOND_RUN } from './sql/second-run.ts';
+import { SEQUENCE_BLOCKS } from './sql/sequence-blocks.ts';
+import { SEQUENCE_BOUNDS } from './sql/sequence-bounds.ts';
+import { SEQUENCES } from './sql/sequences.ts';
+import { SESSION_STATE } from './sql/session-state.ts';
+import { SHARED_OBJECTS } from './sql/shared-objects.ts';
+import { SUBSCRIPTIONS } from './sql/subscriptions.ts';
+import { TEMPORARY_FUNCTIONS } from './sql/temporary-functions.ts';
+import { TEMPORARY_TABLES } from './sql/temporary-tables.ts';
 import { EVENT_TRIGGERS } from './sql/triggers.ts';
-import { SHARED_OBJECTS_PRIVILEGES_SQL, SHARED_OBJECTS_SQL } from './sql/shared-objects.ts';
-import { SECOND_RUN_SQL } from './sql/second-run.ts';
-import { SUBSCRIPTIONS_PRIVILEGES_SQL, SUBSCRIPTIONS_SQL } from './sql/subscriptions.ts';
-import { TWO_PHASE_PRIVILEGES_SQL, TWO_PHASE_SQL, TWO_PHASE_UNINSTALL_SQL } from './sql/two-phase.ts';
-import { UNCOMPILED_SQL } from './sql/uncompiled.ts';
-import { UNINSTALL_SQL } from './sql/uninstall.ts';
-import { SESSION_STATE_PRIVILEGES_SQL, SESSION_STATE_SQL } from './sql/session-state.ts';
-import { UNREADABLE_TYPES_SQL } from './sql/unreadable-types.ts';
-import { UNSEEN_CHANGES_PRIVILEGES_SQL, UNSEEN_CHANGES_SQL } from './sql/unseen-changes.ts';
-import { USER_EVENT_TRIGGERS_SQL } from './sql/user-event-triggers.ts';
-import { WAIVED_CHECKS_SQL } from './sql/waived-checks.ts';
-import { WRITING_FUNCTIONS_SQL } from './sql/writing-functions.ts';
-import { WRITTEN_PRIVILEGES_SQL, WRITTEN_SQL } from './sql/written.ts';
+import { TWO_PHASE } from './sql/two-phase.ts';
+import { UNCOMPILED } from './sql/uncompiled.ts';
+import { UNREADABLE_TYPES } from './sql/unreadable-types.ts';
+import { UNSEEN_CHANGES } from './sql/unseen-changes.ts';
+import { USER_EVENT_TRIGGERS } from './sql/user-event-triggers.ts';
+import { WAIVED_CHECKS } from './sql/waived-checks.ts';
+import { WRITING_FUNCTIONS } from './sql/writing-functions.ts';
+import { WRITTEN } from './sql/written.ts';
 
 /** Raised when the database is not fit for a cluster, or its objects were installed by something that this program can't replace. */
 export class CatalogError extends Error {
@@ -66,38 +66,78 @@ export const PUBLICATION = 'pgmm';
 /** Set, local to the transaction, to anything but '' just before every top-level DDL statement of a client. */
 export const ANNOUNCE_SETTING = 'multimaster.ddl';
 
-const SQL = [
-  ...[SCHEMA_SQL, IDENTITY_SQL, SEQUENCES_SQL, SEQUENCE_BLOCKS_SQL, SEQUENCE_BOUNDS_SQL, GUARD_SQL],
-  // What the event triggers call that fire always comes before them: those of an earlier installation fire meanwhile.
-  ...[CATALOG_WRITES_SQL, GENERATED_COLUMNS_SQL, OWN_TRIGGERS_SQL, RENAMED_ROLES_SQL],
-  ...[FIRING_SQL, NAMES_SQL, UNREADABLE_TYPES_SQL, DDL_SQL, IMPORTED_TABLES_SQL, SUBSCRIPTIONS_SQL, WAIVED_CHECKS_SQL],
-  ...[SECOND_RUN_SQL, WRITING_FUNCTIONS_SQL, AS_OWNER_SQL],
-  ...[ROWS_SQL, MADE_TABLES_SQL, REWRITE_SQL, OUTCOME_SQL, LARGE_OBJECTS_SQL, SHARED_OBJECTS_SQL, OWNERS_SQL],
-  ...[REPLAYED_LARGE_OBJECTS_SQL, CLUSTER_VIEWS_SQL, GATE_SQL, KEPT_CURSORS_SQL, USER_EVENT_TRIGGERS_SQL],
-  ...[TWO_PHASE_SQL, LAST_LOOK_SQL, OWN_ACCESS_SQL],
-  ...[ROW_SIZE_SQL, LOCKED_TYPES_SQL, UNSEEN_CHANGES_SQL, HELD_SQL, WRITTEN_SQL, REFRESH_SQL, MOVE_ALL_SQL, JOBS_SQL],
-  ...[NOTIFICATIONS_SQL, TEMPORARY_TABLES_SQL, TEMPORARY_FUNCTIONS_SQL, OWN_OBJECTS_SQL, SESSION_STATE_SQL],
-  ...[PRIVILEGES_SQL, MADE_TABLES_PRIVILEGES_SQL, OUTCOME_PRIVILEGES_SQL, UNSEEN_CHANGES_PRIVILEGES_SQL],
-  ...[WRITTEN_PRIVILEGES_SQL, SEQUENCE_BLOCKS_PRIVILEGES_SQL, OWNERS_PRIVILEGES_SQL, SHARED_OBJECTS_PRIVILEGES_SQL],
-  ...[
-    REFRESH_PRIVILEGES_SQL,
-    MOVE_ALL_PRIVILEGES_SQL,
-    TEMPORARY_TABLES_PRIVILEGES_SQL,
-    TEMPORARY_FUNCTIONS_PRIVILEGES_SQL,
-    SESSION_STATE_PRIVILEGES_SQL,
-  ],
-  ...[SEQUENCE_BOUNDS_PRIVILEGES_SQL, CLUSTER_VIEWS_PRIVILEGES_SQL, HELD_PRIVILEGES_SQL],
-  ...[GATE_PRIVILEGES_SQL, KEPT_CURSORS_PRIVILEGES_SQL, TWO_PHASE_PRIVILEGES_SQL, SUBSCRIPTIONS_PRIVILEGES_SQL],
-  ...[
-    CATALOG_WRITES_PRIVILEGES_SQL,
-    GENERATED_COLUMNS_PRIVILEGES_SQL,
-    LAST_LOOK_PRIVILEGES_SQL,
-    OWN_ACCESS_PRIVILEGES_SQL,
-  ],
-  ...[OWN_TRIGGERS_PRIVILEGES_SQL, RENAMED_ROLES_PRIVILEGES_SQL],
-  UNCOMPILED_SQL,
-].join('\n');
-const FINGERPRINT = createHash('sha256').update(SQL).update(JSON.stringify(EVENT_TRIGGERS)).digest('hex').slice(0, 16);
+/** Every module of `sql/`, under the name of its file, in the order of installation. */
+export const MODULES: Readonly<Record<string, CatalogModule>> = {
+  SCHEMA,
+  IDENTITY,
+  SEQUENCES,
+  SEQUENCE_BLOCKS,
+  SEQUENCE_BOUNDS,
+  GUARD,
+  // During an upgrade the event triggers of the earlier installation fire. A function that an ENABLE ALWAYS trigger
+  // calls must therefore come before that trigger's own function.
+  CATALOG_WRITES,
+  GENERATED_COLUMNS,
+  OWN_TRIGGERS,
+  RENAMED_ROLES,
+  FIRING,
+  NAMES,
+  UNREADABLE_TYPES,
+  DDL,
+  IMPORTED_TABLES,
+  SUBSCRIPTIONS,
+  WAIVED_CHECKS,
+  SECOND_RUN,
+  WRITING_FUNCTIONS,
+  AS_OWNER,
+  ROWS,
+  MADE_TABLES,
+  REWRITE,
+  OUTCOME,
+  LARGE_OBJECTS,
+  SHARED_OBJECTS,
+  OWNERS,
+  REPLAYED_LARGE_OBJECTS,
+  CLUSTER_VIEWS,
+  GATE,
+  KEPT_CURSORS,
+  USER_EVENT_TRIGGERS,
+  TWO_PHASE,
+  LAST_LOOK,
+  OWN_ACCESS,
+  ROW_SIZE,
+  LOCKED_TYPES,
+  UNSEEN_CHANGES,
+  HELD,
+  WRITTEN,
+  REFRESH,
+  MOVE_ALL,
+  JOBS,
+  NOTIFICATIONS,
+  TEMPORARY_TABLES,
+  TEMPORARY_FUNCTIONS,
+  OWN_OBJECTS,
+  SESSION_STATE,
+  // This module changes the functions of all others.
+  UNCOMPILED,
+};
+
+/** One part of every module that has it, each under a heading. */
+function sections(part: keyof CatalogModule): string[] {
+  return Object.entries(MODULES).flatMap(([name, { [part]: sql }]) =>
+    sql === undefined ? [] : [`-- ==== ${name}: ${part}\n${sql.trim()}\n`],
+  );
+}
+
+/** Creates or replaces the objects of all modules. `schema.sql` is a copy of this text. */
+export const INSTALL_SQL = [...sections('install'), ...sections('grants')].join('\n');
+
+/** A database that has recorded another fingerprint runs INSTALL_SQL again. Nodes never compare their fingerprints. */
+const FINGERPRINT = createHash('sha256')
+  .update(INSTALL_SQL)
+  .update(JSON.stringify(EVENT_TRIGGERS))
+  .digest('hex')
+  .slice(0, 16);
 
 /** How long an installation waits for a table that somebody else is using. */
 const LOCK_TIMEOUT = '30s';
@@ -134,7 +174,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     const login = (await findLoginTriggers(client)).at(0);
     if (login !== undefined) throw new CatalogError(`${login.why}: ${login.cure}`);
     await refuseFiringOnReplay(client);
-    if (installed?.fingerprint !== FINGERPRINT) await client.query(RELEASE_SQL + SQL);
+    if (installed?.fingerprint !== FINGERPRINT) await client.query(RELEASE_SQL + INSTALL_SQL);
     await noteInstallation(client, options);
     await client.query(noteOwnRole(options.hasPassword === true));
     for (const trigger of EVENT_TRIGGERS) await ensureTrigger(client, trigger);
@@ -167,7 +207,7 @@ export async function forgetTemplate(client: ClientBase): Promise<void> {
  */
 export async function createCatalog(client: ClientBase): Promise<void> {
   await client.query(
-    `BEGIN; SET LOCAL session_replication_role = replica; SET LOCAL search_path = pg_catalog; ${SQL}; COMMIT`,
+    `BEGIN; SET LOCAL session_replication_role = replica; SET LOCAL search_path = pg_catalog; ${INSTALL_SQL} COMMIT`,
   );
 }
 
@@ -178,15 +218,9 @@ export async function uninstallCatalog(client: ClientBase): Promise<void> {
     await client.query('SET LOCAL session_replication_role = replica');
     await client.query(`SET LOCAL lock_timeout = '${LOCK_TIMEOUT}'`);
     await client.query('SET LOCAL search_path = pg_catalog');
-    const { rows } = await client.query<{ found: boolean }>(
-      `SELECT to_regclass('multimaster.installation') IS NOT NULL AS found`,
-    );
     await client.query(RELEASE_SQL);
     for (const { name } of EVENT_TRIGGERS) await client.query(`DROP EVENT TRIGGER IF EXISTS ${name}`);
-    if (rows[0]?.found) await client.query(UNINSTALL_SQL);
-    await client.query(FIRING_UNINSTALL_SQL);
-    await client.query(NOTIFICATIONS_UNINSTALL_SQL);
-    await client.query(TWO_PHASE_UNINSTALL_SQL);
+    for (const sql of sections('uninstall')) await client.query(sql);
     await client.query(`DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
     await client.query('DROP SCHEMA IF EXISTS multimaster CASCADE');
     await client.query('COMMIT');

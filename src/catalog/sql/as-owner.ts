@@ -1,9 +1,12 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * Planning a query of a relation runs the functions in its indexes, and its owner may have written those. So the proxy's
  * own queries of a materialized view run as its owner, as PostgreSQL's do. Only within a SECURITY DEFINER function can
  * nobody take the role of the caller back. Its owner could alter it, so each is called once.
  */
-export const AS_OWNER_SQL = `
+export const AS_OWNER: CatalogModule = {
+  install: `
 -- Answers what the statement has put into the variable "answer".
 CREATE OR REPLACE FUNCTION multimaster.execute_as_owner(relation regclass, statement text) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -20,4 +23,5 @@ BEGIN
   RETURN answer;
 END
 $function$;
-`;
+`,
+};

@@ -1,4 +1,5 @@
 import { CATALOGS } from '../../sql/catalog-writes.ts';
+import type { CatalogModule } from '../module.ts';
 
 /** For any search_path. */
 function listOf(others: readonly number[]): string {
@@ -46,7 +47,8 @@ export const changedCatalogs = (others: readonly number[]): string => `EXISTS (
  * which schema statements don't. And its count of changed rows has grown; but so it has by a schema statement that was
  * rolled back, and that of pg_class by TRUNCATE.
  */
-export const CATALOG_WRITES_SQL = `
+export const CATALOG_WRITES: CatalogModule = {
+  install: `
 CREATE TABLE IF NOT EXISTS multimaster.begun ();
 COMMENT ON TABLE multimaster.begun IS 'Always empty. It is read when a schema statement begins, which PostgreSQL counts.';
 
@@ -123,10 +125,11 @@ BEGIN
   IF current_setting('multimaster.locked_catalogs', true) <> '' THEN PERFORM FROM multimaster.begun; END IF;
 END
 $function$;
-`;
-
-/** After PRIVILEGES_SQL: every session that commits or changes the schema asks. */
-export const CATALOG_WRITES_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.explain_locks(regclass[]), multimaster.note_catalog_locks(),
-  multimaster.refuse_catalog_writes() TO PUBLIC;
-`;
+`,
+  grants: `
+-- Every session calls these at COMMIT and around a schema statement.
+GRANT EXECUTE ON FUNCTION multimaster.explain_locks(regclass[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.note_catalog_locks() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_catalog_writes() TO PUBLIC;
+`,
+};

@@ -1,8 +1,11 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * What the status says, for SQL: the proxy hands it to PostgreSQL before a statement that names one of these views (session/features/questions.ts), as it does for the functions
  * in outcome.ts.
  */
-export const CLUSTER_VIEWS_SQL = `
+export const CLUSTER_VIEWS: CatalogModule = {
+  install: `
 CREATE OR REPLACE VIEW multimaster.nodes AS
   SELECT n.id, n.state, n.leads, n.epoch, n.reachable, n.committed, n.lag, n.client
   FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'nodes') n (
@@ -28,8 +31,12 @@ CREATE OR REPLACE VIEW multimaster.settings AS
   SELECT s.name, s.value, s.change
   FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'settings') s (name text, value text, change text);
 COMMENT ON VIEW multimaster.settings IS 'what the proxy of this node runs with, and whether a change takes a reload or a restart';
-`;
-
-/** After PRIVILEGES_SQL. */
-export const CLUSTER_VIEWS_PRIVILEGES_SQL =
-  'GRANT SELECT ON multimaster.nodes, multimaster.transactions, multimaster.conflicts, multimaster.events, multimaster.settings TO PUBLIC;';
+`,
+  grants: `
+GRANT SELECT ON multimaster.nodes TO PUBLIC;
+GRANT SELECT ON multimaster.transactions TO PUBLIC;
+GRANT SELECT ON multimaster.conflicts TO PUBLIC;
+GRANT SELECT ON multimaster.events TO PUBLIC;
+GRANT SELECT ON multimaster.settings TO PUBLIC;
+`,
+};

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { SEQUENCES, STATEMENT_SETTINGS } from '../statement-settings.ts';
 
 /** Of a statement in progress that was not announced: it has to be told to the other nodes when it is done. */
@@ -25,7 +26,8 @@ const EXTENSION = `tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$'`;
  * None of this runs under session_replication_role = replica, which is how DDL is replayed; keeping identities and
  * sequences in order (the ENABLE ALWAYS triggers) does.
  */
-export const DDL_SQL = `
+export const DDL: CatalogModule = {
+  install: `
 CREATE TABLE IF NOT EXISTS multimaster.statement (id uuid PRIMARY KEY, body text NOT NULL);
 COMMENT ON TABLE multimaster.statement IS 'Schema statements inside functions and the like, for a moment, on their way to the other nodes.';
 REVOKE ALL ON multimaster.statement FROM PUBLIC;
@@ -380,4 +382,8 @@ BEGIN
   END IF;
 END
 $function$;
-`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.passing_functions() TO PUBLIC;
+`,
+};

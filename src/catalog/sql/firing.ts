@@ -1,4 +1,5 @@
 import { plainLiteral } from '../../runtime/sql-text.ts';
+import type { CatalogModule } from '../module.ts';
 import { GENERATED_TRIGGER } from './generated-columns.ts';
 import { TRIGGER_NAMES } from './triggers.ts';
 
@@ -61,7 +62,8 @@ const CONDITION = plainLiteral(
  * firing once more on replay. Rules and the triggers of foreign keys can't have one: their ENABLE ALWAYS is kept as "here,
  * as ever", and ENABLE REPLICA as "never here". What an extension brings about without ALTER TABLE is refused.
  */
-export const FIRING_SQL = `
+export const FIRING: CatalogModule = {
+  install: `
 -- The user's own, without that of the proxy. Null where there is none.
 CREATE OR REPLACE FUNCTION multimaster.trigger_condition(trigger oid, OUT own text, OUT is_kept boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
@@ -144,14 +146,15 @@ BEGIN
   PERFORM multimaster.keep_from_replay(t.oid, true) FROM ${USERS_TRIGGERS} WHERE ${FIRES_AS_REPLICA} AND NOT ${HAS_CONDITION};
 END
 $function$;
-`;
-
-/** Gives triggers back the conditions that their owners gave them. */
-export const FIRING_UNINSTALL_SQL = `
+`,
+  // Gives triggers back the conditions that their owners gave them.
+  uninstall: `
 DO $do$
 BEGIN
   -- An earlier version has given none.
   IF to_regproc('multimaster.keep_from_replay') IS NULL THEN RETURN; END IF;
   PERFORM multimaster.keep_from_replay(t.oid, false) FROM ${USERS_TRIGGERS} WHERE ${HAS_CONDITION};
 END
-$do$`;
+$do$;
+`,
+};

@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /** The cursor whose query PostgreSQL runs at each COMMIT of a procedure. */
 export const GATE_CURSOR = 'multimaster gate';
 /** Of the notices by which a procedure talks to its proxy, and of the error by which the proxy ends it. */
@@ -12,7 +14,8 @@ const MAILBOX = `'pg_stat_tmp/pgmm_mailbox_' || mailbox`;
  * nothing from its client in the midst of a statement, and a table would be hidden by its snapshot: so it asks by a
  * notice, and finds the answer in a file.
  */
-export const GATE_SQL = `
+export const GATE: CatalogModule = {
+  install: `
 -- By the proxy, over another connection. The token stands at both ends, so that a reader knows when it has all.
 CREATE OR REPLACE FUNCTION multimaster.post(mailbox int, token uuid, statement bytea) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -130,11 +133,14 @@ BEGIN
   WHERE p.pronamespace = pg_my_temp_schema() AND p.prokind = 'p' AND p.prosrc LIKE '%multimaster.set_gate(%';
 END
 $function$;
-`;
-
-/** Behind those of everything else. */
-export const GATE_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.ask_proxy(int, text, text), multimaster.serve_proxy(int, text), multimaster.close_gate(),
-  multimaster.set_gate(int, boolean), multimaster.procedures_named(text), multimaster.copy_procedure(oid, text, text),
-  multimaster.drop_copied_procedures() TO PUBLIC;
-`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.ask_proxy(int, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.serve_proxy(int, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.close_gate() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.set_gate(int, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.procedures_named(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.copy_procedure(oid, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.drop_copied_procedures() TO PUBLIC;
+`,
+};

@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /** The message with the checksums of the rows since the last one. */
 export const GENERATED_PREFIX = 'pgmm:generated';
 export const GENERATED_TRIGGER = 'multimaster_generated';
@@ -27,7 +29,8 @@ const add = (table: string, more: string): string => `set_config('multimaster.ch
  * origin and on replay, in the setting `multimaster.checksums`. The origin tells its sums, and replay fails where it
  * has others. The trigger is marked as internal, like the guard's. Other tables have none, and pay nothing.
  */
-export const GENERATED_COLUMNS_SQL = `
+export const GENERATED_COLUMNS: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.has_doubtful_column(relation regclass) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -124,9 +127,9 @@ EXCEPTION WHEN lock_not_available THEN
   RETURN false;
 END
 $function$;
-`;
-
-/** After PRIVILEGES_SQL: every session that commits tells. */
-export const GENERATED_COLUMNS_PRIVILEGES_SQL = `
+`,
+  grants: `
+-- Every session calls this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.tell_checksums() TO PUBLIC;
-`;
+`,
+};

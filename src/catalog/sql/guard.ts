@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /** SQL: whether a table `c` has no trigger while the guard is on, or has one while it is off. */
 const IS_UNGUARDED = `c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
     AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
@@ -14,7 +16,8 @@ const IS_UNGUARDED = `c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.o
  *
  * This guards against accidents: who gives his session the setting by hand gets what he asked for.
  */
-export const GUARD_SQL = `
+export const GUARD: CatalogModule = {
+  install: `
 CREATE TABLE IF NOT EXISTS multimaster.guard (
   only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
   proxy text NOT NULL
@@ -83,4 +86,5 @@ BEGIN
   END;
 END
 $function$;
-`;
+`,
+};

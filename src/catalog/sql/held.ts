@@ -1,4 +1,5 @@
 import { HELD_PREFIX, STREAM_FROM } from '../held-message.ts';
+import type { CatalogModule } from '../module.ts';
 import { GATE_CURSOR } from './gate.ts';
 
 /** A session has this setting once it has loaded the library. */
@@ -8,7 +9,8 @@ export const USES_POSTGRES_FDW = `(pg_catalog.current_setting('postgres_fdw.appl
  * Transactions that PostgreSQL does not prepare: their sessions hold them open until the outcome is known, and commit
  * them then (docs/internals/unprepared.md).
  */
-export const HELD_SQL = `
+export const HELD: CatalogModule = {
+  install: `
 CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);
 COMMENT ON TABLE multimaster.held IS 'Has a row for a moment when a transaction is held until its outcome is known.';
 CREATE TABLE IF NOT EXISTS multimaster.lent_origin (origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
@@ -117,10 +119,12 @@ BEGIN
   RETURN pg_xact_status(xid);
 END
 $function$;
-`;
-
-/** Behind those of everything else. */
-export const HELD_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.held_mark(boolean), multimaster.ready_to_hold(), multimaster.hold(text),
-  multimaster.take_origin(text, pg_lsn, float8, text), multimaster.release_origin(xid8) TO PUBLIC;
-`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.held_mark(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.ready_to_hold() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.hold(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.take_origin(text, pg_lsn, float8, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.release_origin(xid8) TO PUBLIC;
+`,
+};

@@ -1,9 +1,12 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * Replica identities. A published table without one can't be updated (55000), and each partition leaf needs its own. So
  * a table without an immediate, valid primary key that is sent as a whole gets REPLICA IDENTITY FULL, and DEFAULT again once it has one. An
  * identity that the user chose and that works is left alone. Deferrable keys are made to hold on replay.
  */
-export const IDENTITY_SQL = `
+export const IDENTITY: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.set_identity(relation regclass, original "char", clause text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -100,4 +103,21 @@ BEGIN
   END LOOP;
 END
 $function$;
-`;
+`,
+  // Restores the replica identities, and the triggers of deferrable constraints, as their owners defined them.
+  uninstall: `
+DO $do$
+BEGIN
+  IF to_regclass('multimaster.installation') IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s REPLICA IDENTITY %s', k.relation,
+    CASE k.original WHEN 'n' THEN 'NOTHING' WHEN 'f' THEN 'FULL' ELSE 'DEFAULT' END))
+  FROM multimaster.identity k JOIN pg_catalog.pg_class c ON c.oid = k.relation;
+
+  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE TRIGGER %I', t.tgrelid::regclass, t.tgname))
+  FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_constraint k ON k.oid = t.tgconstraint AND k.conrelid = t.tgrelid
+  JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
+  WHERE t.tgenabled = 'A' AND k.contype IN ('p', 'u', 'x') AND c.relkind = 'r';
+END
+$do$;
+`,
+};

@@ -1,8 +1,11 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * IMPORT FOREIGN SCHEMA asks the foreign server, which no replay may: its transaction could not be prepared then, and the
  * answer could be another one. The other nodes are told each table that it has made.
  */
-export const IMPORTED_TABLES_SQL = `
+export const IMPORTED_TABLES: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.describe_options(options text[]) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT ' OPTIONS (' || string_agg(format('%I %L', option_name, option_value), ', ') || ')' FROM pg_options_to_table(options)
@@ -16,4 +19,5 @@ BEGIN
     FROM pg_foreign_table f JOIN pg_foreign_server s ON s.oid = f.ftserver WHERE f.ftrelid = relation);
 END
 $function$;
-`;
+`,
+};

@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /** An advisory lock of this server only, which the backend has that works on a job of the database. */
 const AT_WORK = '1885826413, 6975330';
 
@@ -15,7 +17,8 @@ END $do$`;
  * `job_state` is this node's own. A job's end is written only when all members have come to its goal, and waits, on a node that catches up, until that
  * one has, too: whatever the log holds behind it may need what the job has made.
  */
-export const JOBS_SQL = `
+export const JOBS: CatalogModule = {
+  install: `
 CREATE TABLE IF NOT EXISTS multimaster.job_count (
   only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
   last bigint NOT NULL
@@ -160,5 +163,8 @@ BEGIN
   END LOOP;
 END
 $function$;
+`,
+  grants: `
 GRANT EXECUTE ON PROCEDURE multimaster.await_job(text, boolean) TO PUBLIC;
-`;
+`,
+};

@@ -1,5 +1,8 @@
+import type { CatalogModule } from '../module.ts';
+
 /** The rows of cursors WITH HOLD, on their way over a PREPARE TRANSACTION (session/features/kept-cursors.ts). */
-export const KEPT_CURSORS_SQL = `
+export const KEPT_CURSORS: CatalogModule = {
+  install: `
 -- An unlogged table in the session's temporary schema. Answers its columns, which are numbered from 1.
 CREATE OR REPLACE FUNCTION multimaster.create_cursor_table(number int, types oid[], modifiers int[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
@@ -49,10 +52,11 @@ BEGIN
   RETURN CASE WHEN is_on_row OR before OPERATOR(pg_catalog.>) 0 THEN before OPERATOR(pg_catalog.+) 1 ELSE 0 END;
 END
 $function$;
-`;
-
-/** Behind those of everything else. */
-export const KEPT_CURSORS_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.create_cursor_table(int, oid[], int[]), multimaster.drop_cursor_table(int),
-  multimaster.fetch_all(text), multimaster.keep_cursor(refcursor, boolean, int, oid[], int[]) TO PUBLIC;
-`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.create_cursor_table(int, oid[], int[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.drop_cursor_table(int) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, oid[], int[]) TO PUBLIC;
+`,
+};

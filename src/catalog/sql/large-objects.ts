@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /** How many pages of a large object go together: 256 kB. */
@@ -22,7 +23,8 @@ const COUNT = (kind: string): string => `pg_stat_get_xact_tuples_${kind}('pg_lar
  * Who changes an object updates its row in pg_largeobject_metadata here, and so does replay: of two nodes that change the same one at a time, one loses. A lock would not
  * do: REPEATABLE READ would not notice that the object has got pages which it does not see, and tell the others that they are gone.
  */
-export const LARGE_OBJECTS_SQL = `
+export const LARGE_OBJECTS: CatalogModule = {
+  install: `
 DO $do$
 BEGIN
   IF to_regclass('multimaster.large_object') IS NULL THEN
@@ -124,4 +126,8 @@ BEGIN
   UPDATE pg_largeobject_metadata SET lomowner = lomowner WHERE oid = object;
 END
 $function$;
-`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.tell_large_objects() TO PUBLIC;
+`,
+};

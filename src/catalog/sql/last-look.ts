@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { ALL_CHANGED_ROWS } from './catalog-writes.ts';
 import { REFUSE_LONG_ROWS } from './row-size.ts';
 import { SESSION_TOLD } from './session-state.ts';
@@ -20,7 +21,8 @@ const CATALOG_ROWS = `concat_ws(' ', ${ALL_CHANGED_ROWS}, ${UNSEEN_ROWS})`;
  *
  * Whether anybody has written shows in the number of the command, which a new row has as `cmin`.
  */
-export const LAST_LOOK_SQL = `
+export const LAST_LOOK: CatalogModule = {
+  install: `
 DO $do$
 BEGIN
   IF to_regclass('multimaster.last_look') IS NULL THEN
@@ -94,9 +96,9 @@ BEGIN
   END IF;
 END
 $do$;
-`;
-
-/** After PRIVILEGES_SQL: every session that commits may ask for it. */
-export const LAST_LOOK_PRIVILEGES_SQL = `
+`,
+  grants: `
+-- Any session may call this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.look_last(boolean) TO PUBLIC;
-`;
+`,
+};

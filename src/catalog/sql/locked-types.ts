@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 const REACHES = `d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid`;
@@ -8,7 +9,8 @@ const REACHES = `d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid`;
  *
  * Types lead to others that are made of them: arrays, domains, ranges, and row types with such a column.
  */
-export const LOCKED_TYPES_SQL = `
+export const LOCKED_TYPES: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.refuse_locked_types() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
@@ -45,7 +47,12 @@ BEGIN
   END LOOP;
 END
 $function$;
-`;
+`,
+  grants: `
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.refuse_locked_types() TO PUBLIC;
+`,
+};
 
 /** For PL/pgSQL: where rows of pg_attribute or pg_class say that there may be such a type. */
 export const REFUSE_LOCKED_TYPES = `IF pg_stat_get_xact_tuples_inserted(1249) + pg_stat_get_xact_tuples_updated(1249) + pg_stat_get_xact_tuples_updated(1259) > 0 THEN

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /**
@@ -5,7 +6,8 @@ import { madeByOwn } from './own-rows.ts';
  * a function in it. Or no event trigger has seen them, as those that EXPLAIN ANALYZE makes inside a function. The others are told what was made, and get
  * its rows behind that (rows.ts).
  */
-export const MADE_TABLES_SQL = `
+export const MADE_TABLES: CatalogModule = {
+  install: `
 -- What a query makes has columns only; what is made like a temporary table may have constraints too.
 CREATE OR REPLACE FUNCTION multimaster.describe_columns(relation regclass) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -71,8 +73,9 @@ BEGIN
   END LOOP;
 END
 $function$;
-`;
-
-/** Behind those of everything else. */
-export const MADE_TABLES_PRIVILEGES_SQL =
-  'GRANT EXECUTE ON FUNCTION multimaster.settle_new_tables(), multimaster.tell_new_tables() TO PUBLIC;';
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.settle_new_tables() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.tell_new_tables() TO PUBLIC;
+`,
+};

@@ -1,8 +1,11 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * ALTER TABLE ALL IN TABLESPACE and its relatives. PostgreSQL tells event triggers nothing that the other nodes could do the same by, so each is moved by a statement of its
  * own.
  */
-export const MOVE_ALL_SQL = `
+export const MOVE_ALL: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.move_all(command text, source text, target text, owners text[], nowait boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -34,8 +37,8 @@ BEGIN
   PERFORM set_config('lock_timeout', patience, true);
 END
 $function$;
-`;
-
-/** Behind those of everything else. */
-export const MOVE_ALL_PRIVILEGES_SQL =
-  'GRANT EXECUTE ON FUNCTION multimaster.move_all(text, text, text, text[], boolean) TO PUBLIC;';
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.move_all(text, text, text, text[], boolean) TO PUBLIC;
+`,
+};

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /**
@@ -5,7 +6,8 @@ import { madeByOwn } from './own-rows.ts';
  * create something at once may come to different ones. The origin tells what it made (`pgmm:names`, behind the statement), and a node that made
  * something else renames it. If the name is taken it refuses: then one of the two transactions loses, as it would on one server.
  */
-export const NAMES_SQL = `
+export const NAMES: CatalogModule = {
+  install: `
 -- What the schema statement in progress has made beside what it names. Indexes can be made side by side on one table; for the others the lock of the table sees to it that
 -- there is only one of a name.
 CREATE OR REPLACE FUNCTION multimaster.names_made() RETURNS jsonb
@@ -104,4 +106,5 @@ BEGIN
   END LOOP;
 END
 $function$;
-`;
+`,
+};

@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * Under it the WAL has what a transaction notifies: channel and payload in UTF-8, with a zero byte between. The first
  * such message has no channel, and the sender's process ID for a payload.
@@ -11,6 +13,19 @@ export const NOTIFY_PREFIX = 'pgmm:notify';
  */
 export const SENDER_CHANNEL = 'pgmm:sender';
 
+/** Where something of the user's needs it, it stays: without the proxy it does what PostgreSQL's own does. */
+const giveBack = (name: string, parameters: string): string => `
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.${name}_here(${parameters})') IS NULL THEN RETURN; END IF;
+  DROP FUNCTION pg_catalog.${name}(${parameters});
+  ALTER FUNCTION pg_catalog.${name}_here(${parameters}) RENAME TO ${name};
+EXCEPTION WHEN dependent_objects_still_exist THEN
+  RAISE WARNING '${name}() stays as a function of this program, since other objects need it';
+END
+$do$;
+`;
+
 /**
  * A transaction that has notified can't be prepared. So for the proxy's sessions pg_notify() writes a message into the WAL instead, which takes part in savepoints as a notification
  * does, and every node notifies its own listeners when the transaction is committed there (replication/notifications.ts). PostgreSQL's own function is what other sessions get.
@@ -18,7 +33,8 @@ export const SENDER_CHANNEL = 'pgmm:sender';
  * A built-in function can't be replaced, but it can have another name. What is here needs nothing of schema multimaster, as a view or a function of the user's may keep it when
  * that is gone.
  */
-export const NOTIFICATIONS_SQL = `
+export const NOTIFICATIONS: CatalogModule = {
+  install: `
 DO $do$
 BEGIN
   IF to_regprocedure('pg_catalog.pg_notify_here(text, text)') IS NULL THEN
@@ -62,19 +78,6 @@ BEGIN
     pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) '\\x00'::pg_catalog.bytea OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
 END
 $function$;
-`;
-
-/** Where something of the user's needs it, it stays: without the proxy it does what PostgreSQL's own does. */
-const giveBack = (name: string, parameters: string): string => `
-DO $do$
-BEGIN
-  IF to_regprocedure('pg_catalog.${name}_here(${parameters})') IS NULL THEN RETURN; END IF;
-  DROP FUNCTION pg_catalog.${name}(${parameters});
-  ALTER FUNCTION pg_catalog.${name}_here(${parameters}) RENAME TO ${name};
-EXCEPTION WHEN dependent_objects_still_exist THEN
-  RAISE WARNING '${name}() stays as a function of this program, since other objects need it';
-END
-$do$;
-`;
-
-export const NOTIFICATIONS_UNINSTALL_SQL = giveBack('pg_notify', 'text, text') + giveBack('pg_listening_channels', '');
+`,
+  uninstall: giveBack('pg_notify', 'text, text') + giveBack('pg_listening_channels', ''),
+};

@@ -1,9 +1,12 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * What clients may ask about transactions. The proxy knows the answers, and sets multimaster.answers just before a statement that
  * calls one of these (session/features/questions.ts): `{ current, token, outcomes: { gid: outcome }, inDoubt, error }`. Whoever sets it himself deceives
  * nobody else.
  */
-export const OUTCOME_SQL = `
+export const OUTCOME: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.answers() RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -58,8 +61,13 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT multimaster.answers() ->> 'token'
 $function$;
 COMMENT ON FUNCTION multimaster.token() IS 'what multimaster.read_after must be on another node to show all that was to be seen here';
-`;
-
-/** After PRIVILEGES_SQL: what everyone may call. */
-export const OUTCOME_PRIVILEGES_SQL =
-  'GRANT EXECUTE ON FUNCTION multimaster.answers(), multimaster.outcome(text), multimaster.current_gid(), multimaster.in_doubt(), multimaster.token() TO PUBLIC;';
+`,
+  grants: `
+-- Applications call these, answers() through the others.
+GRANT EXECUTE ON FUNCTION multimaster.answers() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.outcome(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.current_gid() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.in_doubt() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.token() TO PUBLIC;
+`,
+};

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /** Of role `r`. */
@@ -8,7 +9,8 @@ const PASSWORD_HASH = `sha256(convert_to(r.rolpassword, 'UTF8'))`;
  * node could replay the statement that undoes it. What the proxies' configuration can follow, a new password, passes
  * with a warning.
  */
-export const OWN_ACCESS_SQL = `
+export const OWN_ACCESS: CatalogModule = {
+  install: `
 CREATE TABLE IF NOT EXISTS multimaster.own_role (name name PRIMARY KEY);
 COMMENT ON TABLE multimaster.own_role IS 'The role that the proxy connects as.';
 -- Only once: a prepared transaction that has read the table can end only after the installation.
@@ -75,12 +77,12 @@ BEGIN
   END IF;
 END
 $function$;
-`;
-
-/** After PRIVILEGES_SQL: every session that commits asks. */
-export const OWN_ACCESS_PRIVILEGES_SQL = `
+`,
+  grants: `
+-- Every session calls this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.refuse_lockout() TO PUBLIC;
-`;
+`,
+};
 
 /** At every start of a proxy. */
 export const noteOwnRole = (hasPassword: boolean): string => `

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { TRIGGER_NAMES } from './triggers.ts';
 
 /** What PostgreSQL itself keeps as one and leaves out of dumps: an extension that every database has. */
@@ -36,7 +37,8 @@ const UNCLAIMED = `
  * What a member lets be done to it is refused by an event trigger and, for the rows of tables, by a trigger that only sessions of the proxy's
  * clients meet.
  */
-export const OWN_OBJECTS_SQL = `
+export const OWN_OBJECTS: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.refuse_own(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -115,7 +117,8 @@ BEGIN
   END LOOP;
 END
 $do$;
-`;
+`,
+};
 
 /** Makes members of own objects that are none yet, and of those anew whose privileges have changed. */
 export const CLAIM_SQL = `

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { GENERATED_TRIGGER } from './generated-columns.ts';
 
 const IS_OWN = `t.tgname IN ('${GENERATED_TRIGGER}', 'multimaster_guard')`;
@@ -11,7 +12,8 @@ const OF_ALL_TRIGGERS = String.raw`\malter\s+table\s+(?:if\s+exists\s+)?(?:only\
  * or ENABLE TRIGGER ALL of a table that has such. So they are ordinary ones while another role's statement runs, and
  * are switched on again behind it. An event trigger is not told the table before the statement: it reads the text.
  */
-export const OWN_TRIGGERS_SQL = `
+export const OWN_TRIGGERS: CatalogModule = {
+  install: `
 -- Finds the table as the statement will: so it is not SECURITY DEFINER, and has no search_path of its own.
 CREATE OR REPLACE FUNCTION multimaster.on_all_triggers() RETURNS event_trigger
 LANGUAGE plpgsql AS $function$
@@ -55,9 +57,10 @@ BEGIN
   PERFORM multimaster.explain_locks('{pg_trigger}'), set_config('multimaster.shown_triggers', '', true);
 END
 $function$;
-`;
-
-/** After PRIVILEGES_SQL: the event trigger calls them as the statement's role. */
-export const OWN_TRIGGERS_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.show_own_triggers(regclass), multimaster.hide_own_triggers() TO PUBLIC;
-`;
+`,
+  grants: `
+-- The event trigger calls these as the statement's role.
+GRANT EXECUTE ON FUNCTION multimaster.show_own_triggers(regclass) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.hide_own_triggers() TO PUBLIC;
+`,
+};

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /**
@@ -6,7 +7,8 @@ import { madeByOwn } from './own-rows.ts';
  *
  * `multimaster.owners`: how many rows of pg_shdepend had changed after the last schema statement, which has told its own.
  */
-export const OWNERS_SQL = `
+export const OWNERS: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.note_owners() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -57,9 +59,10 @@ BEGIN
   PERFORM multimaster.note_owners();
 END
 $function$;
-`;
-
-/** Behind those of everything else. */
-export const OWNERS_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.note_owners(), multimaster.owners_changed(), multimaster.tell_owners() TO PUBLIC;
-`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.note_owners() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.owners_changed() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.tell_owners() TO PUBLIC;
+`,
+};

@@ -1,8 +1,11 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * REFRESH MATERIALIZED VIEW CONCURRENTLY. PostgreSQL's own uses a temporary table, so its transaction can't be prepared. Here the rows that have changed are changed, and
  * nothing else, which readers don't wait for on any node: on the others they arrive as rows (apply/filled-views.ts).
  */
-export const REFRESH_SQL = `
+export const REFRESH: CatalogModule = {
+  install: `
 -- PostgreSQL folds a predicate without columns away.
 CREATE OR REPLACE FUNCTION multimaster.tells_rows_apart(view regclass) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -76,8 +79,8 @@ BEGIN
   UPDATE pg_class SET relkind = 'm', relhasrules = true, relreplident = found_view.relreplident, relacl = found_view.relacl WHERE oid = view;
 END
 $function$;
-`;
-
-/** Behind those of everything else. */
-export const REFRESH_PRIVILEGES_SQL =
-  'GRANT EXECUTE ON FUNCTION multimaster.refresh_concurrently(regclass, text) TO PUBLIC;';
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.refresh_concurrently(regclass, text) TO PUBLIC;
+`,
+};

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 const NAMED = `coalesce(nullif(current_setting('multimaster.named_roles', true), ''), '{}')::jsonb`;
@@ -12,7 +13,8 @@ export const REFUSE_RENAMED_ROLES = `IF pg_catalog.current_setting('multimaster.
  * the name may stand for nobody there, or for another role. So the roles are noted whose names occur in what is sent,
  * and the transaction is to be tried again where another one has renamed one of them.
  */
-export const RENAMED_ROLES_SQL = `
+export const RENAMED_ROLES: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.note_roles(sent text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -38,9 +40,10 @@ BEGIN
       DETAIL = 'The other nodes are told of its schema statements by the names that roles had then.';
 END
 $function$;
-`;
-
-/** After PRIVILEGES_SQL: every session that changes the schema asks. */
-export const RENAMED_ROLES_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.note_roles(text), multimaster.refuse_renamed_roles() TO PUBLIC;
-`;
+`,
+  grants: `
+-- Every session that changes the schema calls these.
+GRANT EXECUTE ON FUNCTION multimaster.note_roles(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_renamed_roles() TO PUBLIC;
+`,
+};

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { INSERTED_ROWS, RUNNING_TEXT } from './second-run.ts';
 
 /** Function `p` is a user's, and may be declared IMMUTABLE without being so. */
@@ -11,7 +12,8 @@ const OBJECT_ID = ':consttype (24|220[2-6]|3734|3769|4089|4096|4191) ';
  * Changes of a table's rows by ALTER TABLE. They are not decoded: every node makes them itself when the statement is
  * replayed. Where that may come to other values, the origin sends its own behind it (rows.ts).
  */
-export const REWRITE_SQL = `
+export const REWRITE: CatalogModule = {
+  install: `
 -- Of all that an expression calls, the least predictable: volatile, stable or immutable. Casts by way of text count as what
 -- reads the text: 'now'::text::date is another day tomorrow. What enums read is in the catalogs, the same on every node.
 CREATE OR REPLACE FUNCTION multimaster.expression_volatility(expression text) RETURNS "char"
@@ -184,4 +186,5 @@ BEGIN
   END IF;
 END
 $function$;
-`;
+`,
+};

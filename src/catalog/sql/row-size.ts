@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /** PostgreSQL keeps nothing longer in one piece (MaxAllocSize in memutils.h), less what else a message about a row has in it. */
@@ -14,7 +15,8 @@ const LENGTH = `format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * 
  * Refuses rows that can be stored, and not be decoded: a bytea above 512 MB, or several values that are as long together. PostgreSQL's own subscriptions stop at such a row for
  * good. Asked of every transaction that has written; the counters say in which tables to look. Where the old row travels as well it counts too.
  */
-export const ROW_SIZE_SQL = `
+export const ROW_SIZE: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.refuse_long_rows(most bigint, pieces bigint) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
@@ -47,7 +49,12 @@ BEGIN
   END LOOP;
 END
 $function$;
-`;
+`,
+  grants: `
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.refuse_long_rows(bigint, bigint) TO PUBLIC;
+`,
+};
 
 /** With any search_path. */
 export const MAY_HAVE_LONG_ROWS = `pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '${LEAST_TIME}'::pg_catalog.interval)`;

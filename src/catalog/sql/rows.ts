@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * What a schema statement makes of rows and values, where PostgreSQL does not decode it and the other nodes would come to something else. The origin tells it behind
  * the statement, in the same transaction. Nobody but a superuser can write what tells it, so replay may trust it.
@@ -6,7 +8,8 @@
  * - `send_rows`: "these are now all the rows of this relation". A message names it, and a table made for this is emptied, filled with them and
  *   dropped. Replay does the same to the relation itself (apply/sent-rows.ts), so the WAL of the other nodes tells it as changes of that one.
  */
-export const ROWS_SQL = `
+export const ROWS: CatalogModule = {
+  install: `
 -- Not altered again: a prepared transaction that has written to it can end only after the installation.
 DO $do$
 BEGIN
@@ -104,4 +107,5 @@ BEGIN
   PERFORM multimaster.send_rows(oid) FROM (SELECT DISTINCT unnest(rewritten) AS oid) r;
 END
 $function$;
-`;
+`,
+};

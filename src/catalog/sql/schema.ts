@@ -1,13 +1,15 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * The schema and its tables. Their rows describe this server only (object ids, this node's sequence classes), so a change
  * to a relation of schema `multimaster` must never be replayed on another node, although the publication contains it.
  *
  * Objects are held as regclass rather than oid, so that a dump names them.
  */
-export const SCHEMA_SQL = `
+export const SCHEMA: CatalogModule = {
+  install: `
 CREATE SCHEMA IF NOT EXISTS multimaster;
 REVOKE ALL ON SCHEMA multimaster FROM PUBLIC;
-GRANT USAGE ON SCHEMA multimaster TO PUBLIC;
 COMMENT ON SCHEMA multimaster IS 'Objects of pgmm, the multimaster proxy. Removed by "pgmm leave".';
 
 CREATE TABLE IF NOT EXISTS multimaster.installation (
@@ -86,7 +88,11 @@ CREATE OR REPLACE FUNCTION multimaster.is_origin() RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT current_setting('session_replication_role') <> 'replica'
 $function$;
-`;
-
-/** Comes last: what is called by event triggers and by the proxy is nobody else's to call. */
-export const PRIVILEGES_SQL = 'REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA multimaster FROM PUBLIC;';
+`,
+  grants: `
+-- These grants come first. No function is open to PUBLIC unless a later line says so.
+REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA multimaster FROM PUBLIC;
+GRANT USAGE ON SCHEMA multimaster TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.switch_triggers(text) TO PUBLIC;
+`,
+};

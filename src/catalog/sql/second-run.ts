@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /** Row `x` of a catalog was written by this transaction. */
 const IS_NEW = 'age(x.xmin) <= age(pg_current_xact_id()::xid)';
 
@@ -12,7 +14,8 @@ export const INSERTED_ROWS = `(SELECT sum(pg_stat_get_xact_tuples_inserted(c.oid
  * Schema statements that would come to something else when the other nodes run them, beside the rows and defaults that
  * rewrite.ts sends. Bounds of partitions are sent along (sql/partition-bounds.ts); the rest is refused.
  */
-export const SECOND_RUN_SQL = `
+export const SECOND_RUN: CatalogModule = {
+  install: `
 -- Of the partition that the statement has made or attached.
 CREATE OR REPLACE FUNCTION multimaster.new_bound(tag text) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra_float_digits = 3 AS $function$
@@ -65,4 +68,5 @@ BEGIN
   END IF;
 END
 $function$;
-`;
+`,
+};

@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * Sequences in blocks: a sequence is what its owner declared, and which node hands out which of its values stands in a table that all nodes have alike.
  *
@@ -12,7 +14,8 @@
  * To have one direction only, positions are values times the sign of the increment, as numeric, in ranges without their upper bound: neighbours merge,
  * and nothing overflows.
  */
-export const SEQUENCE_BLOCKS_SQL = `
+export const SEQUENCE_BLOCKS: CatalogModule = {
+  install: `
 CREATE TABLE IF NOT EXISTS multimaster.sequence_block (
   sequence regclass,
   node integer,
@@ -472,9 +475,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     coalesce(current_setting('multimaster.sequences', true), '') = 'blocks'
     OR EXISTS (SELECT FROM multimaster.sequence_run v WHERE v.sequence = relation))
 $function$;
-`;
-
-/** After PRIVILEGES_SQL: every session that commits asks. */
-export const SEQUENCE_BLOCKS_PRIVILEGES_SQL = `
+`,
+  grants: `
+-- Every session calls this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.claim_values(boolean, integer[]) TO PUBLIC;
-`;
+`,
+};

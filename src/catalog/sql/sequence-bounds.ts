@@ -1,9 +1,12 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * New bounds for a sequence in blocks (sequence-blocks.ts). PostgreSQL refuses bounds that a sequence has gone beyond already. A node that has used no value stands at the
  * beginning of its block, far ahead of all that was handed out, and must not be in the way: for the statement it stands where the sequence starts. Afterwards what
  * lies beyond the bounds is nobody's, and who has lost its block gets another one, with the same transaction where there is room.
  */
-export const SEQUENCE_BOUNDS_SQL = `
+export const SEQUENCE_BOUNDS: CatalogModule = {
+  install: `
 -- Before the statement, on every node. "owner" is a column, for the sequence of its identity.
 CREATE OR REPLACE FUNCTION multimaster.ready_for_bounds(relation regclass, owner text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -116,8 +119,9 @@ BEGIN
   PERFORM multimaster.note_run(relation, coalesce(run.first, lower(held)));
 END
 $function$;
-`;
-
-/** Behind those of everything else: clients' own schema statements ask for it. */
-export const SEQUENCE_BOUNDS_PRIVILEGES_SQL =
-  'GRANT EXECUTE ON FUNCTION multimaster.ready_for_bounds(regclass, text) TO PUBLIC;';
+`,
+  grants: `
+-- A client's session calls this before a schema statement.
+GRANT EXECUTE ON FUNCTION multimaster.ready_for_bounds(regclass, text) TO PUBLIC;
+`,
+};

@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * Sequences. Every node hands out its own residue class: with `stride` classes, node n of a sequence defined as
  * START a INCREMENT i has the values a + i·(n−1) + i·stride·k. START is moved into the class as well, since RESTART and
@@ -6,7 +8,8 @@
  * The class is fixed by the START that the sequence was first defined with (`anchor`): moving it later would let two
  * nodes meet on values that one of them has handed out already.
  */
-export const SEQUENCES_SQL = `
+export const SEQUENCES: CatalogModule = {
+  install: `
 -- The first value at or beyond "value", in the direction of "step", that is "origin" plus a multiple of "step".
 CREATE OR REPLACE FUNCTION multimaster.next_in_class(value numeric, origin numeric, step numeric) RETURNS numeric
 LANGUAGE sql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
@@ -156,4 +159,17 @@ BEGIN
   ) ON CONFLICT DO NOTHING;
 END
 $function$;
-`;
+`,
+  // Restores the owners' definitions. Each sequence keeps its position, so no value is returned twice.
+  uninstall: `
+DO $do$
+BEGIN
+  IF to_regclass('multimaster.installation') IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s',
+    k.sequence, d.base_increment, d.base_min, d.base_max, d.base_start))
+  FROM multimaster.sequence k JOIN pg_catalog.pg_class c ON c.oid = k.sequence,
+    multimaster.sequence_definition(k.sequence) d;
+END
+$do$;
+`,
+};

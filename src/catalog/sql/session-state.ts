@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { callsUserFunction } from './generated-columns.ts';
 
 /** What an expression of the catalog calls by number: current_setting(text) and current_setting(text, boolean). */
@@ -98,7 +99,8 @@ const VALUE_SETTINGS = [
  * Leaves in the transaction's WAL what its session is like, for the rows before it: by that the other nodes compute what is computed with a row. `names` and `of_user`: see
  * above; null where nobody has looked since the schema changed. `path`: the schemas that are searched, as this function has a search_path of its own.
  */
-export const SESSION_STATE_SQL = `
+export const SESSION_STATE: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.tell_session(names text[], of_user boolean, path name[]) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -127,9 +129,9 @@ BEGIN
   RETURN NULL;
 END
 $function$;
-`;
-
-/** After PRIVILEGES_SQL: every session that commits tells. */
-export const SESSION_STATE_PRIVILEGES_SQL = `
+`,
+  grants: `
+-- Every session calls this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO PUBLIC;
-`;
+`,
+};

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /**
@@ -8,7 +9,8 @@ import { madeByOwn } from './own-rows.ts';
  * `known`: what another connection finds meanwhile, which is how it was before. Only that tells what was renamed or is gone; without it, new
  * and changed things are told alone.
  */
-export const SHARED_OBJECTS_SQL = `
+export const SHARED_OBJECTS: CatalogModule = {
+  install: `
 CREATE TABLE IF NOT EXISTS multimaster.seal (secret uuid NOT NULL);
 INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
 COMMENT ON TABLE multimaster.seal IS 'By which this node knows what its own proxy has found.';
@@ -205,8 +207,9 @@ BEGIN
   IF known IS NOT NULL THEN PERFORM multimaster.tell_database_privileges(known); END IF;
 END
 $function$;
-`;
-
-/** Behind those of everything else: what a transaction has done is told by whoever ends it. */
-export const SHARED_OBJECTS_PRIVILEGES_SQL =
-  'GRANT EXECUTE ON FUNCTION multimaster.tell_shared_objects(text, text) TO PUBLIC;';
+`,
+  grants: `
+-- The session that ends the transaction calls this.
+GRANT EXECUTE ON FUNCTION multimaster.tell_shared_objects(text, text) TO PUBLIC;
+`,
+};

@@ -1,10 +1,13 @@
+import type { CatalogModule } from '../module.ts';
+
 const HERE = 's.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())';
 
 /**
  * Subscriptions that a proxy runs (docs/how-to/subscriptions.md). PostgreSQL keeps their definitions and takes each for
  * disabled, as its own worker would write past the proxy. The tables here are the same on all nodes.
  */
-export const SUBSCRIPTIONS_SQL = `
+export const SUBSCRIPTIONS: CatalogModule = {
+  install: `
 CREATE TABLE IF NOT EXISTS multimaster.subscription (
   key text PRIMARY KEY,
   name name NOT NULL,
@@ -113,9 +116,9 @@ BEGIN
   END IF;
 END
 $function$;
-`;
-
-/** After PRIVILEGES_SQL. */
-export const SUBSCRIPTIONS_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.take_subscription_everywhere(name), multimaster.is_enabled(oid, boolean) TO PUBLIC;
-`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.take_subscription_everywhere(name) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.is_enabled(oid, boolean) TO PUBLIC;
+`,
+};

@@ -1,8 +1,11 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * Functions in schema pg_temp. PostgreSQL prepares no transaction that has made one there by that name, or dropped one. It does where the schema is called by its own name,
  * and where the function goes with something else that is dropped. Both run as the client, whose names and rights count.
  */
-export const TEMPORARY_FUNCTIONS_SQL = `
+export const TEMPORARY_FUNCTIONS: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_function(before text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
 BEGIN
@@ -46,10 +49,10 @@ BEGIN
   PERFORM multimaster.execute_quietly('DROP TYPE ' || support);
 END
 $function$;
-`;
-
-/** Behind those of everything else. */
-export const TEMPORARY_FUNCTIONS_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.create_temporary_function(text, text), multimaster.drop_temporary_function(text, text),
-  multimaster.remove_temporary_function(oid), multimaster.passing_functions() TO PUBLIC;
-`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_function(text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.drop_temporary_function(text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.remove_temporary_function(oid) TO PUBLIC;
+`,
+};

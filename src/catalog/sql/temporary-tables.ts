@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /** A name in a statement, as a regular expression. */
@@ -12,7 +13,8 @@ const NAME = String.raw`(?:"(?:[^"]|"")*"|[^\s."(]+)`;
  * it has its own again when the transaction ends. A backend whose client is gone waits until the transaction that it has prepared is decided, and then removes what is
  * in its schema; after a crash the next one that gets the schema does.
  */
-export const TEMPORARY_TABLES_SQL = `
+export const TEMPORARY_TABLES: CatalogModule = {
+  install: `
 -- To be called in a transaction of its own: one in which the schema comes about can't be prepared.
 CREATE OR REPLACE FUNCTION multimaster.open_temporary_schema() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -292,13 +294,23 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT c.oid::regclass FROM regexp_split_to_table(trim(current_setting(list, true)), ' ') own (oid)
   JOIN pg_class c ON c.oid = nullif(own.oid, '')::oid AND c.relnamespace = pg_my_temp_schema() AND c.relkind = 'r'
 $function$;
-`;
-
-/** Behind those of everything else. */
-export const TEMPORARY_TABLES_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.open_temporary_schema(), multimaster.enter_temporary_schema(), multimaster.leave_temporary_schema(),
-  multimaster.has_other_kind(regclass[]), multimaster.note_filled(boolean, bigint), multimaster.vacuums_without_workers(regclass),
-  multimaster.create_temporary_table(text, text, text, text, text), multimaster.create_temporary_sequence(text, text, text),
-  multimaster.create_temporary_view(text, text, text, text), multimaster.has_own_temporary(), multimaster.has_temporary_parent(), multimaster.open_view_workshop(text, boolean),
-  multimaster.close_view_workshop(text), multimaster.refuse_mixed(oid), multimaster.end_temporary_tables(), multimaster.changes_only_temporary() TO PUBLIC;
-`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.open_temporary_schema() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.enter_temporary_schema() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.leave_temporary_schema() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_other_kind(regclass[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.note_filled(boolean, bigint) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.vacuums_without_workers(regclass) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_table(text, text, text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_sequence(text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_view(text, text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_own_temporary() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_temporary_parent() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.open_view_workshop(text, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.close_view_workshop(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_mixed(oid) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.end_temporary_tables() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
+`,
+};

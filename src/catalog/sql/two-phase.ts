@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /** Set by the proxy before a statement that names pg_prepared_xacts: the parked transactions, as JSON. */
 export const PREPARED_SETTING = 'multimaster.prepared';
 
@@ -18,7 +20,8 @@ const ANSWER = `nullif(current_setting('${PREPARED_SETTING}', true), '')`;
 const IS_ANSWERED = `(SELECT ${ANSWER} IS NOT NULL AND current_query() ~* 'pg_prepared_xacts')`;
 
 /** A client's own two-phase commit (docs/reference/two-phase.md). Past the proxy, pg_prepared_xacts shows what it always does. */
-export const TWO_PHASE_SQL = `
+export const TWO_PHASE: CatalogModule = {
+  install: `
 -- Only once: a prepared transaction that has read the view keeps a lock on it.
 DO $do$
 BEGIN
@@ -84,11 +87,10 @@ CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, nodes inte
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
   SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, false, nodes) c WHERE c ? 'blocks'
 $function$;
-`;
-
-/** After PRIVILEGES_SQL. */
-export const TWO_PHASE_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.ready_to_park(text, integer, boolean), multimaster.unclaimed_sequences() TO PUBLIC;
-`;
-
-export const TWO_PHASE_UNINSTALL_SQL = `CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS ${SERVERS_ROWS}`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.ready_to_park(text, integer, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.unclaimed_sequences() TO PUBLIC;
+`,
+  uninstall: `CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS ${SERVERS_ROWS}`,
+};

@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /**
  * The planner takes some queries of the catalogs for costly ones, by its guesses at recursion and at the rows of
  * functions. A server that is built with JIT then compiles them anew for each schema statement, for up to seconds.
@@ -5,7 +7,8 @@
  * Comes behind all functions. Those without a SET clause must stay so, to be inlined or to see the client's settings; and
  * the query of a materialized view is the user's.
  */
-export const UNCOMPILED_SQL = `
+export const UNCOMPILED: CatalogModule = {
+  install: `
 DO $do$
 DECLARE
   own regprocedure;
@@ -18,4 +21,5 @@ BEGIN
   END LOOP;
 END
 $do$;
-`;
+`,
+};

@@ -1,5 +1,8 @@
+import type { CatalogModule } from '../module.ts';
+
 /** Types that PostgreSQL writes as text and can't read again: only its catalogs are made of them. What is copied from there becomes text, on every node. */
-export const UNREADABLE_TYPES_SQL = `
+export const UNREADABLE_TYPES: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.fix_unreadable(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -12,4 +15,5 @@ BEGIN
   IF changes IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('ALTER TABLE %s %s', relation, changes)); END IF;
 END
 $function$;
-`;
+`,
+};

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 import { REFUSE_LOCKED_TYPES } from './locked-types.ts';
 import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
@@ -50,7 +51,8 @@ export const UNTOLD_ROWS = [
  * Commands for roles, their settings and comments leave a lock on their catalog until the transaction ends, or the subtransaction
  * that is rolled back. The others leave a row that the transaction has made, unless it is one that they delete.
  */
-export const UNSEEN_CHANGES_SQL = `
+export const UNSEEN_CHANGES: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.shared_rows() RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -102,11 +104,11 @@ BEGIN
   RETURN NULL;
 END
 $function$;
-`;
-
-/** After PRIVILEGES_SQL: every session that commits asks. */
-export const UNSEEN_CHANGES_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.tell_large_objects(), multimaster.shared_rows(), multimaster.changed_event_triggers(bigint),
-  multimaster.changed_shared_objects(bigint), multimaster.unseen_change(bigint), multimaster.switch_triggers(text),
-  multimaster.refuse_long_rows(bigint, bigint), multimaster.refuse_locked_types() TO PUBLIC;
-`;
+`,
+  grants: `
+-- Every session calls these at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.shared_rows() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.changed_shared_objects(bigint) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.unseen_change(bigint) TO PUBLIC;
+`,
+};

@@ -1,4 +1,5 @@
 import { keptAsNotice } from '../../sql/event-triggers.ts';
+import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 import { TRIGGER_NAMES } from './triggers.ts';
 
@@ -27,7 +28,8 @@ END`;
  * Statements about event triggers fire none. Where a function or a DO block runs them, the other nodes are told what
  * has come of it, together with roles: see shared-objects.ts, also for `known`.
  */
-export const USER_EVENT_TRIGGERS_SQL = `
+export const USER_EVENT_TRIGGERS: CatalogModule = {
+  install: `
 -- Those that the transaction has made, changed or dropped. DROP leaves a lock on what is gone.
 CREATE OR REPLACE FUNCTION multimaster.changed_event_triggers(own bigint) RETURNS oid[]
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
@@ -77,4 +79,8 @@ BEGIN
   END LOOP;
 END
 $function$;
-`;
+`,
+  grants: `
+GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers(bigint) TO PUBLIC;
+`,
+};

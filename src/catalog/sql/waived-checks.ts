@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /** Whether rows may be there that constraint `k` would not take now: it is NOT VALID, or looks at more than the row. */
 export const MAY_NOT_HOLD = `(NOT k.convalidated OR k.conbin::pg_catalog.text ~ '[{](SQLVALUEFUNCTION|COERCEVIAIO) ' OR EXISTS (
   SELECT FROM pg_catalog.regexp_matches(k.conbin::pg_catalog.text, ':(?:op)?funcid ([0-9]+)', 'g') m
@@ -18,7 +20,8 @@ const IS_STAND_IN = `k.conrelid = relation AND starts_with(k.conname::text, chr(
  * constraints as the table should have, in the order of their names (CheckConstraintFetch in relcache.c), and those
  * are the stand-ins. Each is a foreign key for a moment, as only a change of those has the table read anew (inval.c).
  */
-export const WAIVED_CHECKS_SQL = `
+export const WAIVED_CHECKS: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.waive_checks(relation regclass) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -64,4 +67,5 @@ CREATE OR REPLACE FUNCTION multimaster.restore_domain_checks() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   UPDATE pg_constraint k SET contype = 'c' WHERE k.contypid >= 16384 AND k.contype = 't'
 $function$;
-`;
+`,
+};

@@ -1,3 +1,5 @@
+import type { CatalogModule } from '../module.ts';
+
 /** A statement that changes rows, also within a string that is executed. */
 const WRITES = String.raw`\m(insert\s+into|delete\s+from|merge\s+into|truncate\s|update\s[^;]*\mset\M)`;
 /** A name before a parenthesis. */
@@ -59,7 +61,8 @@ export const WRITER_HINT = 'Let a trigger do the writing.';
 const IS_NEW = 'age(k.xmin) <= age(pg_current_xact_id()::xid)';
 
 /** Refuses a schema statement that has run such a function for rows that are there: every node runs the statement. */
-export const WRITING_FUNCTIONS_SQL = `
+export const WRITING_FUNCTIONS: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.on_writing_function() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -86,4 +89,5 @@ BEGIN
   END LOOP;
 END
 $function$;
-`;
+`,
+};

@@ -1,3 +1,4 @@
+import type { CatalogModule } from '../module.ts';
 import { changedCatalogs } from './catalog-writes.ts';
 import { USES_POSTGRES_FDW } from './held.ts';
 import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
@@ -45,7 +46,8 @@ const named = (answer: string): string =>
  *
  * Without a search_path of its own, which would cost a third of it: so every name and operator says where it is from.
  */
-export const WRITTEN_SQL = `
+export const WRITTEN: CatalogModule = {
+  install: `
 CREATE OR REPLACE FUNCTION multimaster.written(gid text, looks_after_sequences boolean) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
@@ -114,9 +116,10 @@ BEGIN
   RETURN ${named(LEVEL)};
 END
 $function$;
-`;
-
-/** Every session that commits asks. */
-export const WRITTEN_PRIVILEGES_SQL = `
-GRANT EXECUTE ON FUNCTION multimaster.written(text, boolean), multimaster.probe(text, boolean, oid[]) TO PUBLIC;
-`;
+`,
+  grants: `
+-- Every session calls these at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.written(text, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.probe(text, boolean, oid[]) TO PUBLIC;
+`,
+};

@@ -1,0 +1,4848 @@
+-- Generated from src/catalog/sql/ by "npm run catalog:schema". Do not edit.
+--
+-- The proxy runs these statements in every database. All grants are at the end. The event triggers and the publication
+-- are not here: src/catalog/install.ts creates them afterwards.
+
+-- ==== SCHEMA: install
+CREATE SCHEMA IF NOT EXISTS multimaster;
+REVOKE ALL ON SCHEMA multimaster FROM PUBLIC;
+COMMENT ON SCHEMA multimaster IS 'Objects of pgmm, the multimaster proxy. Removed by "pgmm leave".';
+
+CREATE TABLE IF NOT EXISTS multimaster.installation (
+  only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
+  version integer NOT NULL,
+  fingerprint text NOT NULL,
+  node_id integer NOT NULL,
+  stride integer NOT NULL,
+  system_identifier bigint NOT NULL
+);
+
+CREATE TABLE IF NOT EXISTS multimaster.identity (
+  relation regclass PRIMARY KEY,
+  original "char" NOT NULL
+);
+COMMENT ON TABLE multimaster.identity IS 'Tables whose replica identity pgmm changed, and what it was.';
+
+CREATE TABLE IF NOT EXISTS multimaster.sequence (
+  sequence regclass PRIMARY KEY,
+  anchor bigint NOT NULL,
+  base_increment bigint NOT NULL,
+  base_start bigint NOT NULL,
+  base_min bigint NOT NULL,
+  base_max bigint NOT NULL,
+  increment bigint NOT NULL,
+  start bigint NOT NULL,
+  min bigint NOT NULL,
+  max bigint NOT NULL
+);
+COMMENT ON TABLE multimaster.sequence IS 'Sequences as they were defined (anchor, base_*) and as this node has them.';
+
+CREATE TABLE IF NOT EXISTS multimaster.membership (
+  only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
+  cluster text NOT NULL,
+  node integer NOT NULL,
+  log text NOT NULL
+);
+COMMENT ON TABLE multimaster.membership IS 'Which decision log of which node this server belongs to; see docs/reference/identity.md.';
+
+REVOKE ALL ON ALL TABLES IN SCHEMA multimaster FROM PUBLIC;
+
+-- A dump that was restored on some other server brings the event triggers along; they must not do anything there.
+CREATE OR REPLACE FUNCTION multimaster.is_active() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (
+    SELECT FROM multimaster.installation i, pg_control_system() c WHERE i.system_identifier = c.system_identifier
+  )
+$function$;
+
+-- Runs a statement without the origin's event triggers: neither ours, which refuse nested DDL, nor the user's. The second
+-- setting keeps on_ddl_end, which fires always, from looking at its own work.
+CREATE OR REPLACE FUNCTION multimaster.execute_quietly(statement text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET session_replication_role = replica SET multimaster.quiet = on AS $function$
+BEGIN
+  EXECUTE statement;
+END
+$function$;
+
+-- For one schema statement of a client whose session fires no triggers, and back: 'replica' only where 'origin' came before in the same transaction,
+-- as the seal tells, which nobody can make up.
+CREATE OR REPLACE FUNCTION multimaster.switch_triggers(mode text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  seal text := multimaster.seal_of('triggers of ' || pg_current_xact_id());
+BEGIN
+  IF mode = 'origin' THEN
+    PERFORM set_config('session_replication_role', mode, true), set_config('multimaster.triggers_off', seal, true);
+  ELSIF current_setting('multimaster.triggers_off', true) = seal THEN
+    PERFORM set_config('session_replication_role', 'replica', true), set_config('multimaster.triggers_off', '', true);
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.is_origin() RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT current_setting('session_replication_role') <> 'replica'
+$function$;
+
+-- ==== IDENTITY: install
+CREATE OR REPLACE FUNCTION multimaster.set_identity(relation regclass, original "char", clause text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s REPLICA IDENTITY %s', relation, clause));
+  INSERT INTO multimaster.identity AS known (relation, original) VALUES (set_identity.relation, set_identity.original)
+    ON CONFLICT DO NOTHING;
+END
+$function$;
+
+-- PostgreSQL 18 can't update a table with FULL and a virtual generated column: such a table uses any index that will do.
+CREATE OR REPLACE FUNCTION multimaster.full_identity(relation regclass) RETURNS text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT coalesce((
+    SELECT format('USING INDEX %I', c.relname)
+    FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+    WHERE i.indrelid = relation AND i.indisunique AND i.indimmediate AND i.indisvalid
+      AND i.indpred IS NULL AND i.indexprs IS NULL
+      AND NOT EXISTS (
+        SELECT FROM pg_attribute a
+        WHERE a.attrelid = relation AND a.attnum = ANY (i.indkey) AND NOT a.attnotnull
+      )
+      AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attgenerated = 'v')
+    ORDER BY i.indnkeyatts, c.relname LIMIT 1
+  ), 'FULL')
+$function$;
+
+-- Before PostgreSQL 18 the other nodes are not told of generated columns: what a key that has one leaves of it can be several rows'.
+CREATE OR REPLACE FUNCTION multimaster.is_identity(index oid) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT i.indimmediate AND i.indisvalid AND (
+    current_setting('server_version_num')::int >= 180000 OR NOT EXISTS (
+      SELECT FROM pg_attribute a
+      WHERE a.attrelid = i.indrelid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]) AND a.attgenerated <> ''
+    ))
+  FROM pg_index i WHERE i.indexrelid = index
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.fix_identity(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  current "char";
+  has_key boolean;
+  ours boolean;
+BEGIN
+  SELECT c.relreplident INTO current FROM pg_class c
+  WHERE c.oid = relation AND c.relkind = 'r' AND c.relpersistence <> 't' AND c.oid >= 16384;
+  IF NOT FOUND THEN RETURN; END IF;
+  SELECT EXISTS (
+    SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisprimary AND multimaster.is_identity(i.indexrelid)
+  ) INTO has_key;
+  -- Read only where it matters: SERIALIZABLE transactions that make unrelated tables would conflict over these rows.
+  ours := false;
+  IF has_key AND current IN ('f', 'i') THEN
+    SELECT EXISTS (SELECT FROM multimaster.identity k WHERE k.relation = fix_identity.relation) INTO ours;
+  END IF;
+  -- A table whose NOTHING became DEFAULT has got its present identity from the user.
+  IF has_key AND current IN ('f', 'i') AND ours THEN
+    DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'n';
+    ours := NOT FOUND;
+  END IF;
+
+  IF current = 'i' AND NOT (ours AND has_key) AND EXISTS (
+    SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisreplident AND multimaster.is_identity(i.indexrelid)
+  ) THEN
+    RETURN;
+  END IF;
+  IF has_key THEN
+    IF current IN ('f', 'i') AND ours THEN
+      PERFORM multimaster.execute_quietly(format('ALTER TABLE %s REPLICA IDENTITY DEFAULT', relation));
+      DELETE FROM multimaster.identity k WHERE k.relation = fix_identity.relation AND k.original = 'd';
+    ELSIF current IN ('n', 'i') THEN
+      IF current = 'n' THEN
+        RAISE NOTICE 'table "%" keeps its key as replica identity', relation USING DETAIL = 'The other nodes find changed rows by it.';
+      END IF;
+      PERFORM multimaster.set_identity(relation, current, 'DEFAULT');
+    END IF;
+  ELSIF current <> 'f' THEN
+    PERFORM multimaster.set_identity(relation, current, multimaster.full_identity(relation));
+  END IF;
+END
+$function$;
+
+-- A DEFERRABLE key lets duplicates into its index and leaves them to a trigger of its own, which must fire on replay too.
+CREATE OR REPLACE FUNCTION multimaster.fix_deferrable(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  tgname name;
+BEGIN
+  FOR tgname IN
+    SELECT t.tgname FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint AND k.conrelid = t.tgrelid
+    WHERE t.tgrelid = relation AND t.tgenabled = 'O' AND k.contype IN ('p', 'u', 'x') AND k.condeferrable
+  LOOP
+    PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', relation, tgname));
+  END LOOP;
+END
+$function$;
+
+-- ==== SEQUENCES: install
+-- The first value at or beyond "value", in the direction of "step", that is "origin" plus a multiple of "step".
+CREATE OR REPLACE FUNCTION multimaster.next_in_class(value numeric, origin numeric, step numeric) RETURNS numeric
+LANGUAGE sql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT origin + step * (div(value - origin, step) + CASE WHEN sign(mod(value - origin, step)) = sign(step) THEN 1 ELSE 0 END)
+$function$;
+
+-- The furthest value in the column that owns the sequence; null for a sequence without a numeric one.
+CREATE OR REPLACE FUNCTION multimaster.furthest_in_table(sequence regclass, ascending boolean) RETURNS numeric
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner record;
+  furthest numeric;
+BEGIN
+  SELECT d.refobjid::regclass AS relation, a.attname INTO owner
+  FROM pg_depend d JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
+  WHERE d.classid = 'pg_class'::regclass AND d.objid = sequence AND d.refclassid = 'pg_class'::regclass
+    AND d.refobjsubid > 0 AND d.deptype IN ('a', 'i')
+    AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype, 'numeric'::regtype)
+  LIMIT 1;
+  IF NOT FOUND THEN RETURN NULL; END IF;
+  EXECUTE format('SELECT %s(%I)::numeric FROM %s', CASE WHEN ascending THEN 'max' ELSE 'min' END, owner.attname, owner.relation)
+    INTO furthest;
+  RETURN furthest;
+END
+$function$;
+
+-- What the user defined: the definition in force, except for the parts that are still as this node put them.
+CREATE OR REPLACE FUNCTION multimaster.sequence_definition(relation regclass) RETURNS multimaster.sequence
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  known multimaster.sequence;
+  s pg_sequence;
+BEGIN
+  SELECT * INTO STRICT s FROM pg_sequence WHERE seqrelid = relation;
+  SELECT * INTO known FROM multimaster.sequence k WHERE k.sequence = relation;
+  known.sequence := relation;
+  known.anchor := coalesce(known.anchor, s.seqstart);
+  IF known.increment IS DISTINCT FROM s.seqincrement THEN known.base_increment := s.seqincrement; END IF;
+  IF known.start IS DISTINCT FROM s.seqstart THEN known.base_start := s.seqstart; END IF;
+  IF known.min IS DISTINCT FROM s.seqmin THEN known.base_min := s.seqmin; END IF;
+  IF known.max IS DISTINCT FROM s.seqmax THEN known.base_max := s.seqmax; END IF;
+  RETURN known;
+END
+$function$;
+
+-- A sequence that can't be divided among the nodes is refused where it is defined, and left alone where it is found.
+CREATE OR REPLACE FUNCTION multimaster.sequence_is_divisible(def multimaster.sequence, stride integer) RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF div(def.base_max::numeric - def.base_min, abs(def.base_increment)::numeric) + 1 >= stride THEN RETURN true; END IF;
+  IF multimaster.is_origin() THEN
+    RAISE EXCEPTION 'sequence % has fewer values than there can be nodes', def.sequence
+      USING ERRCODE = '0A000', HINT = format('Give it room for at least %s values (MINVALUE, MAXVALUE).', stride);
+  END IF;
+  RAISE WARNING 'sequence % has fewer values than there can be nodes: the nodes will hand out the same values', def.sequence;
+  RETURN false;
+END
+$function$;
+
+-- Whether a statement says where a sequence goes on. One that goes on where it began has not been used, on this node.
+CREATE OR REPLACE FUNCTION multimaster.restarts_with(query text, value bigint) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (
+    SELECT FROM regexp_matches(query, '\mrestart\s+(?:with\s+)?([-+]?\d+)\M', 'gi') m WHERE m[1]::numeric = value
+  )
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.align_sequence(relation regclass, look_at_table boolean DEFAULT false) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  def multimaster.sequence := multimaster.sequence_definition(relation);
+  known boolean := def.increment IS NOT NULL;
+  changed boolean;
+  cycles boolean;
+  node integer;
+  stride integer;
+  step numeric;
+  class numeric;
+  last_value bigint;
+  is_called boolean;
+  next numeric;
+  furthest numeric;
+BEGIN
+  IF multimaster.is_in_blocks(relation) THEN
+    PERFORM multimaster.sequence_defined(relation);
+    RETURN;
+  END IF;
+  SELECT i.node_id, i.stride INTO STRICT node, stride FROM multimaster.installation i;
+  SELECT s.seqcycle INTO STRICT cycles FROM pg_sequence s WHERE s.seqrelid = relation;
+  EXECUTE format('SELECT last_value, is_called FROM %s', relation) INTO last_value, is_called;
+  IF known AND multimaster.is_origin() AND def.increment <> (SELECT s.seqincrement FROM pg_sequence s WHERE s.seqrelid = relation)
+    AND (is_called OR NOT multimaster.restarts_with(current_query(), last_value))
+  THEN
+    RAISE EXCEPTION 'the increment of sequence % can''t be changed without a new start', relation
+      USING ERRCODE = '0A000',
+        DETAIL = 'Nodes would hand out values that others have handed out already, of which this node need not know.',
+        HINT = 'Add RESTART WITH and a value that no node has reached.';
+  END IF;
+  IF NOT multimaster.sequence_is_divisible(def, stride) THEN RETURN; END IF;
+
+  step := def.base_increment::numeric * stride;
+  class := def.anchor + def.base_increment::numeric * (node - 1);
+  next := multimaster.next_in_class(CASE WHEN is_called THEN last_value + sign(step) ELSE last_value END, class, step);
+  changed := NOT is_called AND next <> last_value OR is_called AND next <> last_value + step;
+  IF look_at_table THEN
+    furthest := multimaster.furthest_in_table(relation, step > 0);
+    IF sign(step) * (furthest - next) >= 0 THEN
+      next := multimaster.next_in_class(furthest + sign(step), class, step);
+      changed := true;
+    END IF;
+  END IF;
+  PERFORM multimaster.put_sequence(def, class, step, cycles, next, changed);
+END
+$function$;
+
+-- Brings the sequence into its class, and notes how. "moved": its next value has to become "next".
+CREATE OR REPLACE FUNCTION multimaster.put_sequence(
+  def multimaster.sequence, class numeric, step numeric, cycles boolean, next numeric, moved boolean
+) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  low numeric := def.base_min;
+  high numeric := def.base_max;
+  first numeric := multimaster.next_in_class(def.base_start, class, step);
+  restart numeric;
+BEGIN
+  IF cycles AND step > 0 THEN low := multimaster.next_in_class(low, class, step); END IF;
+  IF cycles AND step < 0 THEN high := multimaster.next_in_class(high, class, step); END IF;
+  first := least(greatest(first, low), high);
+  IF cycles AND next NOT BETWEEN low AND high THEN next := CASE WHEN step > 0 THEN low ELSE high END; END IF;
+  restart := least(greatest(next, low), high);
+  IF moved OR NOT EXISTS (
+    SELECT FROM pg_sequence s WHERE s.seqrelid = def.sequence
+      AND (s.seqincrement, s.seqstart, s.seqmin, s.seqmax) = (step, first, low, high)
+  ) THEN
+    PERFORM multimaster.execute_quietly(format(
+      'ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s', def.sequence, step, low, high, first
+    ) || CASE WHEN moved THEN format(' RESTART WITH %s', restart) ELSE '' END);
+    -- Nothing of the class is left: the next nextval() has to say so. The rewrite above makes this transactional.
+    IF moved AND restart <> next THEN PERFORM setval(def.sequence, restart::bigint, true); END IF;
+  END IF;
+  DELETE FROM multimaster.sequence k WHERE k.sequence = def.sequence
+    AND (k.base_increment, k.base_start, k.base_min, k.base_max, k.increment, k.start, k.min, k.max)
+      IS DISTINCT FROM (def.base_increment, def.base_start, def.base_min, def.base_max, step::bigint, first::bigint, low::bigint, high::bigint);
+  INSERT INTO multimaster.sequence VALUES (
+    def.sequence, def.anchor, def.base_increment, def.base_start, def.base_min, def.base_max, step, first, low, high
+  ) ON CONFLICT DO NOTHING;
+END
+$function$;
+
+-- ==== SEQUENCE_BLOCKS: install
+CREATE TABLE IF NOT EXISTS multimaster.sequence_block (
+  sequence regclass,
+  node integer,
+  held nummultirange NOT NULL,
+  used boolean NOT NULL,
+  PRIMARY KEY (sequence, node)
+);
+COMMENT ON TABLE multimaster.sequence_block IS 'Which node hands out which values of a sequence, the same on all nodes. Node 0 has what nobody may hand out.';
+
+CREATE TABLE IF NOT EXISTS multimaster.sequence_run (
+  sequence regclass PRIMARY KEY,
+  filenode oid NOT NULL,
+  ascending boolean NOT NULL,
+  first numeric NOT NULL,
+  quiet_low bigint,
+  quiet_high bigint
+);
+COMMENT ON TABLE multimaster.sequence_run IS 'What this server hands out without a gap: from "first" on.';
+COMMENT ON COLUMN multimaster.sequence_run.filenode IS 'Another one now: the sequence was restarted, and all that is said of it is void.';
+COMMENT ON COLUMN multimaster.sequence_run.quiet_low IS 'Up to quiet_high nothing has to be done about what this server hands out.';
+
+-- "next" is what nextval() would answer, bounds or not.
+CREATE OR REPLACE FUNCTION multimaster.sequence_now(
+  relation regclass, OUT sign integer, OUT step numeric, OUT start numeric, OUT low numeric, OUT high numeric, OUT next numeric, OUT called boolean
+) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  last bigint;
+BEGIN
+  SELECT sign(s.seqincrement), abs(s.seqincrement::numeric), s.seqstart::numeric * sign(s.seqincrement),
+    CASE WHEN s.seqincrement > 0 THEN s.seqmin ELSE -s.seqmax::numeric END,
+    CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END
+  INTO STRICT sign, step, start, low, high FROM pg_sequence s WHERE s.seqrelid = relation;
+  EXECUTE format('SELECT last_value, is_called FROM %s', relation) INTO last, called;
+  next := last::numeric * sign + CASE WHEN called THEN step ELSE 0 END;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.own_node() RETURNS integer
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 'SELECT i.node_id FROM multimaster.installation i';
+
+-- How many values a node takes at once that has used so many without a gap: enough that it seldom happens, few of what there is.
+CREATE OR REPLACE FUNCTION multimaster.block_length(relation regclass, used numeric) RETURNS numeric
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  s pg_sequence;
+  values numeric;
+BEGIN
+  SELECT * INTO STRICT s FROM pg_sequence WHERE seqrelid = relation;
+  values := div(s.seqmax::numeric - s.seqmin, abs(s.seqincrement::numeric));
+  RETURN greatest(1, least(greatest(2 * used, least(32768, div(values, 512))), div(values, 64)));
+END
+$function$;
+
+-- Where this server's sequence stands, after a change of what it holds or of its definition. In the last quarter of a block the next one is due.
+CREATE OR REPLACE FUNCTION multimaster.note_run(relation regclass, first numeric) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  until numeric := (
+    SELECT upper(r) - 1 FROM multimaster.sequence_block b, unnest(b.held) r
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used AND r @> first
+  );
+BEGIN
+  IF until < now.high THEN
+    until := until - now.step * div(multimaster.block_length(relation, div(greatest(now.next - first, 0), now.step)), 4);
+  END IF;
+  INSERT INTO multimaster.sequence_run AS k VALUES (relation, pg_relation_filenode(relation), now.sign > 0, first,
+    CASE WHEN now.sign > 0 THEN first ELSE -until END, CASE WHEN now.sign > 0 THEN until ELSE -first END)
+  ON CONFLICT (sequence) DO UPDATE SET (filenode, ascending, first, quiet_low, quiet_high)
+    = (excluded.filenode, excluded.ascending, excluded.first, excluded.quiet_low, excluded.quiet_high);
+END
+$function$;
+
+-- Lets this server's sequence go on at "place", or have no more values where that is null. A sequence that was put somewhere counts as called wherever
+-- possible, which tells it from one that was restarted. Unless nobody but this session uses the server ("is_alone"), it waits for all transactions that have used it, and
+-- takes effect with the one that it is a part of; what sessions have in their caches is forgotten.
+CREATE OR REPLACE FUNCTION multimaster.put_sequence_to(relation regclass, place numeric, is_alone boolean) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  next numeric := coalesce(place, now.high + now.step);
+  called boolean := next - now.step >= now.low;
+  last bigint := now.sign * least(CASE WHEN called THEN next - now.step ELSE next END, now.high);
+BEGIN
+  IF NOT is_alone THEN PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, last)); END IF;
+  IF called OR is_alone THEN PERFORM setval(relation, last, called); END IF;
+  PERFORM multimaster.note_run(relation, next);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.put_sequence_to(relation regclass, place numeric) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.put_sequence_to(relation, place, false)
+$function$;
+
+-- Room for so many values that nobody holds: behind all others, or else in the widest gap; null if there is none.
+CREATE OR REPLACE FUNCTION multimaster.free_values(relation regclass, length numeric) RETURNS numrange
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  held nummultirange := (SELECT coalesce(range_agg(r), '{}') FROM multimaster.sequence_block b, unnest(b.held) r WHERE b.sequence = relation);
+  free nummultirange := nummultirange(numrange(now.low, now.high + 1)) - held;
+  place numeric := multimaster.next_in_class(coalesce(upper(held), now.start), now.next, now.step);
+BEGIN
+  IF place > now.high THEN
+    SELECT p INTO place FROM unnest(free) r, multimaster.next_in_class(lower(r), now.next, now.step) p
+    WHERE r @> p ORDER BY upper(r) - p DESC LIMIT 1;
+  END IF;
+  RETURN (SELECT r * numrange(place, place + now.step * length) FROM unnest(free) r WHERE r @> place);
+END
+$function$;
+
+-- Gives this node values, and those other nodes new ones that lose theirs by it, or have none. Answers what the other nodes have to be told. The row of
+-- node 0 is written in any case: two that share out values at once must be in each other's way.
+CREATE OR REPLACE FUNCTION multimaster.take_values(relation regclass, taken numrange, is_used boolean, nodes integer[], is_fresh boolean) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  low numeric := (multimaster.sequence_now(relation)).low;
+  length numeric := multimaster.block_length(relation, 0);
+  changed integer[] := ARRAY[0, own];
+  other integer;
+BEGIN
+  IF is_fresh THEN DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation; END IF;
+  INSERT INTO multimaster.sequence_block AS b VALUES (relation, 0, nummultirange(numrange(least(low, lower(taken)), lower(taken))), true)
+  ON CONFLICT (sequence, node) DO UPDATE SET used = true;
+  INSERT INTO multimaster.sequence_block AS b VALUES (relation, own, nummultirange(taken), is_used)
+  ON CONFLICT (sequence, node) DO UPDATE SET held = b.held + excluded.held, used = b.used OR is_used;
+  FOREACH other IN ARRAY nodes LOOP
+    CONTINUE WHEN other = own OR EXISTS (
+      SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = other AND (b.used OR NOT isempty(b.held) AND NOT b.held && taken)
+    );
+    changed := changed || other;
+    DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = other;
+    INSERT INTO multimaster.sequence_block
+    VALUES (relation, other, coalesce(nummultirange(multimaster.free_values(relation, length)), '{}'), false);
+  END LOOP;
+  RETURN multimaster.told_values(relation, changed, is_fresh);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.told_values(relation regclass, nodes integer[], is_fresh boolean) RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT jsonb_build_object('sequence', relation::text, 'fresh', is_fresh,
+    'blocks', jsonb_agg(jsonb_build_array(b.node, b.held::text, b.used) ORDER BY b.node))
+  FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (nodes)
+$function$;
+
+-- What has to be done about the values that a transaction has used of one sequence: null for nothing. Either it has taken them now, or put the sequence
+-- somewhere, and the other nodes must be told; or another node uses them ("lost"); or the next block is due.
+CREATE OR REPLACE FUNCTION multimaster.claim(relation regclass, moved boolean, nodes integer[]) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own multimaster.sequence_block;
+  run multimaster.sequence_run;
+  now record;
+  gone numrange;
+  settled jsonb;
+BEGIN
+  PERFORM FROM multimaster.sequence_run k
+  WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation)
+    AND pg_sequence_last_value(relation) BETWEEN k.quiet_low AND k.quiet_high;
+  IF FOUND OR (SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c WHERE c.oid = relation) THEN RETURN NULL; END IF;
+  IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN
+    RETURN CASE WHEN EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation)
+      AND pg_sequence_last_value(relation) IS NOT NULL THEN multimaster.claim_steps(relation) END;
+  END IF;
+  -- Mostly one that this transaction has made, perhaps with hundreds of others. The end of the block below takes the longer the more locks the transaction holds.
+  IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
+    PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
+    now := multimaster.sequence_now(relation);
+    IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
+      RETURN multimaster.begin_values(relation, CASE WHEN now.called THEN least(now.start, now.next) ELSE now.next END, nodes);
+    END IF;
+  END IF;
+  -- The lock on the row is given back where there is nothing to write: others wait for it.
+  BEGIN
+    SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
+    SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation);
+    now := multimaster.sequence_now(relation);
+    IF run.first IS NULL THEN
+      RETURN multimaster.begin_values(relation, CASE WHEN now.called THEN least(now.start, now.next) ELSE now.next END, nodes);
+    END IF;
+    settled := multimaster.share_anew(relation, run.first, nodes);
+    IF settled IS NOT NULL THEN RETURN settled; END IF;
+    IF now.next = run.first THEN RAISE SQLSTATE 'MM000'; END IF;
+    gone := CASE WHEN now.next > run.first THEN numrange(run.first, now.next) END;
+    IF own.held @> gone THEN
+      IF own.used THEN
+        IF pg_sequence_last_value(relation) NOT BETWEEN run.quiet_low AND run.quiet_high THEN
+          settled := jsonb_build_object('due', relation::oid::bigint);
+        END IF;
+        RAISE SQLSTATE 'MM000';
+      END IF;
+      UPDATE multimaster.sequence_block b SET used = true WHERE b.sequence = relation AND b.node = own.node;
+      PERFORM multimaster.note_run(relation, run.first);
+      RETURN multimaster.told_values(relation, ARRAY[own.node], false);
+    END IF;
+    -- Backwards goes a sequence that was set, or begins its next round.
+    IF moved OR gone IS NULL THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
+    IF EXISTS (SELECT FROM multimaster.sequence_block b
+      WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && gone)
+    THEN
+      settled := jsonb_build_object('lost', relation::oid::bigint, 'sequence', relation::text);
+      RAISE SQLSTATE 'MM000';
+    END IF;
+    settled := multimaster.take_values(relation, multimaster.room_after(relation, run.first, now.next), true, nodes, false);
+    PERFORM multimaster.note_run(relation, run.first);
+    RETURN settled;
+  EXCEPTION WHEN SQLSTATE 'MM000' THEN
+    RETURN settled;
+  END;
+END
+$function$;
+
+-- The sequence was created or restarted, or put somewhere: this node goes on with it, the others get values behind.
+CREATE OR REPLACE FUNCTION multimaster.begin_values(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  told jsonb;
+BEGIN
+  DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
+  told := multimaster.take_values(relation, multimaster.room_after(relation, first, now.next), now.next > first, nodes, true);
+  PERFORM multimaster.note_run(relation, first);
+  RETURN told;
+END
+$function$;
+
+-- From "first" on, with all that is gone up to "next" and a new block, as far as nobody else uses what follows.
+CREATE OR REPLACE FUNCTION multimaster.room_after(relation regclass, first numeric, next numeric) RETURNS numrange
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  used numeric := div(next - first, now.step);
+  length numeric := multimaster.block_length(relation, used);
+  until numeric := least(now.high + 1, first + now.step * CASE WHEN length > used THEN length ELSE used + length END, (
+    SELECT min(lower(r)) FROM multimaster.sequence_block b, unnest(b.held) r
+    WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND lower(r) >= next
+  ));
+BEGIN
+  RETURN numrange(first, greatest(until, first));
+END
+$function$;
+
+-- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing. The backend's own counters
+-- tell which sequences it has read lately, except for values that it had cached. "moved": a statement may have called setval(). "nodes": all with data.
+CREATE OR REPLACE FUNCTION multimaster.claim_values(moved boolean, nodes integer[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  uncounted boolean := current_setting('track_counts') <> 'on';
+  touched regclass[] := (
+    SELECT array_agg(s.seqrelid) FROM pg_sequence s
+    WHERE pg_stat_get_xact_blocks_fetched(s.seqrelid) > 0
+      OR (s.seqcache > 1 OR uncounted) AND s.seqrelid IN (
+        SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')
+  );
+  relation regclass;
+  claim jsonb;
+  claims jsonb[];
+BEGIN
+  IF touched IS NULL OR current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
+  -- The counters go back beyond this transaction for up to a second. A look at a sequence locks it, and PREPARE TRANSACTION refuses one with PostgreSQL's own temporary objects.
+  IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
+  FOREACH relation IN ARRAY touched LOOP
+    -- By claim_apart(), which the transaction's snapshot may not show.
+    CONTINUE WHEN relation::oid::text = ANY (string_to_array(current_setting('multimaster.claimed', true), ','));
+    claim := multimaster.claim(relation, moved, nodes);
+    IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
+  END LOOP;
+  RETURN to_jsonb(claims)::text;
+END
+$function$;
+
+-- The next block of a sequence that has come near the end of what this node holds; or new room elsewhere, with as much as it has used, where another
+-- node uses what follows. What it leaves behind unused is free again.
+CREATE OR REPLACE FUNCTION multimaster.extend_values(relation regclass, nodes integer[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  run multimaster.sequence_run;
+  now record;
+  room numrange;
+  told jsonb;
+BEGIN
+  -- One session is enough.
+  SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation)
+    AND pg_sequence_last_value(relation) NOT BETWEEN k.quiet_low AND k.quiet_high FOR UPDATE SKIP LOCKED;
+  now := multimaster.sequence_now(relation);
+  IF run.first IS NULL OR now.next <= run.first THEN RETURN NULL; END IF;
+  room := multimaster.room_after(relation, run.first, now.next);
+  IF EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = own AND b.held @> room)
+    OR EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node <> own AND b.used AND b.held && room)
+  THEN
+    room := multimaster.free_values(relation, multimaster.block_length(relation, div(now.next - run.first, now.step)));
+    IF room IS NULL THEN RETURN NULL; END IF;
+    -- This changes nothing, and waits for those who use the sequence: what they take meanwhile must not be set free.
+    PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, now.start * now.sign));
+    now := multimaster.sequence_now(relation);
+    PERFORM multimaster.put_sequence_to(relation, lower(room));
+    UPDATE multimaster.sequence_block b
+    SET held = b.held - (SELECT range_agg(r * numrange(now.next, NULL)) FROM unnest(b.held) r WHERE r @> run.first)
+    WHERE b.sequence = relation AND b.node = own AND b.held && numrange(now.next, NULL);
+    run.first := lower(room);
+  END IF;
+  told := multimaster.take_values(relation, room, true, nodes, false);
+  PERFORM multimaster.note_run(relation, run.first);
+  RETURN jsonb_build_array(told)::text;
+END
+$function$;
+
+-- The same for the sequences of a table, its partitions' included.
+CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner regclass := to_regclass(format('%I.%I', schema, name));
+  relation regclass;
+  told jsonb;
+BEGIN
+  FOR relation IN
+    SELECT c.oid FROM pg_depend d JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'S'
+    WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
+      AND (d.refobjid = owner OR d.refobjid IN (SELECT pg_partition_ancestors(owner)))
+  LOOP
+    told := coalesce(told, '[]') || coalesce(multimaster.extend_values(relation, nodes)::jsonb, '[]');
+  END LOOP;
+  RETURN nullif(told, '[]')::text;
+END
+$function$;
+
+-- Replay: a transaction of another node says who holds which values from here on.
+CREATE OR REPLACE FUNCTION multimaster.divide_values(relation regclass, blocks jsonb, is_fresh boolean) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own multimaster.sequence_block;
+  now record;
+BEGIN
+  IF is_fresh THEN
+    DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
+    PERFORM multimaster.leave_steps(relation);
+  END IF;
+  now := multimaster.sequence_now(relation);
+  INSERT INTO multimaster.sequence_block SELECT relation, (b ->> 0)::integer, (b ->> 1)::nummultirange, (b ->> 2)::boolean
+  FROM jsonb_array_elements(blocks) b
+  ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
+  SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
+  IF own.used AND NOT is_fresh THEN PERFORM multimaster.keep_used(relation, own.held); END IF;
+  -- What it has used stays its own.
+  IF is_fresh OR own.used IS NOT TRUE AND (NOT isempty(own.held) AND NOT own.held @> now.next OR EXISTS (
+    SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.held @> now.next
+  )) THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation)); END IF;
+END
+$function$;
+
+-- Where this node's values begin that it has not used; or nobody's, for a node that has none yet.
+CREATE OR REPLACE FUNCTION multimaster.own_place(relation regclass) RETURNS numeric
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+BEGIN
+  RETURN coalesce((
+    SELECT min(p) FROM multimaster.sequence_block b, unnest(b.held) r, multimaster.next_in_class(lower(r), now.next, now.step) p
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND NOT b.used AND r @> p
+  ), lower(multimaster.free_values(relation, 1)));
+END
+$function$;
+
+-- This server's data are a copy of another node's, which had come to where the sequence stands. Unless it was put where this node had come to. Prepared transactions may have
+-- come with the copy that have used the sequence: they can't end before this node is back.
+CREATE OR REPLACE FUNCTION multimaster.adopt_sequence(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  first numeric := (
+    SELECT lower(r) FROM multimaster.sequence_block b, unnest(b.held) r
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used AND r @> (now.next - now.step)
+  );
+BEGIN
+  IF first IS NULL THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation), true);
+  ELSE PERFORM multimaster.note_run(relation, first);
+  END IF;
+END
+$function$;
+
+-- A sequence that counted in steps (sequences.ts) is again as its owner declared it.
+CREATE OR REPLACE FUNCTION multimaster.leave_steps(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  def multimaster.sequence;
+BEGIN
+  IF NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN RETURN; END IF;
+  def := multimaster.sequence_definition(relation);
+  PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s INCREMENT BY %s MINVALUE %s MAXVALUE %s START WITH %s',
+    relation, def.base_increment, def.base_min, def.base_max, def.base_start));
+  DELETE FROM multimaster.sequence k WHERE k.sequence = relation;
+  DELETE FROM multimaster.sequence_run k WHERE k.sequence = relation;
+END
+$function$;
+
+-- Takes sequences over that count in steps, one node after the other. First each node says how far it goes with its own steps, which is as far as it has come
+-- and some more. When all have, any of them begins the sequence anew behind that, in blocks. Answers what the other nodes have to be told; null where
+-- there is nothing to do for now.
+CREATE OR REPLACE FUNCTION multimaster.take_over_steps(nodes integer[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  relation regclass;
+  furthest numeric;
+  told jsonb;
+BEGIN
+  FOR relation IN
+    SELECT k.sequence FROM multimaster.sequence k JOIN pg_class c ON c.oid = k.sequence
+    WHERE NOT EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = k.sequence AND b.node = own)
+    ORDER BY k.sequence::oid LIMIT 100
+  LOOP
+    told := coalesce(told, '[]') || multimaster.claim_steps(relation);
+  END LOOP;
+  IF told IS NOT NULL THEN RETURN told::text; END IF;
+  FOR relation IN
+    SELECT k.sequence FROM multimaster.sequence k JOIN pg_class c ON c.oid = k.sequence
+    WHERE NOT EXISTS (SELECT FROM unnest(nodes) n WHERE NOT EXISTS (
+      SELECT FROM multimaster.sequence_block b WHERE b.sequence = k.sequence AND b.node = n))
+    ORDER BY k.sequence::oid LIMIT 100
+  LOOP
+    SELECT max(upper(b.held)) INTO furthest FROM multimaster.sequence_block b WHERE b.sequence = relation;
+    PERFORM multimaster.leave_steps(relation);
+    PERFORM multimaster.put_sequence_to(relation, furthest);
+    told := coalesce(told, '[]') || multimaster.begin_values(relation, furthest, nodes);
+  END LOOP;
+  RETURN told::text;
+END
+$function$;
+
+-- How far this node goes with its own steps.
+CREATE OR REPLACE FUNCTION multimaster.claim_steps(relation regclass) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  now record := multimaster.sequence_now(relation);
+  lowest numeric := least(now.low, now.start);
+  until numeric := least(now.high, now.next + 64 * now.step) + 1;
+BEGIN
+  INSERT INTO multimaster.sequence_block VALUES (relation, own, nummultirange(numrange(lowest, until)), true)
+  ON CONFLICT (sequence, node) DO UPDATE SET held = excluded.held;
+  PERFORM multimaster.note_run(relation, lowest);
+  UPDATE multimaster.sequence_run k
+  SET (quiet_low, quiet_high) = (CASE WHEN now.sign > 0 THEN lowest ELSE 1 - until END, CASE WHEN now.sign > 0 THEN until - 1 ELSE -lowest END)
+  WHERE k.sequence = relation;
+  RETURN multimaster.told_values(relation, ARRAY[own], false);
+END
+$function$;
+
+-- Not those that were made before all nodes could read of blocks. The session that makes one says how, also for the other nodes.
+CREATE OR REPLACE FUNCTION multimaster.is_in_blocks(relation regclass) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (
+    coalesce(current_setting('multimaster.sequences', true), '') = 'blocks'
+    OR EXISTS (SELECT FROM multimaster.sequence_run v WHERE v.sequence = relation))
+$function$;
+
+-- ==== SEQUENCE_BOUNDS: install
+-- Before the statement, on every node. "owner" is a column, for the sequence of its identity.
+CREATE OR REPLACE FUNCTION multimaster.ready_for_bounds(relation regclass, owner text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
+  run multimaster.sequence_run;
+  s pg_sequence;
+BEGIN
+  IF owner <> '' THEN
+    relation := (
+      SELECT d.objid FROM pg_depend d JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
+      WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = relation AND a.attname = owner AND d.classid = 'pg_class'::regclass AND d.deptype = 'i'
+    );
+  END IF;
+  SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation);
+  IF run.first IS NULL OR NOT pg_has_role(caller, (SELECT c.relowner FROM pg_class c WHERE c.oid = relation), 'USAGE')
+    OR EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used)
+  THEN RETURN; END IF;
+  SELECT * INTO STRICT s FROM pg_sequence WHERE seqrelid = relation;
+  -- Changes nothing, and waits for all transactions that have used it.
+  PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s CACHE %s', relation, s.seqcache));
+  IF (multimaster.sequence_now(relation)).next <> run.first THEN RETURN; END IF;
+  PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, s.seqstart));
+  -- One that is not called was restarted.
+  PERFORM setval(relation, s.seqstart, true), set_config('multimaster.ready_for_bounds',
+    concat(current_setting('multimaster.ready_for_bounds', true), ' ', relation::oid), true);
+END
+$function$;
+
+-- After CREATE or ALTER SEQUENCE, on every node. Only a restart leaves a sequence that is not called: it begins anew, wherever it is used next.
+CREATE OR REPLACE FUNCTION multimaster.sequence_defined(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  bounds nummultirange := nummultirange(numrange(now.low, now.high + 1));
+  ready text[] := string_to_array(current_setting('multimaster.ready_for_bounds', true), ' ');
+  is_ready boolean := relation::oid::text = ANY (ready);
+  run multimaster.sequence_run;
+BEGIN
+  IF is_ready THEN
+    PERFORM set_config('multimaster.ready_for_bounds', array_to_string(array_remove(ready, relation::oid::text), ' '), true);
+  END IF;
+  SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
+  IF NOT now.called OR run.ascending IS DISTINCT FROM (now.sign > 0) THEN
+    DELETE FROM multimaster.sequence_run k WHERE k.sequence = relation;
+    RETURN;
+  END IF;
+  UPDATE multimaster.sequence_block b SET held = b.held * bounds WHERE b.sequence = relation AND b.node <> 0 AND NOT b.held <@ bounds;
+  IF is_ready THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation));
+  ELSE PERFORM multimaster.note_run(relation, run.first);
+  END IF;
+  -- Whoever uses it next looks whether all nodes have values.
+  IF EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND NOT b.used AND isempty(b.held)) THEN
+    UPDATE multimaster.sequence_run k SET (quiet_low, quiet_high) = (NULL, NULL) WHERE k.sequence = relation;
+  END IF;
+END
+$function$;
+
+-- Where nodes have no values and others can be given to them: what the other nodes have to be told. Else null. To be asked by a node that has a run.
+CREATE OR REPLACE FUNCTION multimaster.share_anew(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own multimaster.sequence_block;
+  now record;
+  room numrange;
+BEGIN
+  IF NOT EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (nodes) AND NOT b.used AND isempty(b.held))
+  THEN RETURN NULL; END IF;
+  now := multimaster.sequence_now(relation);
+  SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
+  IF isempty(own.held) THEN
+    room := multimaster.free_values(relation, multimaster.block_length(relation, 0));
+    IF room IS NULL THEN
+      -- Half of what one of the others has, which looks whether it has come that far (divide_values).
+      UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(numrange(ceil((lower(b.held) + upper(b.held)) / 2), NULL))
+      WHERE b.sequence = relation AND b.node = (
+        SELECT o.node FROM multimaster.sequence_block o WHERE o.sequence = relation AND o.node <> 0 AND NOT isempty(o.held)
+        ORDER BY upper(o.held) - lower(o.held) DESC LIMIT 1
+      );
+      room := multimaster.free_values(relation, multimaster.block_length(relation, 0));
+    END IF;
+    IF room IS NULL THEN RETURN NULL; END IF;
+    PERFORM multimaster.put_sequence_to(relation, lower(room));
+    PERFORM multimaster.take_values(relation, room, false, nodes, false);
+  ELSE
+    room := multimaster.room_after(relation, first, now.next);
+    -- It has no more than it needs itself.
+    IF own.held <@ nummultirange(numrange(NULL, upper(room))) THEN RETURN NULL; END IF;
+    UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(numrange(upper(room), NULL)) WHERE b.sequence = relation AND b.node = own.node;
+    PERFORM multimaster.take_values(relation, room, now.next > first, nodes, false);
+    PERFORM multimaster.note_run(relation, first);
+  END IF;
+  RETURN multimaster.told_values(relation, 0 || nodes, false);
+END
+$function$;
+
+-- Replay: another node has taken values from this one, which must not have handed them out.
+CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, held nummultirange) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  run multimaster.sequence_run;
+BEGIN
+  SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
+  IF now.next > run.first AND NOT held @> numrange(run.first, now.next) THEN
+    RAISE EXCEPTION 'too few values of sequence % are left for all nodes', relation USING ERRCODE = 'object_not_in_prerequisite_state',
+      HINT = 'Run the statement on the node that has used most of them.';
+  END IF;
+  -- One that counts in steps still has no run where this server's data are a copy, and what its own node has said of it comes back.
+  PERFORM multimaster.note_run(relation, coalesce(run.first, lower(held)));
+END
+$function$;
+
+-- ==== GUARD: install
+CREATE TABLE IF NOT EXISTS multimaster.guard (
+  only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
+  proxy text NOT NULL
+);
+COMMENT ON TABLE multimaster.guard IS 'Has a row while the guard is on: where the proxy of this server is.';
+REVOKE ALL ON multimaster.guard FROM PUBLIC;
+
+-- Where to go instead; null when this session may write here.
+CREATE OR REPLACE FUNCTION multimaster.way_through_proxy() RETURNS text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT g.proxy FROM multimaster.guard g
+  WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND current_setting('is_superuser') = 'off'
+    AND multimaster.is_active()
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_bypass(what text) RETURNS void
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  proxy text := multimaster.way_through_proxy();
+BEGIN
+  IF proxy IS NULL THEN RETURN; END IF;
+  RAISE EXCEPTION 'cannot execute % past the proxy', what USING ERRCODE = 'read_only_sql_transaction',
+    DETAIL = format('Database "%s" is one of a cluster: what is written straight on this server would be missing on the others.', current_database()),
+    HINT = format('Connect to the proxy: %s.', proxy);
+END
+$function$;
+
+-- Security definer: called with the privileges of whoever changes the table.
+CREATE OR REPLACE FUNCTION multimaster.on_bypass() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.refuse_bypass(format('%s on "%s"', tg_op, tg_table_name));
+  RETURN NULL;
+END
+$function$;
+
+-- Every schema statement asks for the tables that it concerns: that must not take longer the more there are.
+CREATE OR REPLACE FUNCTION multimaster.unguarded(only_this regclass DEFAULT NULL) RETURNS SETOF regclass
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT c.oid::regclass FROM pg_class c WHERE c.oid = only_this AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
+    AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
+    AND EXISTS (SELECT FROM multimaster.guard)
+      <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_guard')
+  UNION ALL
+  SELECT c.oid::regclass FROM pg_class c WHERE only_this IS NULL AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
+    AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
+    AND EXISTS (SELECT FROM multimaster.guard)
+      <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_guard')
+$function$;
+
+-- Puts the trigger on a table, or takes it off. False when somebody uses the table: it must not be waited for for long, as
+-- others would wait behind.
+CREATE OR REPLACE FUNCTION multimaster.fix_guard(relation regclass) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
+BEGIN
+  IF NOT EXISTS (SELECT FROM multimaster.unguarded(relation)) THEN RETURN true; END IF;
+  -- Only here, as the end of such a block takes the longer the more locks the transaction holds.
+  BEGIN
+    IF NOT EXISTS (SELECT FROM multimaster.guard) THEN
+      PERFORM multimaster.execute_quietly(format('DROP TRIGGER multimaster_guard ON %s', relation));
+      RETURN true;
+    END IF;
+    PERFORM multimaster.execute_quietly(format(
+      'CREATE TRIGGER multimaster_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
+      'WHEN (pg_catalog.current_setting(''multimaster.proxy'', true) IS DISTINCT FROM ''on'') '
+      'EXECUTE FUNCTION multimaster.on_bypass()', relation));
+    UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = 'multimaster_guard';
+    PERFORM multimaster.explain_locks('{pg_trigger}');
+    RETURN true;
+  EXCEPTION WHEN lock_not_available THEN
+    RETURN false;
+  END;
+END
+$function$;
+
+-- ==== CATALOG_WRITES: install
+CREATE TABLE IF NOT EXISTS multimaster.begun ();
+COMMENT ON TABLE multimaster.begun IS 'Always empty. It is read when a schema statement begins, which PostgreSQL counts.';
+
+-- For the proxy's own functions, when they have written to a catalog.
+CREATE OR REPLACE FUNCTION multimaster.explain_locks(catalogs regclass[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.locked_catalogs', (coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb || jsonb_object_agg(l.relation, pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text, true)
+  FROM unnest(catalogs::oid[]) c, LATERAL (SELECT c UNION ALL SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c) l (relation)
+  HAVING count(*) > 0;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.note_catalog_locks() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  changed text := (SELECT sum(pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c);
+BEGIN
+  PERFORM set_config('multimaster.begun', pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text, true);
+  IF changed = current_setting('multimaster.catalog_rows', true) AND current_setting('track_counts') = 'on' THEN
+    RETURN;
+  END IF;
+  PERFORM set_config('multimaster.catalog_rows', changed, true);
+  IF pg_catalog.pg_stat_get_xact_tuples_inserted('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_class'::regclass) < 2000 THEN
+    PERFORM set_config('multimaster.locked_catalogs', (coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb || jsonb_object_agg(l.relation, pg_catalog.pg_stat_get_xact_tuples_inserted(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(l.catalog)))::text, true)
+    FROM (SELECT l.relation, k.catalog FROM pg_locks l,
+    LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation), l.relation)) k (catalog)
+  WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 16384 AND k.catalog = ANY ('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[])) l HAVING count(*) > 0;
+  ELSE
+    PERFORM multimaster.explain_locks(ARRAY(SELECT c FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c WHERE pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c) > 0)::regclass[]);
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_catalog_writes() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  is_counted boolean := current_setting('track_counts') = 'on';
+  written regclass;
+BEGIN
+  IF is_counted AND (SELECT sum(pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c) = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
+  THEN RETURN; END IF;
+  SELECT l.catalog INTO written FROM (SELECT l.relation, k.catalog FROM pg_locks l,
+    LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation), l.relation)) k (catalog)
+  WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 16384 AND k.catalog = ANY ('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[])) l, LATERAL (SELECT (coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb -> l.relation::text)::bigint) e (rows)
+  WHERE CASE WHEN e.rows IS NULL THEN pg_catalog.pg_stat_get_xact_tuples_inserted(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(l.catalog) > coalesce((coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb -> l.catalog::text)::bigint, 0) OR NOT is_counted
+      ELSE l.relation = l.catalog AND pg_catalog.pg_stat_get_xact_tuples_inserted(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(l.catalog) > e.rows AND l.catalog <> 'pg_class'::regclass
+        AND pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text = current_setting('multimaster.begun', true)
+        -- lo_unlink() takes the object's comment along.
+        AND (l.catalog <> 'pg_description'::regclass OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
+    -- REASSIGN OWNED keeps the locks of some catalogs that have owners, and the other nodes are told of it (owners.ts).
+    AND NOT (l.relation = l.catalog AND multimaster.owners_changed() AND l.relation <> 'pg_class'::regclass AND EXISTS (
+      SELECT FROM pg_attribute a WHERE a.attrelid = l.relation AND a.attname ~ 'owner$'));
+  IF FOUND THEN
+    RAISE EXCEPTION 'this change of system catalog "%" cannot be repeated on the other nodes', written
+      USING ERRCODE = 'feature_not_supported', DETAIL = 'It was made inside a function or another statement.',
+        HINT = CASE written WHEN 'pg_collation'::regclass THEN 'Use CREATE COLLATION for each collation that you need.'
+          ELSE 'Send the INSERT, UPDATE or DELETE as a statement of its own, with the name of the catalog.' END;
+  END IF;
+  PERFORM multimaster.note_catalog_locks();
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_catalog_locks() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN RETURN; END IF;
+  -- The schema was renamed, which on_own_check() refuses.
+  IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
+  IF tg_event = 'ddl_command_end' THEN
+    PERFORM multimaster.note_catalog_locks();
+    RETURN;
+  END IF;
+  -- Inside another schema statement the locks may be that one's.
+  IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
+    PERFORM multimaster.refuse_catalog_writes();
+  END IF;
+  IF current_setting('multimaster.locked_catalogs', true) <> '' THEN PERFORM FROM multimaster.begun; END IF;
+END
+$function$;
+
+-- ==== GENERATED_COLUMNS: install
+CREATE OR REPLACE FUNCTION multimaster.has_doubtful_column(relation regclass) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM pg_attribute a JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
+    WHERE a.attrelid = relation AND CASE WHEN a.attgenerated = 's' THEN EXISTS (
+    SELECT FROM pg_catalog.regexp_matches(d.adbin::pg_catalog.text, ':(?:op)?funcid ([0-9]{5,})', 'g') m
+    WHERE (SELECT p.oid >= 16384 AND p.probin IS NULL FROM pg_catalog.pg_proc p WHERE p.oid = m[1]::pg_catalog.oid)) END
+  -- What the script of an extension puts into its tables is each node's own.
+  ) AND NOT EXISTS (
+    SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = relation AND d.deptype = 'e');
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_generated() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET timezone = UTC SET intervalstyle = postgres SET extra_float_digits = 3
+SET bytea_output = hex SET lc_monetary = 'C' AS $function$
+DECLARE
+  sums jsonb := coalesce(nullif(current_setting('multimaster.checksums', true), ''), '{}')::jsonb;
+BEGIN
+  -- PERFORM would start a query for each row.
+  sums := set_config('multimaster.checksums',
+    (sums || jsonb_build_object(tg_relid::regclass::text, coalesce((sums -> (tg_relid::regclass::text))::numeric, 0) + ('x' || left(md5(new::text), 15))::bit(60)::bigint))::text, true);
+  RETURN NULL;
+END
+$function$;
+
+-- For a table whose rows are all sent: replay inserts them.
+CREATE OR REPLACE FUNCTION multimaster.add_all_checksums(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET timezone = UTC SET intervalstyle = postgres SET extra_float_digits = 3
+SET bytea_output = hex SET lc_monetary = 'C' AS $function$
+DECLARE
+  sums jsonb := coalesce(nullif(current_setting('multimaster.checksums', true), ''), '{}')::jsonb;
+  added numeric;
+BEGIN
+  IF NOT multimaster.has_doubtful_column(relation) THEN RETURN; END IF;
+  EXECUTE format($query$SELECT coalesce(sum(('x' || left(md5((t.*)::text), 15))::bit(60)::bigint), 0) FROM ONLY %s t$query$, relation) INTO added;
+  PERFORM set_config('multimaster.checksums',
+    (sums || jsonb_build_object(relation::text, coalesce((sums -> (relation::text))::numeric, 0) + added))::text, true);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_checksums() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM pg_logical_emit_message(true, 'pgmm:generated', convert_to(coalesce(nullif(current_setting('multimaster.checksums', true), ''), '{}')::jsonb::text, 'UTF8'));
+  PERFORM set_config('multimaster.checksums', '', true);
+END
+$function$;
+
+-- Only of tables that both nodes have a sum of: one of them may not have the trigger yet.
+CREATE OR REPLACE FUNCTION multimaster.compare_checksums(told bytea) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  differing text := (SELECT min(s.key) FROM jsonb_each(coalesce(nullif(current_setting('multimaster.checksums', true), ''), '{}')::jsonb) s
+    WHERE s.value <> convert_from(told, 'UTF8')::jsonb -> s.key);
+BEGIN
+  PERFORM set_config('multimaster.checksums', '', true);
+  IF differing IS NULL THEN RETURN; END IF;
+  RAISE EXCEPTION 'a generated column of table % has another value on another node', differing
+    USING ERRCODE = '42P17',
+      DETAIL = 'Every node computes it, by a function that is declared IMMUTABLE and is not.',
+      HINT = 'Make it an ordinary column (ALTER COLUMN ... DROP EXPRESSION), and fill it by a default or a trigger.';
+END
+$function$;
+
+-- Puts the trigger on a table and its heirs, or takes it off.
+CREATE OR REPLACE FUNCTION multimaster.fix_generated(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  firing "char" := (SELECT t.tgenabled FROM pg_trigger t
+    WHERE t.tgrelid = relation AND t.tgname = 'multimaster_generated');
+BEGIN
+  PERFORM multimaster.fix_generated(i.inhrelid) FROM pg_inherits i WHERE i.inhparent = relation
+    AND (SELECT c.relkind = 'r' AND c.relpersistence = 'p' FROM pg_class c WHERE c.oid = i.inhrelid);
+  IF NOT multimaster.has_doubtful_column(relation) THEN
+    IF firing IS NOT NULL THEN
+      PERFORM multimaster.execute_quietly(format('DROP TRIGGER multimaster_generated ON %s', relation));
+    END IF;
+    RETURN;
+  END IF;
+  IF firing = 'A' THEN RETURN; END IF;
+  IF firing IS NULL THEN
+    PERFORM multimaster.execute_quietly(format('CREATE TRIGGER multimaster_generated AFTER INSERT OR UPDATE ON %s '
+      'FOR EACH ROW EXECUTE FUNCTION multimaster.on_generated()', relation));
+  END IF;
+  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE ALWAYS TRIGGER multimaster_generated', relation));
+  UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = 'multimaster_generated';
+  PERFORM multimaster.explain_locks('{pg_trigger}');
+END
+$function$;
+
+-- At the start of a proxy. Where a transaction in doubt has the table locked, it is left to the next start.
+CREATE OR REPLACE FUNCTION multimaster.fix_generated_unless_locked(relation regclass) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
+BEGIN
+  PERFORM multimaster.fix_generated(relation);
+  RETURN true;
+EXCEPTION WHEN lock_not_available THEN
+  RETURN false;
+END
+$function$;
+
+-- ==== OWN_TRIGGERS: install
+-- Finds the table as the statement will: so it is not SECURITY DEFINER, and has no search_path of its own.
+CREATE OR REPLACE FUNCTION multimaster.on_all_triggers() RETURNS event_trigger
+LANGUAGE plpgsql AS $function$
+DECLARE
+  stack pg_catalog.text;
+BEGIN
+  IF tg_tag OPERATOR(pg_catalog.<>) 'ALTER TABLE' OR pg_catalog.current_setting('multimaster.quiet', true) OPERATOR(pg_catalog.=) 'on' THEN RETURN; END IF;
+  IF tg_event OPERATOR(pg_catalog.=) 'ddl_command_end' THEN
+    IF pg_catalog.current_setting('multimaster.shown_triggers', true) OPERATOR(pg_catalog.<>) '' THEN PERFORM multimaster.hide_own_triggers(); END IF;
+    RETURN;
+  END IF;
+  GET DIAGNOSTICS stack = PG_CONTEXT;
+  PERFORM multimaster.show_own_triggers(pg_catalog.to_regclass(m[1]))
+  FROM pg_catalog.regexp_matches(pg_catalog.concat(stack, ';', pg_catalog.current_query()), $pattern$\malter\s+table\s+(?:if\s+exists\s+)?(?:only\s+)?((?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*)(?:\s*\.\s*(?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*))?)[^;]*able\s+trigger\s+all\M$pattern$, 'gi') m;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.show_own_triggers(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('is_superuser') = 'on'
+    -- Past the proxy the guard stays out of reach.
+    OR multimaster.is_origin() AND current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on'
+    OR NOT EXISTS (SELECT FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid
+      WHERE c.oid = relation AND t.tgname IN ('multimaster_generated', 'multimaster_guard') AND t.tgisinternal AND pg_has_role(session_user, c.relowner, 'MEMBER'))
+  THEN RETURN; END IF;
+  -- As the statement will: nobody else changes these rows then.
+  EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
+  UPDATE pg_trigger t SET tgisinternal = false WHERE t.tgrelid = relation AND t.tgname IN ('multimaster_generated', 'multimaster_guard');
+  PERFORM multimaster.explain_locks('{pg_trigger}'),
+    set_config('multimaster.shown_triggers', concat_ws(',', nullif(current_setting('multimaster.shown_triggers', true), ''), relation::oid), true);
+END
+$function$;
+
+-- That of generated columns is switched on by fix_generated().
+CREATE OR REPLACE FUNCTION multimaster.hide_own_triggers() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  UPDATE pg_trigger t SET tgisinternal = true, tgenabled = CASE t.tgname WHEN 'multimaster_generated' THEN t.tgenabled ELSE 'O' END
+  WHERE t.tgrelid = ANY (string_to_array(current_setting('multimaster.shown_triggers'), ',')::oid[]) AND t.tgname IN ('multimaster_generated', 'multimaster_guard') AND NOT t.tgisinternal;
+  PERFORM multimaster.explain_locks('{pg_trigger}'), set_config('multimaster.shown_triggers', '', true);
+END
+$function$;
+
+-- ==== RENAMED_ROLES: install
+CREATE OR REPLACE FUNCTION multimaster.note_roles(sent text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  folded text := lower(sent);
+BEGIN
+  PERFORM set_config('multimaster.named_roles', (jsonb_object_agg(r.oid, r.rolname) || coalesce(nullif(current_setting('multimaster.named_roles', true), ''), '{}')::jsonb)::text, true)
+  FROM pg_roles r WHERE strpos(folded, lower(r.rolname::text COLLATE "default")) > 0 HAVING count(*) > 0;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_renamed_roles() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  renamed text;
+BEGIN
+  SELECT n.value INTO renamed FROM jsonb_each_text(coalesce(nullif(current_setting('multimaster.named_roles', true), ''), '{}')::jsonb) n JOIN pg_authid r ON r.oid = n.key::oid
+  -- The function knows what is newer than the snapshot of REPEATABLE READ.
+  WHERE CASE WHEN n.value <> r.rolname OR n.value <> pg_get_userbyid(r.oid) THEN NOT (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)) END;
+  IF NOT FOUND THEN RETURN; END IF;
+  RAISE EXCEPTION 'could not serialize access due to concurrent renaming of role "%"', renamed
+    USING ERRCODE = 'serialization_failure', HINT = 'The transaction might succeed if retried.',
+      DETAIL = 'The other nodes are told of its schema statements by the names that roles had then.';
+END
+$function$;
+
+-- ==== FIRING: install
+-- The user's own, without that of the proxy. Null where there is none.
+CREATE OR REPLACE FUNCTION multimaster.trigger_condition(trigger oid, OUT own text, OUT is_kept boolean)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
+SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 1 AS $function$
+  SELECT CASE WHEN whole = ours THEN NULL WHEN is_joined THEN substr(left(whole, -1), length(ours) + 7) ELSE whole END,
+    coalesce(whole = ours OR is_joined, false)
+  FROM (SELECT substring(pg_get_triggerdef(trigger) FROM E'^(?:[^"'']|"[^"]*"|''[^'']*'')* FOR EACH (?:ROW|STATEMENT) WHEN \\(((?:[^"'']|"[^"]*"|''[^'']*'')*)\\) EXECUTE FUNCTION '), '((current_setting(''session_replication_role''::text) <> ''replica''::text) OR ((current_setting(''multimaster.proxy''::text, true) = ''on''::text) AND (current_setting(''multimaster.quiet''::text, true) IS DISTINCT FROM ''on''::text)) OR (to_regnamespace(''multimaster''::text) IS NULL))') d (whole, ours),
+    starts_with(whole, '(' || ours || ' AND ') is_joined
+$function$;
+
+-- No statement changes the condition of a partition's trigger or of a constraint trigger: it is taken from one that is made for a moment.
+CREATE OR REPLACE FUNCTION multimaster.keep_from_replay(trigger oid, wanted boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres AS $function$
+DECLARE
+  found_one pg_trigger;
+  condition record;
+  model pg_node_tree;
+BEGIN
+  SELECT * INTO condition FROM multimaster.trigger_condition(trigger);
+  IF condition.is_kept = wanted THEN RETURN; END IF;
+  SELECT * INTO found_one FROM pg_trigger t WHERE t.oid = trigger;
+  IF wanted OR condition.own IS NOT NULL THEN
+    PERFORM multimaster.execute_quietly(format(
+      'CREATE TRIGGER "pgmm: model" AFTER UPDATE ON %s FOR EACH %s WHEN (%s) EXECUTE FUNCTION suppress_redundant_updates_trigger()',
+      found_one.tgrelid::regclass, CASE found_one.tgtype & 1 WHEN 1 THEN 'ROW' ELSE 'STATEMENT' END,
+      concat_ws(' AND ', CASE WHEN wanted THEN '((current_setting(''session_replication_role''::text) <> ''replica''::text) OR ((current_setting(''multimaster.proxy''::text, true) = ''on''::text) AND (current_setting(''multimaster.quiet''::text, true) IS DISTINCT FROM ''on''::text)) OR (to_regnamespace(''multimaster''::text) IS NULL))' END, '(' || condition.own || ')')));
+    SELECT t.tgqual INTO model FROM pg_trigger t WHERE t.tgrelid = found_one.tgrelid AND t.tgname = 'pgmm: model';
+    PERFORM multimaster.execute_quietly(format('DROP TRIGGER "pgmm: model" ON %s', found_one.tgrelid::regclass));
+  END IF;
+  UPDATE pg_trigger t SET tgqual = model WHERE t.oid = trigger;
+  -- So that every session reads the table's triggers anew.
+  UPDATE pg_class c SET relhastriggers = true WHERE c.oid = found_one.tgrelid;
+  PERFORM multimaster.explain_locks('{pg_trigger, pg_class}');
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.fix_firing(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  one record;
+BEGIN
+  -- Not pg_partition_tree(), which locks what the statement has left alone.
+  PERFORM multimaster.keep_from_replay(t.oid, t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated') FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
+  AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't'
+  WHERE (t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated' OR coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false)) AND t.tgrelid = ANY (ARRAY(
+    WITH RECURSIVE family (member) AS (
+      SELECT relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
+    SELECT member FROM family));
+  FOR one IN
+    SELECT 'TRIGGER' AS kind, t.tgname AS name, t.tgenabled AS mode FROM pg_trigger t
+    WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated' AND t.tgisinternal AND NOT EXISTS (
+  SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))
+    UNION ALL
+    SELECT 'RULE', r.rulename, r.ev_enabled FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R')
+  LOOP
+    PERFORM multimaster.execute_quietly(format('ALTER TABLE %s %s %s %I', relation,
+      CASE one.mode WHEN 'A' THEN 'ENABLE' ELSE 'DISABLE' END, one.kind, one.name));
+    RAISE NOTICE '% "%" of "%" does not fire where session_replication_role is "replica"', lower(one.kind), one.name, relation
+      USING DETAIL = 'What it does where the client is reaches the other nodes as rows.';
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_firing_on_replay(tag text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  found_one text;
+BEGIN
+  PERFORM multimaster.fix_all_firing();
+  SELECT f.what INTO found_one FROM (
+SELECT pg_catalog.format('trigger %I of table %s', t.tgname, c.oid::pg_catalog.regclass) AS what,
+  pg_catalog.format('ALTER TABLE %s ENABLE TRIGGER %I', c.oid::pg_catalog.regclass, t.tgname) AS cure
+FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
+WHERE t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated' AND t.tgisinternal AND c.relpersistence <> 't' AND NOT EXISTS (
+  SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))
+UNION ALL
+SELECT pg_catalog.format('rule %I of table %s', r.rulename, c.oid::pg_catalog.regclass),
+  pg_catalog.format('ALTER TABLE %s ENABLE RULE %I', c.oid::pg_catalog.regclass, r.rulename)
+FROM pg_catalog.pg_rewrite r JOIN pg_catalog.pg_class c ON c.oid = r.ev_class
+WHERE r.ev_enabled IN ('A', 'R') AND c.relpersistence <> 't'
+UNION ALL
+SELECT pg_catalog.format('event trigger %I', e.evtname), pg_catalog.format('ALTER EVENT TRIGGER %I ENABLE', e.evtname)
+FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled IN ('A', 'R') AND e.evtname NOT IN ('multimaster_04_catalogs', '_multimaster_00_catalogs', 'multimaster_05_own', '_multimaster_01_caller', '_multimaster_02_statement', '_multimaster_03_second_run', 'multimaster_05_caller', 'multimaster_10_start', 'multimaster_15_all_triggers', 'multimaster_20_rewrite', 'multimaster_30_drop_check', 'multimaster_40_drop', 'multimaster_45_own', 'multimaster_46_writing', 'multimaster_47_rows', 'multimaster_50_check', 'multimaster_55_all_triggers', 'multimaster_60_end', 'multimaster_70_subscription', 'multimaster_71_subscription')
+ORDER BY 1) f LIMIT 1;
+  IF NOT FOUND THEN RETURN; END IF;
+  RAISE EXCEPTION '% is not supported: % fires on replay', tag, found_one
+    USING ERRCODE = '0A000', DETAIL = 'What it does would be done once more on every other node.';
+END
+$function$;
+
+-- Locks only the tables that have something to be fixed: see fixExisting in install.ts.
+CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.keep_from_replay(t.oid, true) FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
+  AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' WHERE t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated' AND NOT coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false);
+END
+$function$;
+
+-- ==== NAMES: install
+-- What the schema statement in progress has made beside what it names. Indexes can be made side by side on one table; for the others the lock of the table sees to it that
+-- there is only one of a name.
+CREATE OR REPLACE FUNCTION multimaster.names_made() RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+BEGIN
+  RETURN (
+    -- OFFSET 0, and a subquery for each column: the planner takes the commands for hundreds, and would read whole catalogs for them.
+    WITH named AS (
+      SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid), c.objid) AS oid FROM pg_event_trigger_ddl_commands() c
+      WHERE c.classid = 'pg_class'::regclass AND c.schema_name <> 'pg_temp'
+    ), touched AS (
+      SELECT t.oid, r.nspname, r.relname FROM (
+        SELECT n.oid FROM named n UNION SELECT t.relid FROM named n, pg_partition_tree(n.oid) t
+      ) t, LATERAL (
+        SELECT (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace), c.relname FROM pg_class c
+        WHERE c.oid = t.oid AND c.relkind IN ('r', 'p', 'f', 'm') OFFSET 0
+      ) r
+    )
+    SELECT jsonb_agg(jsonb_build_array(m.kind, t.nspname, t.relname, m.name, m.not_null)) FROM touched t, LATERAL (
+      SELECT 'index' AS kind, c.relname AS name, false AS not_null FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+      WHERE i.indrelid = t.oid AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later))
+      UNION ALL
+      SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k
+      WHERE k.conrelid = t.oid AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (k.xmin::text::bigint - own) & 4294967295) d (later))
+      UNION ALL
+      SELECT 'sequence', c.relname, false FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+      WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid AND d.refobjsubid > 0
+        AND c.relkind = 'S' AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later))
+      UNION ALL
+      SELECT 'statistics', s.stxname, false FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (s.xmin::text::bigint - own) & 4294967295) d (later))
+      OFFSET 0
+    ) m
+  );
+END
+$function$;
+
+-- Of an object that a statement has made in this transaction: what it would be called if something that is gone by now had not had the name. Waits for whoever
+-- is about to have it, so that the conflict is seen.
+CREATE OR REPLACE FUNCTION multimaster.take_name(kind text, schema text, relation text, wanted text) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  other name;
+BEGIN
+  -- That of an index goes with the index.
+  IF kind = 'constraint' THEN
+    RETURN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = to_regclass(format('%I.%I', schema, relation)) AND k.conname = wanted);
+  END IF;
+  SELECT c.relname INTO other FROM pg_class c
+  WHERE starts_with(c.relname, wanted) AND substr(c.relname, length(wanted) + 1) ~ '^[0-9]+$' AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later)) AND c.oid IN (
+    SELECT i.indexrelid FROM pg_index i WHERE kind = 'index' AND i.indrelid = to_regclass(format('%I.%I', schema, relation))
+    UNION ALL
+    SELECT d.objid FROM pg_depend d WHERE kind = 'sequence' AND c.relkind = 'S' AND d.classid = 'pg_class'::regclass
+      AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0 AND d.refobjid = to_regclass(format('%I.%I', schema, relation)));
+  IF NOT FOUND THEN RETURN false; END IF;
+  EXECUTE format('ALTER %s %I.%I RENAME TO %I', CASE kind WHEN 'index' THEN 'INDEX' ELSE 'SEQUENCE' END, schema, other, wanted);
+  RETURN true;
+EXCEPTION WHEN duplicate_table OR unique_violation THEN
+  RETURN false;
+END
+$function$;
+
+-- On another node, after the same statement.
+CREATE OR REPLACE FUNCTION multimaster.check_names(names jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  made record;
+  owner regclass;
+BEGIN
+  -- Indexes before constraints.
+  FOR made IN
+    SELECT m ->> 0 AS kind, m ->> 1 AS schema, m ->> 2 AS relation, (m ->> 3)::name AS name
+    FROM jsonb_array_elements(names) m
+    -- NOT NULL has a name from PostgreSQL 18 on, and the origin may be newer than this server.
+    WHERE (m ->> 4)::boolean IS NOT TRUE OR current_setting('server_version_num')::integer >= 180000
+    ORDER BY m ->> 0 DESC
+  LOOP
+    owner := to_regclass(format('%I.%I', made.schema, made.relation));
+    CONTINUE WHEN CASE made.kind
+      WHEN 'index' THEN EXISTS (
+        SELECT FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+        WHERE i.indrelid = owner AND c.relname = made.name AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later)))
+      WHEN 'constraint' THEN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = owner AND k.conname = made.name)
+      WHEN 'sequence' THEN EXISTS (
+        SELECT FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+        WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0 AND c.relname = made.name
+          AND d.refobjid = owner)
+      ELSE EXISTS (SELECT FROM pg_statistic_ext s WHERE s.stxrelid = owner AND s.stxname = made.name)
+    END;
+    CONTINUE WHEN multimaster.take_name(made.kind, made.schema, made.relation, made.name);
+    RAISE EXCEPTION 'could not serialize access: the name of % "%" was taken on another node', made.kind, made.name
+      USING ERRCODE = '40001', DETAIL = format('It belongs to "%s"."%s".', made.schema, made.relation), HINT = 'Retry the transaction.';
+  END LOOP;
+END
+$function$;
+
+-- ==== UNREADABLE_TYPES: install
+CREATE OR REPLACE FUNCTION multimaster.fix_unreadable(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  changes text := (
+    SELECT string_agg(format('ALTER %I TYPE text USING %I::text', a.attname, a.attname), ', ') FROM pg_attribute a
+    WHERE a.attrelid = relation AND a.attnum > 0 AND a.attinhcount = 0
+      AND a.atttypid IN ('pg_node_tree'::regtype, 'pg_ndistinct'::regtype, 'pg_dependencies'::regtype, 'pg_mcv_list'::regtype)
+  );
+BEGIN
+  IF changes IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('ALTER TABLE %s %s', relation, changes)); END IF;
+END
+$function$;
+
+-- ==== DDL: install
+CREATE TABLE IF NOT EXISTS multimaster.statement (id uuid PRIMARY KEY, body text NOT NULL);
+COMMENT ON TABLE multimaster.statement IS 'Schema statements inside functions and the like, for a moment, on their way to the other nodes.';
+REVOKE ALL ON multimaster.statement FROM PUBLIC;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_nested(tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.refuse_bypass(tag);
+  RAISE EXCEPTION '% is not supported here', tag
+    USING ERRCODE = '0A000', DETAIL = 'The other nodes could not be told: it did not come through the proxy, or its text is not known.',
+      HINT = 'Send it through the proxy, as a statement of its own.';
+END
+$function$;
+
+-- As whom, and with which settings, an unannounced statement runs. Must not be SECURITY DEFINER, nor SET anything. It fires just
+-- before the trigger that reads what it leaves, so that nothing made by hand gets there.
+CREATE OR REPLACE FUNCTION multimaster.on_ddl_caller() RETURNS event_trigger
+LANGUAGE plpgsql AS $function$
+BEGIN
+  IF tg_event OPERATOR(pg_catalog.=) 'ddl_command_start' AND tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$' OR tg_event OPERATOR(pg_catalog.<>) 'ddl_command_start' AND pg_catalog."right"(pg_catalog.current_setting('multimaster.ddl_stack', true), 1) OPERATOR(pg_catalog.~) '[udm]' THEN
+    PERFORM pg_catalog.set_config('multimaster.ddl_caller', pg_catalog.jsonb_build_object(
+      'role', current_user, 'sessionRole', session_user, 'settings', (
+        SELECT pg_catalog.jsonb_object_agg(s.name, s.setting) FROM pg_catalog.pg_settings s
+        WHERE s.name OPERATOR(pg_catalog.=) ANY ('{search_path,standard_conforming_strings,backslash_quote,array_nulls,transform_null_equals,xmloption,DateStyle,IntervalStyle,TimeZone,timezone_abbreviations,lc_monetary,lc_numeric,lc_time,default_table_access_method,default_toast_compression,default_text_search_config,password_encryption,default_tablespace,check_function_bodies,allow_system_table_mods,allow_in_place_tablespaces,row_security,bytea_output,extra_float_digits,quote_all_identifiers,xmlbinary,composite_type_mismatch,createrole_self_grant,icu_validation_level,scram_iterations,multimaster.sequences}'::pg_catalog.text[])
+      ) OPERATOR(pg_catalog.||) pg_catalog.jsonb_build_object(
+        'multimaster.sequences', coalesce(pg_catalog.current_setting('multimaster.sequences', true), '')
+      ))::pg_catalog.text, true);
+  END IF;
+END
+$function$;
+
+-- On its way to the other nodes: the decoder finds it in the WAL.
+CREATE OR REPLACE FUNCTION multimaster.write_statement(body jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  told uuid := gen_random_uuid();
+BEGIN
+  PERFORM multimaster.note_roles((body - 'settings')::text);
+  INSERT INTO multimaster.statement VALUES (told, body);
+  DELETE FROM multimaster.statement WHERE id = told;
+END
+$function$;
+
+-- Tells the other nodes of a statement by the call stack that it stands in. A text with several statements is told once for each of
+-- them, with its number among those that this text has run.
+CREATE OR REPLACE FUNCTION multimaster.tell_statement(tag text, stack text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  called text := substr(stack, strpos(stack, E'\n') + 1);
+  body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
+  sources text[];
+  texts jsonb := coalesce(nullif(current_setting('multimaster.ddl_texts', true), ''), '{}')::jsonb;
+BEGIN
+  IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
+    PERFORM multimaster.refuse_nested(tag);
+  END IF;
+  -- It may name a role that the same function has made.
+  IF multimaster.changed_shared_objects(NULL) THEN PERFORM multimaster.tell_shared_objects(); END IF;
+  IF tag = 'IMPORT FOREIGN SCHEMA' THEN
+    PERFORM multimaster.write_statement(body || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', multimaster.describe_foreign_table(c.objid))))
+    FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE FOREIGN TABLE';
+    RETURN;
+  END IF;
+  -- A table that is made like a temporary one comes without a call stack.
+  IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR tag = 'CREATE TABLE' AND strpos(stack, E'\n') = 0 THEN
+    SELECT body || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
+    FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table';
+  ELSIF strpos(stack, E'\n') = 0 THEN
+    PERFORM multimaster.refuse_nested(tag);
+  ELSIF called ~ '^SQL function "[^\n]*" statement \d+(\n|$)' THEN
+    SELECT array_agg(DISTINCT p.prosrc) INTO sources FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
+    WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\n]*)" statement');
+    IF cardinality(sources) <> 1 THEN PERFORM multimaster.refuse_nested(tag); END IF;
+    body := body || jsonb_build_object('source', sources[1]);
+  ELSIF called !~ '^SQL statement "' THEN
+    PERFORM multimaster.refuse_nested(tag);
+  END IF;
+  IF tag ~ '^(CREATE|ALTER) .*TABLE$' AND concat(called, sources[1]) ~* 'partition' THEN
+    body := body || jsonb_build_object('bound', multimaster.new_bound(tag));
+  END IF;
+  PERFORM multimaster.write_statement(body || jsonb_build_object('number', coalesce((texts -> md5(called))::int, 0)));
+  IF tag = 'CREATE TABLE' AND strpos(stack, E'\n') = 0 THEN
+    PERFORM multimaster.write_statement(body || jsonb_build_object('tag', 'CREATE INDEX', 'number', 0, 'stack', format('SQL statement "%s"', pg_get_indexdef(i.indexrelid))))
+    FROM pg_index i WHERE i.indrelid IN (SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass)
+      AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = i.indexrelid);
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_ddl_start() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
+DECLARE
+  stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
+  announced boolean := coalesce(current_setting('multimaster.ddl', true), '') <> '';
+  state text := 'u';
+  called text;
+BEGIN
+  IF tg_tag = 'IMPORT FOREIGN SCHEMA' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
+  IF announced THEN
+    PERFORM set_config('multimaster.ddl', '', true);
+    state := CASE WHEN tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$' THEN 'e' ELSE 'a' END;
+  ELSIF right(stack, 1) = 'e' THEN
+    state := 'e';
+  ELSIF NOT multimaster.is_active() OR tg_tag IN ('REINDEX', 'CLUSTER', 'VACUUM', 'ANALYZE') THEN
+    state := 'a';
+  -- No command tells whose privileges, statistics or rules these were.
+  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS', 'DROP RULE') AND current_setting('multimaster.of_temporary', true) = 'on' THEN
+    state := 'a';
+  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS') AND current_setting('multimaster.of_temporary', true) = 'some' THEN
+    RAISE EXCEPTION 'temporary and permanent tables cannot be named by one % here', tg_tag
+      USING ERRCODE = '0A000', DETAIL = 'The other nodes have no such temporary objects.', HINT = 'Use two statements.';
+  ELSE
+    PERFORM multimaster.tell_owners();
+    -- Nobody could tell any more when they are gone.
+    IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
+      PERFORM set_config('multimaster.passing_functions', ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text, true);
+    END IF;
+    GET DIAGNOSTICS called = PG_CONTEXT;
+    IF tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$' THEN
+      state := 'e';
+      PERFORM multimaster.tell_statement(tg_tag, called);
+    END IF;
+  END IF;
+  PERFORM set_config('multimaster.of_temporary', '', true);
+  -- For second-run.ts; without the line of this function.
+  PERFORM set_config('multimaster.ddl_context', coalesce(substring(called FROM '\n.*'), ''), true);
+  PERFORM set_config('multimaster.ddl_stack', stack || state, true);
+END
+$function$;
+
+-- Functions that take or give the row type of a temporary table, or name it in a body that PostgreSQL parses at once (BEGIN ATOMIC). They go with it, whatever their schema, so no other node has them.
+CREATE OR REPLACE FUNCTION multimaster.passing_functions() RETURNS TABLE (function oid, relation oid)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT d.objid, t.typrelid FROM pg_depend s JOIN pg_class c ON s.classid = 'pg_class'::regclass AND c.oid = s.objid JOIN pg_type t ON t.oid = c.reltype
+    CROSS JOIN LATERAL (VALUES ('pg_type'::regclass, t.oid), ('pg_type', t.typarray), ('pg_class', c.oid)) used (catalog, object)
+    JOIN pg_depend d ON d.refclassid = used.catalog AND d.refobjid = used.object AND d.classid = 'pg_proc'::regclass
+  WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.is_temporary(catalog oid, object oid, schema text) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT coalesce(schema = 'pg_temp' OR to_regnamespace(quote_ident(schema)) = pg_my_temp_schema() OR (
+    SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c
+    WHERE c.oid = CASE catalog
+      WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object)
+      WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object)
+      WHEN 'pg_proc'::regclass THEN (SELECT min(p.relation) FROM multimaster.passing_functions() p WHERE p.function = object)
+      WHEN 'pg_policy'::regclass THEN (SELECT polrelid FROM pg_policy WHERE oid = object)
+      WHEN 'pg_statistic_ext'::regclass THEN (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object)
+    END
+  ), false)
+$function$;
+
+-- Before anybody else's trigger of this event, which may run statements that build on this one.
+CREATE OR REPLACE FUNCTION multimaster.on_ddl_statement() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
+DECLARE
+  state text := right(current_setting('multimaster.ddl_stack', true), 1);
+  called text;
+BEGIN
+  IF (pg_catalog."right"(pg_catalog.current_setting('multimaster.ddl_stack', true), 1) OPERATOR(pg_catalog.~) '[udm]') IS NOT TRUE THEN RETURN; END IF;
+  GET DIAGNOSTICS called = PG_CONTEXT;
+  -- It has used temporary tables, of which no event trigger hears.
+  IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\mconcurrently\M|\nSQL function' THEN
+    PERFORM set_config('multimaster.has_temporary', 'on', false), set_config('multimaster.own_temporary', 'on', false), set_config('multimaster.touches_own', 'on', true);
+  END IF;
+  IF tg_tag IN ('CREATE VIEW', 'CREATE MATERIALIZED VIEW') THEN
+    PERFORM multimaster.place_view(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.object_type IN ('view', 'materialized view');
+  END IF;
+  IF state = 'm' THEN
+    PERFORM multimaster.tell_statement(tg_tag, format(E'\nSQL statement "%s"', current_setting('multimaster.dropped')));
+  -- No command tells what DROP OWNED does beside dropping.
+  ELSIF state = 'd' OR tg_tag = 'DROP OWNED' OR EXISTS (
+    SELECT FROM pg_event_trigger_ddl_commands() c
+    WHERE lower(c.object_type) <> 'large object' AND NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
+  ) THEN
+    PERFORM multimaster.tell_statement(tg_tag, called);
+  ELSIF EXISTS (SELECT FROM pg_event_trigger_ddl_commands() c WHERE lower(c.object_type) = 'large object') THEN
+    PERFORM multimaster.note_large_object(tg_tag, c.objid) FROM pg_event_trigger_ddl_commands() c;
+  ELSE
+    PERFORM set_config('multimaster.has_temporary', 'on', false);
+    IF EXISTS (
+      SELECT FROM pg_event_trigger_ddl_commands() c LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
+      WHERE c.schema_name = 'pg_temp' AND coalesce(r.relpersistence, 't') = 't'
+        -- Those of temporary-functions.ts can be prepared.
+        AND called !~ 'multimaster\.create_temporary_'
+    ) THEN
+      -- See held.ts.
+      PERFORM set_config('multimaster.own_temporary', 'on', false), set_config('multimaster.touches_own', 'on', true);
+    END IF;
+    PERFORM multimaster.refuse_mixed(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
+  END IF;
+  PERFORM multimaster.count_statement(called);
+END
+$function$;
+
+-- How many statements a text has run by now in this transaction, where it may have several. What a savepoint takes back is not counted.
+CREATE OR REPLACE FUNCTION multimaster.count_statement(stack text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  called text := substr(stack, strpos(stack, E'\n') + 1);
+  texts jsonb;
+BEGIN
+  IF called !~ '^SQL statement "[^;]*;\s*[^\s"]' THEN RETURN; END IF;
+  texts := coalesce(nullif(current_setting('multimaster.ddl_texts', true), ''), '{}')::jsonb;
+  PERFORM set_config('multimaster.ddl_texts',
+    (texts || jsonb_build_object(md5(called), coalesce((texts -> md5(called))::int, 0) + 1))::text, true);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_ddl_check() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
+  relation oid;
+BEGIN
+  PERFORM multimaster.note_owners();
+  -- Empty after a statement that commits on its way, such as CREATE INDEX CONCURRENTLY; those can't be nested.
+  IF stack = '' THEN RETURN; END IF;
+  PERFORM set_config('multimaster.ddl_stack', left(stack, -1), true);
+  IF tg_tag = 'ALTER TABLE' THEN
+    FOR relation IN
+      SELECT DISTINCT c.objid FROM pg_event_trigger_ddl_commands() c
+      WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table' AND c.schema_name <> 'pg_temp'
+    LOOP
+      PERFORM multimaster.check_stored_defaults(relation);
+    END LOOP;
+  ELSIF tg_tag = 'ALTER TYPE' THEN
+    PERFORM multimaster.check_stored_defaults(typed.oid)
+    FROM pg_event_trigger_ddl_commands() c JOIN pg_class t ON t.oid = c.objid JOIN pg_class typed ON typed.reloftype = t.reltype
+    WHERE c.object_type = 'composite type';
+  ELSIF tg_tag IN ('CREATE DOMAIN', 'ALTER DOMAIN') THEN
+    PERFORM multimaster.check_domain_default(c.objid::regtype) FROM pg_event_trigger_ddl_commands() c
+    WHERE c.classid = 'pg_type'::regclass;
+  ELSIF tg_tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
+    PERFORM multimaster.refuse_firing_on_replay(tg_tag);
+    -- The proxy says it of what it announced.
+    PERFORM pg_logical_emit_message(true, 'pgmm:end', '');
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_drop_check() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
+  permanent text;
+  has_temporary boolean;
+BEGIN
+  IF right(stack, 1) <> 'u' THEN RETURN; END IF;
+  SELECT string_agg(d.object_identity, ', ') FILTER (WHERE NOT t.passes), bool_or(t.passes) INTO permanent, has_temporary
+  FROM pg_event_trigger_dropped_objects() d, LATERAL (SELECT d.is_temporary OR d.classid = 'pg_proc'::regclass
+    AND d.objid = ANY (coalesce(nullif(current_setting('multimaster.passing_functions', true), ''), '{}')::oid[])) t (passes)
+  WHERE d.original;
+  IF has_temporary AND tg_tag !~ '^DROP (TABLE|VIEW|SEQUENCE|INDEX|TRIGGER|POLICY)$' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
+  IF permanent IS NULL THEN RETURN; END IF;
+  -- DROP OWNED names none of them.
+  IF has_temporary AND tg_tag <> 'DROP OWNED' THEN
+    PERFORM set_config('multimaster.dropped',
+      concat(tg_tag, ' ', permanent, CASE WHEN current_query() ~* '\mcascade\M' THEN ' CASCADE' END), true);
+    stack := left(stack, -1) || 'm';
+  ELSE
+    stack := left(stack, -1) || 'd';
+  END IF;
+  PERFORM set_config('multimaster.ddl_stack', stack, true);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_ddl_end() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  touched record;
+  names jsonb;
+BEGIN
+  IF current_setting('multimaster.quiet', true) = 'on' OR NOT multimaster.is_active() THEN RETURN; END IF;
+  -- A client's session that fires no triggers: nobody would tell the other nodes.
+  IF NOT multimaster.is_origin() AND current_setting('multimaster.proxy', true) = 'on' AND coalesce(current_setting('multimaster.ddl', true), '') = '' THEN
+    PERFORM multimaster.refuse_nested(tg_tag);
+  END IF;
+  -- What the script of an extension makes has names that are written there.
+  IF multimaster.is_origin() AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e' THEN
+    names := multimaster.names_made();
+    IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', convert_to(names::text, 'UTF8')); END IF;
+  END IF;
+  IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
+    PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
+  END IF;
+  -- The decoder of PostgreSQL 15 goes on calling tables by the old name of their schema (pgoutput does not look at pg_namespace before 16),
+  -- until the publication changes: then it describes every table anew.
+  IF tg_tag = 'ALTER SCHEMA' AND current_setting('server_version_num')::int < 160000 THEN
+    UPDATE pg_publication SET pubname = pubname WHERE pubname = 'pgmm';
+    PERFORM multimaster.explain_locks('{pg_publication}');
+  END IF;
+  FOR touched IN
+    -- A subquery for each: the planner takes the commands for hundreds, and would read all of pg_class.
+    SELECT o.objid::regclass AS relation, (
+      SELECT r.relkind FROM pg_class r
+      WHERE r.oid = o.objid AND r.relkind IN ('r', 'p', 'S') AND r.relpersistence <> 't' AND r.relnamespace <> pg_my_temp_schema()
+    ) AS relkind
+    FROM (
+      SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass
+      UNION
+      SELECT t.relid FROM pg_event_trigger_ddl_commands() c, pg_partition_tree(c.objid) t
+      WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table' AND t.isleaf
+    ) o
+  LOOP
+    CONTINUE WHEN touched.relkind IS NULL;
+    IF touched.relkind = 'S' THEN
+      PERFORM multimaster.align_sequence(touched.relation);
+    ELSE
+      IF touched.relkind = 'r' THEN
+        IF current_setting('multimaster.has_temporary', true) = 'on' THEN
+          PERFORM multimaster.refuse_temporary_parent(touched.relation);
+        END IF;
+        PERFORM multimaster.fix_unreadable(touched.relation);
+        PERFORM multimaster.fix_identity(touched.relation), multimaster.fix_deferrable(touched.relation);
+        PERFORM multimaster.fix_generated(touched.relation);
+      END IF;
+      PERFORM multimaster.fix_guard(touched.relation);
+    END IF;
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_drop() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  dropped record;
+  relation regclass;
+BEGIN
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
+  FOR dropped IN
+    SELECT d.classid, d.objid, d.object_type, d.address_names FROM pg_event_trigger_dropped_objects() d
+    WHERE NOT d.is_temporary AND d.object_type IN ('table', 'sequence', 'table constraint')
+  LOOP
+    IF dropped.object_type = 'table' THEN
+      DELETE FROM multimaster.identity k WHERE k.relation = dropped.objid;
+    ELSIF dropped.object_type = 'sequence' THEN
+      DELETE FROM multimaster.sequence k WHERE k.sequence = dropped.objid;
+      DELETE FROM multimaster.sequence_run k WHERE k.sequence = dropped.objid;
+      DELETE FROM multimaster.sequence_block k WHERE k.sequence = dropped.objid;
+    ELSE
+      -- A primary key can go with a type or a function, in which case no command names the table.
+      relation := to_regclass(format('%I.%I', dropped.address_names[1], dropped.address_names[2]));
+      IF relation IS NOT NULL THEN PERFORM multimaster.fix_identity(relation); END IF;
+    END IF;
+  END LOOP;
+  IF tg_tag = 'DROP INDEX' THEN
+    -- It may have been a table's replica identity, and nothing says whose.
+    PERFORM multimaster.fix_identity(c.oid) FROM pg_class c WHERE c.relreplident = 'i' AND c.relpersistence = 'p'
+      AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisreplident);
+  END IF;
+END
+$function$;
+
+-- ==== IMPORTED_TABLES: install
+CREATE OR REPLACE FUNCTION multimaster.describe_options(options text[]) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT ' OPTIONS (' || string_agg(format('%I %L', option_name, option_value), ', ') || ')' FROM pg_options_to_table(options)
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.describe_foreign_table(relation regclass) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (
+    SELECT format('CREATE FOREIGN TABLE %s (%s) SERVER %I%s', relation, multimaster.describe_columns(relation), s.srvname, multimaster.describe_options(f.ftoptions))
+    FROM pg_foreign_table f JOIN pg_foreign_server s ON s.oid = f.ftserver WHERE f.ftrelid = relation);
+END
+$function$;
+
+-- ==== SUBSCRIPTIONS: install
+CREATE TABLE IF NOT EXISTS multimaster.subscription (
+  key text PRIMARY KEY,
+  name name NOT NULL,
+  id oid,
+  enabled boolean NOT NULL DEFAULT false,
+  tables jsonb NOT NULL DEFAULT '{}'
+);
+COMMENT ON COLUMN multimaster.subscription.id IS 'This node''s own, and right only during ALTER SUBSCRIPTION, which may change the name.';
+COMMENT ON COLUMN multimaster.subscription.tables IS 'For each table the "part" under which its copy is noted; null without copy_data.';
+
+-- Apart from the definition, so that ALTER SUBSCRIPTION has no conflict with the rows that come in.
+CREATE TABLE IF NOT EXISTS multimaster.subscription_progress (
+  key text,
+  part text,
+  position pg_lsn NOT NULL,
+  PRIMARY KEY (key, part)
+);
+COMMENT ON TABLE multimaster.subscription_progress IS 'What the publisher has committed before "position" is here: of one table, or of all where "part" is empty.';
+
+CREATE OR REPLACE VIEW multimaster.subscriptions AS
+SELECT k.name, k.enabled,
+  (SELECT p.position FROM multimaster.subscription_progress p WHERE p.key = k.key AND p.part = '') AS applied_lsn,
+  ARRAY(SELECT t.key FROM jsonb_each_text(k.tables) t WHERE t.value IS NOT NULL AND NOT EXISTS (
+    SELECT FROM multimaster.subscription_progress p WHERE p.key = k.key AND p.part = t.value) ORDER BY 1) AS tables_to_copy
+FROM multimaster.subscription k JOIN pg_subscription s ON s.subname = k.name AND s.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database());
+
+-- In the place of pg_subscription.subenabled (sql/enabled-subscriptions.ts).
+CREATE OR REPLACE FUNCTION multimaster.is_enabled(subscription oid, subenabled boolean) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT is_enabled.subenabled OR EXISTS (
+    SELECT FROM multimaster.subscription k JOIN pg_subscription s ON s.subname = k.name AND s.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
+    WHERE s.oid = is_enabled.subscription AND k.enabled)
+$function$;
+
+-- See subscriptions/definition.ts. Null where there is none of this name.
+CREATE OR REPLACE FUNCTION multimaster.subscription_definition(wanted text) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT jsonb_build_object('name', s.subname, 'conninfo', s.subconninfo, 'slot', s.subslotname,
+    'publications', s.subpublications, 'skip', s.subskiplsn, 'disablesOnError', s.subdisableonerr,
+    'origin', coalesce(to_jsonb(s) ->> 'suborigin', 'any'), 'isOfSuperuser', r.rolsuper,
+    'serverVersion', current_setting('server_version_num')::int,
+    'key', k.key, 'enabled', coalesce(k.enabled, false), 'tables', coalesce(k.tables, '{}'))
+  FROM pg_subscription s JOIN pg_roles r ON r.oid = s.subowner LEFT JOIN multimaster.subscription k ON k.name = s.subname
+  WHERE s.subname = wanted AND s.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
+$function$;
+
+-- From here on it may be enabled. Without "published" its tables stay as they are.
+CREATE OR REPLACE FUNCTION multimaster.take_subscription(taken text, new_key text, published jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  -- A lock of the cluster's, as every node runs this: two nodes must not give one subscription two keys.
+  UPDATE pg_subscription s SET subname = s.subname WHERE s.subname = taken AND s.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database());
+  INSERT INTO multimaster.subscription (key, name)
+  SELECT new_key, taken WHERE NOT EXISTS (SELECT FROM multimaster.subscription k WHERE k.name = taken);
+  UPDATE multimaster.subscription k
+  SET tables = (SELECT coalesce(jsonb_object_agg(t.key, coalesce(k.tables -> t.key, t.value)), '{}') FROM jsonb_each(published) t)
+  WHERE k.name = taken AND published IS NOT NULL;
+END
+$function$;
+
+-- Before a client's ENABLE in a transaction block. Where the client may not enable it, PostgreSQL refuses that next.
+CREATE OR REPLACE FUNCTION multimaster.take_subscription_everywhere(taken name) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.run_for_origin(format('SELECT multimaster.take_subscription(%L, %L, NULL)', taken, gen_random_uuid()))
+  FROM pg_subscription s JOIN pg_roles r ON r.oid = s.subowner
+  WHERE s.subname = taken AND s.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()) AND r.rolsuper AND NOT EXISTS (SELECT FROM multimaster.subscription k WHERE k.name = taken)
+    AND pg_has_role(CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END, r.oid, 'USAGE');
+END
+$function$;
+
+-- In the transaction that brings the rows. Of two nodes that would bring the same ones, one fails here.
+CREATE OR REPLACE FUNCTION multimaster.advance_subscription(its_key text, its_part text, before pg_lsn, after pg_lsn) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  INSERT INTO multimaster.subscription_progress AS p VALUES (its_key, its_part, after)
+  ON CONFLICT (key, part) DO UPDATE SET position = after WHERE p.position = before;
+  IF NOT FOUND THEN RAISE EXCEPTION 'another node has applied these changes' USING ERRCODE = 'serialization_failure'; END IF;
+END
+$function$;
+
+-- ALTER SUBSCRIPTION finds them as the user has left them, so PostgreSQL judges it as on one server. Its launcher sees only what is committed.
+CREATE OR REPLACE FUNCTION multimaster.on_subscription() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF tg_tag NOT LIKE '% SUBSCRIPTION' THEN RETURN; END IF;
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
+  IF tg_event = 'ddl_command_start' THEN
+    DELETE FROM multimaster.subscription k WHERE NOT EXISTS (SELECT FROM pg_subscription s WHERE s.subname = k.name AND s.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()));
+    DELETE FROM multimaster.subscription_progress p WHERE NOT EXISTS (SELECT FROM multimaster.subscription k WHERE k.key = p.key);
+    IF tg_tag <> 'ALTER SUBSCRIPTION' THEN RETURN; END IF;
+    UPDATE multimaster.subscription k SET id = s.oid FROM pg_subscription s WHERE s.subname = k.name AND s.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database());
+    UPDATE pg_subscription s SET subenabled = true FROM multimaster.subscription k WHERE s.oid = k.id AND k.enabled;
+    RETURN;
+  END IF;
+  IF tg_tag = 'ALTER SUBSCRIPTION' THEN
+    UPDATE multimaster.subscription k SET (name, enabled) = (s.subname, s.subenabled) FROM pg_subscription s WHERE s.oid = k.id;
+    UPDATE pg_subscription s SET subenabled = false FROM multimaster.subscription k WHERE s.oid = k.id AND k.enabled;
+  END IF;
+  IF EXISTS (
+    SELECT FROM pg_event_trigger_ddl_commands() c JOIN pg_subscription s ON s.oid = c.objid
+    WHERE s.subenabled OR tg_tag = 'CREATE SUBSCRIPTION' AND EXISTS (SELECT FROM pg_subscription_rel r WHERE r.srsubid = s.oid)
+  ) THEN
+    RAISE EXCEPTION 'a subscription cannot be started inside a transaction block or a function' USING ERRCODE = 'feature_not_supported',
+      HINT = 'Send the statement through a proxy, as one of its own.';
+  END IF;
+END
+$function$;
+
+-- ==== WAIVED_CHECKS: install
+CREATE OR REPLACE FUNCTION multimaster.waive_checks(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  -- No text can be read as an expression tree, so this one is borrowed.
+  always_true pg_node_tree := (SELECT d.adbin FROM pg_attrdef d
+    WHERE d.adrelid = 'multimaster.job_count'::regclass AND pg_get_expr(d.adbin, 0) = 'true');
+  one pg_constraint;
+BEGIN
+  EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', relation);
+  -- PostgreSQL warns of the constraints that it leaves unread.
+  PERFORM set_config('log_min_messages', 'error', true);
+  FOR one IN SELECT * FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'c' LOOP
+    IF (SELECT (NOT k.convalidated OR k.conbin::pg_catalog.text ~ '[{](SQLVALUEFUNCTION|COERCEVIAIO) ' OR EXISTS (
+  SELECT FROM pg_catalog.regexp_matches(k.conbin::pg_catalog.text, ':(?:op)?funcid ([0-9]+)', 'g') m
+  JOIN pg_catalog.pg_proc p ON p.oid = m[1]::pg_catalog.oid WHERE p.provolatile <> 'i' OR p.oid >= 16384)) FROM pg_constraint k WHERE k.oid = one.oid) THEN one.conbin := always_true; END IF;
+    one.oid := pg_nextoid('pg_constraint', 'oid', 'pg_constraint_oid_index');
+    one.conname := chr(1) || 'pgmm ' || one.oid;
+    one.contype := 'f';
+    INSERT INTO pg_constraint VALUES (one.*);
+  END LOOP;
+  UPDATE pg_constraint k SET contype = 'c' WHERE k.conrelid = relation AND starts_with(k.conname::text, chr(1) || 'pgmm ');
+  -- Such nulls come only with all rows of a table that was rewritten, under a lock that keeps other replays out anyway.
+  UPDATE pg_attribute a SET attnotnull = false WHERE a.attrelid = relation AND EXISTS (
+    SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'n' AND NOT k.convalidated AND k.conkey[1] = a.attnum) AND EXISTS (
+    SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = waive_checks.relation AND l.mode = 'AccessExclusiveLock');
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.restore_checks(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  UPDATE pg_constraint k SET contype = 'f' WHERE k.conrelid = relation AND starts_with(k.conname::text, chr(1) || 'pgmm ');
+  DELETE FROM pg_constraint k WHERE k.conrelid = relation AND starts_with(k.conname::text, chr(1) || 'pgmm ');
+  UPDATE pg_attribute a SET attnotnull = true WHERE NOT a.attnotnull AND a.attrelid = relation AND EXISTS (
+    SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'n' AND NOT k.convalidated AND k.conkey[1] = a.attnum);
+END
+$function$;
+
+-- PostgreSQL reads all CHECK constraints of a domain, so none can stand in: they are of another type meanwhile,
+-- and stay locked until the commit.
+CREATE OR REPLACE FUNCTION multimaster.waive_domain_checks() RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  UPDATE pg_constraint k SET contype = 't' WHERE k.contypid >= 16384 AND k.contype = 'c' AND (NOT k.convalidated OR k.conbin::pg_catalog.text ~ '[{](SQLVALUEFUNCTION|COERCEVIAIO) ' OR EXISTS (
+  SELECT FROM pg_catalog.regexp_matches(k.conbin::pg_catalog.text, ':(?:op)?funcid ([0-9]+)', 'g') m
+  JOIN pg_catalog.pg_proc p ON p.oid = m[1]::pg_catalog.oid WHERE p.provolatile <> 'i' OR p.oid >= 16384))
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.restore_domain_checks() RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  UPDATE pg_constraint k SET contype = 'c' WHERE k.contypid >= 16384 AND k.contype = 't'
+$function$;
+
+-- ==== SECOND_RUN: install
+-- Of the partition that the statement has made or attached.
+CREATE OR REPLACE FUNCTION multimaster.new_bound(tag text) RETURNS text
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra_float_digits = 3 AS $function$
+  SELECT pg_get_expr(c.relpartbound, c.oid) FROM pg_class c WHERE c.oid = (
+    SELECT x.inhrelid FROM pg_event_trigger_ddl_commands() d
+    JOIN pg_inherits x ON tag = 'ALTER TABLE' AND x.inhparent = d.objid OR tag <> 'ALTER TABLE' AND x.inhrelid = d.objid
+    WHERE d.object_type IN ('table', 'foreign table') AND age(x.xmin) <= age(pg_current_xact_id()::xid) ORDER BY x.cmin::text::bigint DESC LIMIT 1)
+$function$;
+
+-- The expressions that the transaction has stored with an object, but for the defaults of columns and domains.
+CREATE OR REPLACE FUNCTION multimaster.new_definitions(object oid) RETURNS SETOF text
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
+  SELECT pg_get_ruledef(x.oid) FROM pg_rewrite x WHERE object IN (x.oid, x.ev_class) AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+  UNION ALL SELECT pg_get_constraintdef(x.oid) FROM pg_constraint x WHERE object IN (x.conrelid, x.contypid) AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+  UNION ALL SELECT pg_get_indexdef(x.indexrelid) FROM pg_index x WHERE x.indexrelid = object AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+  UNION ALL SELECT pg_get_triggerdef(x.oid) FROM pg_trigger x WHERE x.oid = object AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+  UNION ALL SELECT concat(pg_get_expr(x.polqual, x.polrelid), pg_get_expr(x.polwithcheck, x.polrelid))
+    FROM pg_policy x WHERE x.oid = object AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+  UNION ALL SELECT concat(pg_get_function_arguments(x.oid), pg_get_function_sqlbody(x.oid))
+    FROM pg_proc x WHERE x.oid = object AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+  UNION ALL SELECT pg_get_expr(x.adbin, x.adrelid) FROM pg_attrdef x JOIN pg_attribute a ON a.attrelid = x.adrelid AND a.attnum = x.adnum
+    WHERE x.adrelid = object AND a.attgenerated <> '' AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+$function$;
+
+-- Before the event triggers of users, which may insert rows of their own.
+CREATE OR REPLACE FUNCTION multimaster.on_second_run() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  inserted text := current_setting('multimaster.inserted', true);
+  written text := concat(current_query(), current_setting('multimaster.ddl_context', true));
+BEGIN
+  IF inserted <> '' THEN
+    PERFORM set_config('multimaster.inserted', '', true);
+    IF inserted <> (SELECT sum(pg_stat_get_xact_tuples_inserted(c.oid))::text FROM pg_class c
+  WHERE c.oid >= 16384 AND c.relkind = 'r' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema())) THEN
+      RAISE EXCEPTION 'a table cannot be rewritten by a function that inserts rows' USING ERRCODE = 'feature_not_supported',
+        DETAIL = 'The other nodes would insert them once more.', HINT = 'Add the column without a default, and fill it by UPDATE.';
+    END IF;
+  END IF;
+  IF written !~* '[''{[(,]\s*(now|today|tomorrow|yesterday)\M(?!\s*\()' THEN RETURN; END IF;
+  -- Such a word has become a date or a time that the text does not have.
+  IF multimaster.is_active() AND EXISTS (
+    SELECT FROM pg_event_trigger_ddl_commands() c, multimaster.new_definitions(c.objid) definition,
+      (SELECT to_char(current_date + days, 'YYYY-MM-DD') FROM generate_series(-1, 1) days UNION ALL SELECT localtime::text) m (moment)
+    WHERE NOT c.in_extension AND NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
+      AND strpos(definition, m.moment) > 0 AND strpos(written, m.moment) = 0
+  ) THEN
+    RAISE EXCEPTION '''now'', ''today'' and the like are not supported as constants of a definition' USING ERRCODE = 'feature_not_supported',
+      DETAIL = 'They stand for the moment of the statement, which is another on each node.',
+      HINT = 'Write the date itself, or now() or current_date for the moment of each use.';
+  END IF;
+END
+$function$;
+
+-- ==== WRITING_FUNCTIONS: install
+CREATE OR REPLACE FUNCTION multimaster.on_writing_function() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  made record;
+  writer text;
+BEGIN
+  IF tg_tag NOT IN ('ALTER TABLE', 'CREATE INDEX', 'ALTER DOMAIN') THEN RETURN; END IF;
+  FOR made IN
+    SELECT DISTINCT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid), c.objid) AS oid
+    FROM pg_event_trigger_ddl_commands() c
+    WHERE c.classid IN ('pg_class'::regclass, 'pg_type'::regclass) AND c.schema_name <> 'pg_temp' AND NOT c.in_extension
+  LOOP
+    CONTINUE WHEN tg_tag <> 'ALTER DOMAIN' AND NOT EXISTS (
+      SELECT FROM pg_class c WHERE c.oid = made.oid AND c.relpersistence = 'p' AND c.relkind IN ('r', 'p', 'm')
+        AND (c.relhassubclass OR pg_relation_size(c.oid) > 0));
+    writer := (
+  WITH RECURSIVE reached (oid) AS (
+    SELECT m[1]::pg_catalog.oid FROM (SELECT k.conbin::text FROM pg_constraint k
+      WHERE (k.conrelid = made.oid OR k.contypid = made.oid) AND k.convalidated AND age(k.xmin) <= age(pg_current_xact_id()::xid)
+      UNION ALL 
+  SELECT pg_catalog.unnest(ARRAY[i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text])
+  FROM pg_catalog.pg_index i WHERE i.indrelid = made.oid
+  UNION ALL
+  SELECT d.adbin::pg_catalog.text FROM pg_catalog.pg_attrdef d
+  JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
+  WHERE d.adrelid = made.oid AND a.attgenerated <> ''
+  UNION ALL
+  SELECT k.conbin::pg_catalog.text FROM pg_catalog.pg_constraint k WHERE k.contypid = ANY (ARRAY(
+    WITH RECURSIVE part (oid) AS (
+      SELECT a.atttypid FROM pg_catalog.pg_attribute a WHERE a.attrelid = made.oid AND a.atttypid >= 16384
+      UNION
+      SELECT inside.oid FROM part, LATERAL (
+        SELECT pg_catalog.unnest(ARRAY[t.typbasetype, t.typelem] || ARRAY(
+          SELECT a.atttypid FROM pg_catalog.pg_attribute a WHERE a.attrelid = t.typrelid))
+        FROM pg_catalog.pg_type t WHERE t.oid = part.oid
+      ) inside (oid) WHERE inside.oid >= 16384
+    ) SELECT part.oid FROM part))) e (tree),
+      pg_catalog.regexp_matches(e.tree::pg_catalog.text, ':(?:op)?funcid ([0-9]{5,})', 'g') m
+    UNION
+    SELECT called.oid FROM reached r, LATERAL (
+      SELECT c.oid FROM pg_catalog.pg_proc p, pg_catalog.regexp_matches(pg_catalog.regexp_replace(coalesce(pg_catalog.pg_get_function_sqlbody(p.oid), p.prosrc),
+    '--[^\n]*|/\*([^*]|\*+[^*/])*\*+/', ' ', 'g'), '([[:alpha:]_][[:alnum:]_$]*)"?\s*\(', 'g') m, LATERAL (
+        SELECT c.oid FROM pg_catalog.pg_proc c
+        WHERE c.proname IN (m[1]::pg_catalog.name, pg_catalog.lower(m[1])::pg_catalog.name) AND c.oid >= 16384
+        OFFSET 0) c
+      WHERE p.oid = r.oid AND p.probin IS NULL OFFSET 0) called
+  )
+  SELECT pg_catalog.min((
+    SELECT p.oid::pg_catalog.regprocedure::pg_catalog.text FROM pg_catalog.pg_proc p
+    WHERE p.oid = r.oid AND p.oid >= 16384 AND p.provolatile = 'v' AND p.probin IS NULL AND pg_catalog.regexp_replace(coalesce(pg_catalog.pg_get_function_sqlbody(p.oid), p.prosrc),
+    '--[^\n]*|/\*([^*]|\*+[^*/])*\*+/', ' ', 'g') ~* '\m(insert\s+into|delete\s+from|merge\s+into|truncate\s|update\s[^;]*\mset\M)'
+  )) FROM reached r);
+    IF writer IS NOT NULL AND multimaster.is_active() THEN
+      RAISE EXCEPTION 'existing rows cannot be checked or indexed by function %, which writes rows', writer
+        USING ERRCODE = 'feature_not_supported', DETAIL = 'The other nodes would write those rows once more.',
+          HINT = 'Let a trigger do the writing. A CHECK of a table can be added NOT VALID.';
+    END IF;
+  END LOOP;
+END
+$function$;
+
+-- ==== AS_OWNER: install
+-- Answers what the statement has put into the variable "answer".
+CREATE OR REPLACE FUNCTION multimaster.execute_as_owner(relation regclass, statement text) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  once text := format('multimaster.%I()', 'as owner of ' || relation::oid);
+  answer text;
+BEGIN
+  PERFORM multimaster.execute_quietly(format(
+    'CREATE FUNCTION %s RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %L; ALTER FUNCTION %1$s OWNER TO %3$I',
+    once, format('#variable_conflict use_column%sDECLARE answer text; BEGIN %s; RETURN answer; END', chr(10), statement),
+    (SELECT pg_get_userbyid(c.relowner) FROM pg_class c WHERE c.oid = relation)));
+  EXECUTE 'SELECT ' || once INTO answer;
+  PERFORM multimaster.execute_quietly('DROP FUNCTION ' || once);
+  RETURN answer;
+END
+$function$;
+
+-- ==== ROWS: install
+-- Not altered again: a prepared transaction that has written to it can end only after the installation.
+DO $do$
+BEGIN
+  CREATE TABLE IF NOT EXISTS multimaster.replayed_statement (statement text NOT NULL);
+  IF (SELECT relreplident <> 'f' FROM pg_class WHERE oid = to_regclass('multimaster.replayed_statement')) THEN
+    ALTER TABLE multimaster.replayed_statement REPLICA IDENTITY FULL;
+  END IF;
+END
+$do$;
+COMMENT ON TABLE multimaster.replayed_statement IS 'Always empty: what is written here runs on the other nodes.';
+
+CREATE OR REPLACE FUNCTION multimaster.run_on_others(statement text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  INSERT INTO multimaster.replayed_statement VALUES (statement);
+  DELETE FROM multimaster.replayed_statement;
+END
+$function$;
+
+-- On replay. This node's WAL tells it as well, for those who read its history.
+CREATE OR REPLACE FUNCTION multimaster.run_for_origin(statement text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.execute_quietly(statement), multimaster.run_on_others(statement);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.send_rows(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
+DECLARE
+  sent text := format('multimaster.%I', 'rows of ' || relation::oid);
+  columns text;
+  copy text;
+  owner name := (SELECT pg_get_userbyid(c.relowner) FROM pg_class c WHERE c.oid = relation AND c.relkind = 'm'
+    AND has_table_privilege(c.relowner, c.oid, 'SELECT') AND has_schema_privilege(c.relowner, c.relnamespace, 'USAGE'));
+BEGIN
+  SELECT coalesce(string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum), '') INTO columns FROM pg_attribute a
+  WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
+  PERFORM pg_logical_emit_message(true, 'pgmm:rows', json_build_array(n.nspname, c.relname)::text)
+  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = relation;
+  PERFORM multimaster.execute_quietly(format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, relation));
+  PERFORM multimaster.execute_quietly(format('TRUNCATE %s', sent));
+  copy := format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, columns, relation);
+  IF owner IS NULL THEN
+    PERFORM multimaster.execute_quietly(copy);
+  ELSE
+    PERFORM multimaster.execute_quietly(format('GRANT INSERT ON %s TO %I', sent, owner));
+    PERFORM multimaster.execute_as_owner(relation, copy);
+  END IF;
+  PERFORM multimaster.execute_quietly(format('DROP TABLE %s', sent));
+  PERFORM multimaster.add_all_checksums(relation);
+END
+$function$;
+
+-- Rows of an unlogged table are lost in a crash, on the node that has it; the others would go on without it. So there are none.
+CREATE OR REPLACE FUNCTION multimaster.make_logged(relation regclass, kind "char") RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  statement text := format('ALTER %s %s SET LOGGED', CASE kind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, relation);
+BEGIN
+  PERFORM multimaster.execute_quietly(statement), multimaster.run_on_others(statement);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_rows() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  rewritten oid[] := string_to_array(nullif(current_setting('multimaster.rewritten', true), ''), ' ')::oid[];
+  -- Inside a function the statement is told when it is done, behind the rows that it has written.
+  nested boolean := coalesce(current_setting('multimaster.ddl_stack', true), '') ~ '[ud]$';
+  touched record;
+BEGIN
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
+  PERFORM set_config('multimaster.rewritten', '', true);
+  FOR touched IN
+    SELECT DISTINCT c.oid::regclass AS relation, c.relkind, c.relpersistence, c.relispopulated, d.command_tag
+    FROM pg_event_trigger_ddl_commands() d JOIN pg_class c ON c.oid = d.objid
+    WHERE d.classid = 'pg_class'::regclass AND c.relkind IN ('r', 'm', 'S') AND c.relpersistence <> 't' AND c.relnamespace <> pg_my_temp_schema()
+    ORDER BY c.relkind DESC
+  LOOP
+    IF touched.relpersistence = 'u' THEN
+      PERFORM multimaster.make_logged(touched.relation, touched.relkind);
+      IF touched.relkind = 'r' AND multimaster.has_rows(touched.relation) THEN rewritten := rewritten || touched.relation::oid; END IF;
+    END IF;
+    IF nested AND touched.relkind = 'r' AND touched.command_tag IN ('CREATE TABLE AS', 'SELECT INTO') THEN
+      rewritten := rewritten || touched.relation::oid;
+    ELSIF touched.relkind = 'r' AND touched.command_tag IN ('CREATE TABLE', 'ALTER TABLE') THEN
+      PERFORM multimaster.send_moments(touched.relation);
+    ELSIF touched.relkind = 'm' AND touched.relispopulated
+      AND touched.command_tag IN ('CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW')
+    THEN
+      PERFORM multimaster.send_rows(touched.relation);
+    END IF;
+  END LOOP;
+  PERFORM multimaster.send_rows(oid) FROM (SELECT DISTINCT unnest(rewritten) AS oid) r;
+END
+$function$;
+
+-- ==== MADE_TABLES: install
+-- What a query makes has columns only; what is made like a temporary table may have constraints too.
+CREATE OR REPLACE FUNCTION multimaster.describe_columns(relation regclass) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT (
+    SELECT string_agg(format('%I %s%s%s%s%s', a.attname, format_type(a.atttypid, a.atttypmod), multimaster.describe_options(a.attfdwoptions),
+      (SELECT format(' COLLATE %I.%I', s.nspname, k.collname) FROM pg_collation k JOIN pg_namespace s ON s.oid = k.collnamespace
+       WHERE k.oid = a.attcollation AND k.oid <> t.typcollation),
+      (SELECT format(CASE a.attgenerated WHEN '' THEN ' DEFAULT %s' WHEN 's' THEN ' GENERATED ALWAYS AS (%s) STORED' ELSE ' GENERATED ALWAYS AS (%s)' END,
+        pg_get_expr(f.adbin, f.adrelid)) FROM pg_attrdef f WHERE f.adrelid = c.oid AND f.adnum = a.attnum),
+      CASE WHEN a.attnotnull AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'n' AND a.attnum = ANY (k.conkey))
+        THEN ' NOT NULL' END), ', ' ORDER BY a.attnum)
+    FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+    WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
+  ) || coalesce((
+    SELECT string_agg(format(', CONSTRAINT %I %s', k.conname, pg_get_constraintdef(k.oid)), '' ORDER BY k.oid) FROM pg_constraint k WHERE k.conrelid = c.oid
+  ), '')
+  FROM pg_class c WHERE c.oid = relation
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.describe_table(relation regclass) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT format('CREATE TABLE %I.%I (%s) USING %I%s', n.nspname, c.relname, multimaster.describe_columns(relation), m.amname, ' WITH (' || (
+    SELECT string_agg(format('%s=%L', split_part(o, '=', 1), substr(o, strpos(o, '=') + 1)), ', ') FROM (
+      SELECT unnest(c.reloptions) UNION ALL SELECT 'toast.' || unnest(x.reloptions) FROM pg_class x WHERE x.oid = c.reltoastrelid
+    ) options (o)
+  ) || ')')
+  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_am m ON m.oid = c.relam
+  WHERE c.oid = relation
+$function$;
+
+-- A table that an event trigger has seen has an identity that replay can go by.
+CREATE OR REPLACE FUNCTION multimaster.unsettled_tables() RETURNS SETOF pg_class
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+BEGIN
+  RETURN QUERY SELECT c.* FROM pg_class c
+  WHERE c.relkind = 'r' AND c.relreplident = 'd' AND c.relpersistence <> 't' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()) AND c.oid >= 16384
+    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary) AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later));
+END
+$function$;
+
+-- After an announced EXPLAIN ANALYZE CREATE TABLE AS, which fires no event trigger where it runs.
+CREATE OR REPLACE FUNCTION multimaster.settle_new_tables() RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.fix_identity(c.oid), multimaster.fix_guard(c.oid) FROM multimaster.unsettled_tables() c
+$function$;
+
+-- Before a transaction ends: what of that kind nobody has announced.
+CREATE OR REPLACE FUNCTION multimaster.tell_new_tables() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  made record;
+BEGIN
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
+  FOR made IN SELECT c.oid::regclass AS relation, c.relpersistence, pg_get_userbyid(c.relowner) AS owner FROM multimaster.unsettled_tables() c LOOP
+    PERFORM multimaster.write_statement(jsonb_build_object('tag', 'CREATE TABLE AS', 'number', 0,
+      'role', made.owner, 'sessionRole', session_user,
+      'settings', '{}'::jsonb, 'stack', format('SQL statement "%s"', multimaster.describe_table(made.relation))));
+    PERFORM multimaster.fix_identity(made.relation), multimaster.fix_guard(made.relation);
+    IF made.relpersistence = 'u' THEN PERFORM multimaster.make_logged(made.relation, 'r'); END IF;
+    PERFORM multimaster.send_rows(made.relation);
+  END LOOP;
+END
+$function$;
+
+-- ==== REWRITE: install
+-- Of all that an expression calls, the least predictable: volatile, stable or immutable. Casts by way of text count as what
+-- reads the text: 'now'::text::date is another day tomorrow. What enums read is in the catalogs, the same on every node.
+CREATE OR REPLACE FUNCTION multimaster.expression_volatility(expression text) RETURNS "char"
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  WITH called AS (
+    SELECT CASE WHEN m[1] = 'opno' THEN (SELECT oprcode::oid FROM pg_operator WHERE oid = m[2]::oid) ELSE m[2]::oid END AS oid
+    FROM regexp_matches(expression, ':(funcid|opfuncid|aggfnoid|winfnoid|opno) (\d+)', 'g') m
+    UNION ALL
+    SELECT t.typinput::oid FROM regexp_matches(expression, ':resulttype (\d+) :resultcollid', 'g') m
+    JOIN pg_type t ON t.oid = m[1]::oid AND t.typtype <> 'e'
+  )
+  SELECT CASE
+    WHEN expression ~ '\{NEXTVALUEEXPR' OR bool_or(p.provolatile = 'v') THEN 'v'
+    WHEN expression ~ '\{SQLVALUEFUNCTION|:consttype (24|220[2-6]|3734|3769|4089|4096|4191) ' OR bool_or(p.provolatile = 's' OR p.oid >= 16384 AND p.probin IS NULL) THEN 's'
+    ELSE 'i'
+  END::"char"
+  FROM called LEFT JOIN pg_proc p USING (oid)
+$function$;
+
+-- Whether a text of SQL has strings in it that stand for the moment in which they are read, where dates or times are.
+CREATE OR REPLACE FUNCTION multimaster.names_moment(query text) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT query ~* '[''$]([^''$]*[^[:alpha:]''$])?(now|today|tomorrow|yesterday)([^[:alpha:]''$][^''$]*)?[''$]'
+$function$;
+
+-- Whether an expression has dates or times as constants, also in arrays, ranges or rows. To be asked within CASE: the planner would call it first, and it takes its time.
+CREATE OR REPLACE FUNCTION multimaster.has_moment(expression text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  WITH RECURSIVE part (oid) AS (
+    SELECT m[1]::oid FROM regexp_matches(expression, ':consttype (\d+)', 'g') m
+    UNION
+    SELECT inner_type.oid FROM part JOIN pg_type t USING (oid), LATERAL (
+      SELECT t.typbasetype AS oid
+      UNION ALL SELECT t.typelem
+      UNION ALL SELECT r.rngsubtype FROM pg_range r WHERE t.oid IN (r.rngtypid, r.rngmultitypid)
+      UNION ALL SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = t.typrelid AND a.attnum > 0 AND NOT a.attisdropped
+    ) inner_type
+  )
+  SELECT EXISTS (SELECT FROM part JOIN pg_type t USING (oid) WHERE t.typcategory = 'D')
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.has_rows(relation regclass) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
+DECLARE
+  found_any boolean;
+BEGIN
+  EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s)', relation) INTO found_any;
+  RETURN found_any;
+EXCEPTION WHEN data_corrupted THEN
+  -- In the middle of a rewrite the new indexes are empty files, which the planner can't read. So perhaps there are rows.
+  RETURN pg_relation_size(relation) > 0;
+END
+$function$;
+
+-- Whether a type change may read stored text as a date or a time: 'now' in a row is another moment on each node.
+CREATE OR REPLACE FUNCTION multimaster.may_read_moments(query text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT CASE WHEN query ~* '\musing\M'
+    OR EXISTS (SELECT FROM pg_cast c WHERE c.castmethod = 'i' AND c.oid >= 16384) THEN
+    multimaster.has_moment((
+      SELECT string_agg(':consttype ' || t.oid, ' ')
+      FROM regexp_matches(regexp_replace(query, '\mtime\s+zone\M', '', 'gi'),
+        '([[:alpha:]_][[:alnum:]_$]*)|"((?:[^"]|"")+)"', 'g') m
+      -- Not the row type of the table that the statement names.
+      JOIN pg_type t ON t.typname = coalesce(lower(m[1]), replace(m[2], '""', '"'))::name
+        AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = t.typrelid AND c.relkind <> 'c')
+    )) ELSE false END
+$function$;
+
+-- The USING clause of a type change can't be seen here, so the text has to do: whatever is written like a function
+-- call must be predictable wherever a function of that name exists. In doubt it isn't.
+CREATE OR REPLACE FUNCTION multimaster.text_is_predictable(query text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT query !~* '\m(current_(timestamp|date|time|user|role|catalog|schema)|localtime|localtimestamp|session_user|user)\M'
+    AND query !~* '\m(ctid|[xc]min|[xc]max|tableoid|regclass|regtype|(?<=\n)SQL function)\M'
+    AND NOT multimaster.names_moment(query)
+    AND NOT EXISTS (
+      SELECT FROM regexp_matches(query, '(?:([[:alpha:]_][[:alnum:]_$]*)|"((?:[^"]|"")+)")\s*\(', 'g') m
+      JOIN pg_proc p ON p.proname = coalesce(lower(m[1]), replace(m[2], '""', '"'))
+      WHERE p.provolatile = 'v' OR p.oid >= 16384 AND p.probin IS NULL OR p.provolatile = 's' AND (
+        p.pronamespace <> 'pg_catalog'::regnamespace
+        OR p.proname IN ('now', 'transaction_timestamp', 'statement_timestamp', 'current_setting', 'pg_backend_pid', 'age',
+          'txid_current', 'txid_current_if_assigned', 'pg_current_xact_id', 'pg_current_xact_id_if_assigned', 'pg_current_snapshot')
+        OR p.proname LIKE ANY (ARRAY['inet\_%', 'pg\_%', 'to\_reg%', 'query\_to\_%', 'table\_to\_%', 'schema\_to\_%', 'database\_to\_%'])
+      )
+    )
+    AND NOT EXISTS (
+      SELECT FROM pg_operator o JOIN pg_proc p ON p.oid = o.oprcode
+      WHERE p.provolatile <> 'i' AND o.oid >= 16384 AND strpos(query, o.oprname) > 0
+    )
+    AND NOT EXISTS (
+      SELECT FROM pg_cast c JOIN pg_proc p ON p.oid = c.castfunc WHERE p.provolatile <> 'i' AND c.oid >= 16384
+    )
+$function$;
+
+-- Columns that this transaction added or changed, whose default, or that of its domain, differs from call to call. 'now' as a timestamp is
+-- stored as a constant, which this statement has read on this node.
+CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean) RETURNS SETOF pg_attribute
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT a.* FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+  LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum,
+    -- What is stored for a default that the same statement took away again was a constant of the column's type.
+    LATERAL (SELECT concat(coalesce(d.adbin, t.typdefaultbin)::text,
+      CASE WHEN a.atthasmissing AND d.adbin IS NULL THEN format(' :consttype %s', a.atttypid) END) AS expression) e
+  WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
+    AND age(a.xmin) <= age(pg_current_xact_id()::xid)
+    AND (a.atthasmissing OR NOT only_stored)
+    AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
+      OR CASE WHEN multimaster.names_moment(concat(current_query(), current_setting('multimaster.ddl_context', true))) THEN multimaster.has_moment(e.expression) END
+      -- The same statement may have given it another default than the one that fills it.
+      OR CASE WHEN concat(current_query(), current_setting('multimaster.ddl_context', true)) ~* '\madd\M.*\mset\s+default\M' THEN NOT multimaster.text_is_predictable(concat(current_query(), current_setting('multimaster.ddl_context', true))) END)
+$function$;
+
+-- 'now' and 'today' in a default are read when it is defined, and stay what they were then: at another time on every node.
+CREATE OR REPLACE FUNCTION multimaster.send_moments(relation regclass) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET lc_monetary = 'C' AS $function$
+  SELECT multimaster.run_on_others(format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
+  FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
+  WHERE d.adrelid = relation AND a.attgenerated = '' AND age(d.xmin) <= age(pg_current_xact_id()::xid)
+    AND CASE WHEN multimaster.names_moment(concat(current_query(), current_setting('multimaster.ddl_context', true))) THEN multimaster.has_moment(d.adbin::text) END
+$function$;
+
+-- A domain keeps the time that 'now' was when it was defined, and gives it to columns that are added later.
+CREATE OR REPLACE FUNCTION multimaster.check_domain_default(domain regtype) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET lc_monetary = 'C' AS $function$
+  SELECT multimaster.run_on_others(format('ALTER DOMAIN %s SET DEFAULT %s', domain, pg_get_expr(t.typdefaultbin, 0)))
+  FROM pg_type t WHERE t.oid = domain AND CASE WHEN multimaster.names_moment(concat(current_query(), current_setting('multimaster.ddl_context', true))) THEN multimaster.has_moment(t.typdefaultbin::text) END
+$function$;
+
+-- A stable default such as now() rewrites nothing: its value is stored beside the column, once.
+CREATE OR REPLACE FUNCTION multimaster.check_stored_defaults(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET lc_monetary = 'C' AS $function$
+DECLARE
+  leaf regclass;
+BEGIN
+  FOR leaf IN
+    WITH RECURSIVE family (oid) AS (
+      SELECT relation::oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.oid
+    ) SELECT f.oid FROM family f JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relnamespace <> pg_my_temp_schema()
+  LOOP
+    PERFORM multimaster.run_on_others(format(
+      'UPDATE pg_catalog.pg_attribute SET attmissingval = pg_catalog.array_in(%L, %L::pg_catalog.regtype, %s) '
+        'WHERE attrelid = %L::pg_catalog.regclass AND attname = %L AND atthasmissing',
+      a.attmissingval, format_type(a.atttypid, -1), a.atttypmod, leaf, a.attname
+    ))
+    FROM multimaster.unpredictable_columns(leaf, true) a WHERE multimaster.has_rows(leaf);
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_table_rewrite() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  relation regclass := pg_event_trigger_table_rewrite_oid();
+  reason integer := pg_event_trigger_table_rewrite_reason();
+  persistence "char";
+BEGIN
+  SELECT c.relpersistence INTO persistence FROM pg_class c WHERE c.oid = relation AND c.relnamespace <> pg_my_temp_schema();
+  IF NOT FOUND OR NOT multimaster.is_active() OR NOT multimaster.has_rows(relation) THEN RETURN; END IF;
+  -- Until now the rows of an unlogged table were each node's own.
+  IF reason & 1 <> 0 AND persistence = 'u'
+    -- Whatever the reason: values that were stored beside new columns go into the rows now.
+    OR reason & 6 <> 0 AND EXISTS (SELECT FROM multimaster.unpredictable_columns(relation, reason & 2 = 0))
+    OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable(concat(current_query(), current_setting('multimaster.ddl_context', true)))
+    OR reason & 4 <> 0 AND multimaster.may_read_moments(concat(current_query(), current_setting('multimaster.ddl_context', true)))
+  THEN
+    PERFORM set_config('multimaster.rewritten', ltrim(concat(current_setting('multimaster.rewritten', true), ' ', relation::oid)), true);
+    -- For second-run.ts; of the first table where the statement rewrites several.
+    PERFORM set_config('multimaster.inserted', coalesce(nullif(current_setting('multimaster.inserted', true), ''), (SELECT sum(pg_stat_get_xact_tuples_inserted(c.oid))::text FROM pg_class c
+  WHERE c.oid >= 16384 AND c.relkind = 'r' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()))), true);
+  END IF;
+END
+$function$;
+
+-- ==== OUTCOME: install
+CREATE OR REPLACE FUNCTION multimaster.answers() RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  answers text := current_setting('multimaster.answers', true);
+BEGIN
+  IF coalesce(answers, '') = '' THEN
+    RAISE EXCEPTION 'the cluster can only be asked through its proxy' USING ERRCODE = 'object_not_in_prerequisite_state',
+      HINT = 'Connect to the port of pgmm, and call the function in a statement of your own rather than in a function or view.';
+  END IF;
+  RETURN answers::jsonb;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.outcome(gid text) RETURNS text
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  answers jsonb := multimaster.answers();
+  error jsonb := answers -> 'error';
+BEGIN
+  IF answers -> 'outcomes' ? gid THEN
+    RETURN answers -> 'outcomes' ->> gid;
+  END IF;
+  IF error IS NOT NULL THEN
+    RAISE EXCEPTION '%', error ->> 'message' USING ERRCODE = error ->> 'sqlstate',
+      DETAIL = coalesce(error ->> 'detail', ''), HINT = coalesce(error ->> 'hint', '');
+  END IF;
+  RAISE EXCEPTION '"%" is not the name of a transaction, or was not given as it is', gid USING ERRCODE = 'invalid_parameter_value',
+    HINT = 'Give the name as a literal, or as a parameter in text form, in the statement that calls multimaster.outcome().';
+END
+$function$;
+COMMENT ON FUNCTION multimaster.outcome(text) IS 'committed, aborted, in progress, or unknown (too long ago)';
+
+CREATE OR REPLACE FUNCTION multimaster.current_gid() RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.answers() ->> 'current'
+$function$;
+COMMENT ON FUNCTION multimaster.current_gid() IS 'the name under which the open transaction block will be committed; null outside of one';
+
+CREATE OR REPLACE FUNCTION multimaster.in_doubt(
+  OUT gid text, OUT origin integer, OUT database text, OUT state text, OUT age interval, OUT waits_for text
+) RETURNS SETOF record
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT d ->> 'gid', (d ->> 'origin')::integer, d ->> 'database', d ->> 'state',
+    (d ->> 'ageMs')::float8 * interval '1 millisecond',
+    (SELECT string_agg(w, '; ') FROM jsonb_array_elements_text(d -> 'waitsFor') w)
+  FROM jsonb_array_elements(multimaster.answers() -> 'inDoubt') d
+$function$;
+COMMENT ON FUNCTION multimaster.in_doubt() IS 'transactions that are neither committed nor rolled back on this node';
+
+CREATE OR REPLACE FUNCTION multimaster.token() RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.answers() ->> 'token'
+$function$;
+COMMENT ON FUNCTION multimaster.token() IS 'what multimaster.read_after must be on another node to show all that was to be seen here';
+
+-- ==== LARGE_OBJECTS: install
+DO $do$
+BEGIN
+  IF to_regclass('multimaster.large_object') IS NULL THEN
+    CREATE TABLE multimaster.large_object (id uuid PRIMARY KEY, change jsonb NOT NULL, content bytea);
+    COMMENT ON TABLE multimaster.large_object IS 'Changes of large objects, for a moment, on their way to the other nodes.';
+  END IF;
+END
+$do$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_large_object(change jsonb, content bytea) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  told uuid := gen_random_uuid();
+BEGIN
+  -- Which does not keep PostgreSQL 15 from changing them.
+  IF current_setting('transaction_read_only') = 'on' THEN
+    RAISE EXCEPTION 'cannot change large objects in a read-only transaction' USING ERRCODE = 'read_only_sql_transaction';
+  END IF;
+  INSERT INTO multimaster.large_object VALUES (told, change, content);
+  DELETE FROM multimaster.large_object WHERE id = told;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_large_objects() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  is_counted boolean := current_setting('track_counts') = 'on';
+  -- An upper limit: what a savepoint took back counts as well.
+  written bigint := pg_stat_get_xact_tuples_inserted('pg_largeobject'::regclass) + pg_stat_get_xact_tuples_updated('pg_largeobject'::regclass);
+  behind bigint := pg_relation_size('pg_largeobject') / current_setting('block_size')::int;
+  removed jsonb;
+  made oid[];
+  changed oid[] := '{}';
+  one record;
+  piece record;
+  last int;
+BEGIN
+  SELECT jsonb_agg(l.objid::bigint ORDER BY l.objid) INTO removed FROM pg_locks l
+  WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_largeobject'::regclass AND l.mode = 'AccessExclusiveLock'
+    -- It may have been made anew.
+    AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT (age(m.xmin) <= 0 AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (m.xmin::text::bigint - own) & 4294967295) d (later))));
+  IF removed IS NOT NULL THEN PERFORM multimaster.tell_large_object(jsonb_build_object('removed', removed), NULL); END IF;
+  PERFORM multimaster.tell_large_object(jsonb_build_object('object', m.oid::bigint, 'owner', pg_get_userbyid(m.lomowner),
+    'acl', m.lomacl::text, 'comment', obj_description(m.oid, 'pg_largeobject')), NULL)
+  FROM pg_largeobject_metadata m WHERE age(m.xmin) <= 0 AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (m.xmin::text::bigint - own) & 4294967295) d (later));
+  -- The pages of new objects are found by the index: wherever there was room for them, nothing else is read for most transactions.
+  made := ARRAY(SELECT m.oid FROM pg_largeobject_metadata m WHERE age(m.xmin) <= 0 AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (m.xmin::text::bigint - own) & 4294967295) d (later)));
+  FOR one IN SELECT m.loid FROM unnest(made) m (loid) LOOP
+    last := -1;
+    LOOP
+      SELECT max(p.pageno) AS last, count(*) AS count, multimaster.tell_large_object(
+          jsonb_build_object('object', one.loid::bigint, 'pages', jsonb_agg(jsonb_build_array(p.pageno, length(p.data)) ORDER BY p.pageno)),
+          string_agg(p.data, '' ORDER BY p.pageno)) INTO piece
+      FROM (
+        SELECT o.pageno, o.data FROM pg_largeobject o WHERE o.loid = one.loid AND o.pageno > last AND age(o.xmin) <= 0 AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (o.xmin::text::bigint - own) & 4294967295) d (later)) ORDER BY o.pageno LIMIT 128
+      ) p HAVING count(*) > 0;
+      EXIT WHEN NOT FOUND;
+      last := piece.last;
+      written := written - piece.count;
+    END LOOP;
+  END LOOP;
+  changed := made;
+  -- Of others nothing tells where they are. New rows are at the end of the table in most cases.
+  WHILE behind > 0 AND (written > 0 OR NOT is_counted) LOOP
+    FOR one IN
+      SELECT p.loid, count(*) AS count, jsonb_agg(jsonb_build_array(p.pageno, length(p.data)) ORDER BY p.pageno) AS pages,
+        string_agg(p.data, '' ORDER BY p.pageno) AS content
+      FROM (
+        SELECT o.loid, o.pageno, o.data, (row_number() OVER (PARTITION BY o.loid ORDER BY o.pageno) - 1) / 128 AS part
+        FROM pg_largeobject o
+        WHERE o.ctid >= format('(%s,0)', greatest(behind - 256, 0))::tid AND o.ctid < format('(%s,0)', behind)::tid AND age(o.xmin) <= 0 AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (o.xmin::text::bigint - own) & 4294967295) d (later))
+          AND o.loid <> ALL (made)
+      ) p GROUP BY p.loid, p.part ORDER BY p.loid, p.part
+    LOOP
+      IF one.loid <> ALL (changed) THEN
+        UPDATE pg_largeobject_metadata m SET lomowner = m.lomowner WHERE m.oid = one.loid;
+        changed := changed || one.loid;
+      END IF;
+      PERFORM multimaster.tell_large_object(jsonb_build_object('object', one.loid::bigint, 'pages', one.pages), one.content);
+      written := written - one.count;
+    END LOOP;
+    behind := behind - 256;
+  END LOOP;
+  IF pg_stat_get_xact_tuples_deleted('pg_largeobject'::regclass) > 0 OR NOT is_counted THEN
+    PERFORM multimaster.tell_large_object(jsonb_build_object('object', c.loid::bigint, 'kept', (
+      SELECT range_agg(int4range(o.pageno, o.pageno, '[]'))::text FROM pg_largeobject o WHERE o.loid = c.loid
+    )), NULL) FROM unnest(changed) c (loid);
+  END IF;
+END
+$function$;
+
+-- ALTER, GRANT and COMMENT ON LARGE OBJECT may be about one that the same transaction has made, of which the others hear at its end. So they are told then, too: by
+-- the object's own row, which a comment does not touch.
+CREATE OR REPLACE FUNCTION multimaster.note_large_object(tag text, object oid) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN PERFORM multimaster.refuse_nested(tag); END IF;
+  UPDATE pg_largeobject_metadata SET lomowner = lomowner WHERE oid = object;
+END
+$function$;
+
+-- ==== SHARED_OBJECTS: install
+CREATE TABLE IF NOT EXISTS multimaster.seal (secret uuid NOT NULL);
+INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
+COMMENT ON TABLE multimaster.seal IS 'By which this node knows what its own proxy has found.';
+REVOKE ALL ON multimaster.seal FROM PUBLIC;
+
+CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT encode(sha256(convert_to(s.secret || content || s.secret, 'UTF8')), 'hex') FROM multimaster.seal s
+$function$;
+
+-- Asked over another connection.
+CREATE OR REPLACE FUNCTION multimaster.shared_objects() RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT jsonb_build_object(
+    'roles', (SELECT jsonb_object_agg(a.oid, a.rolname) FROM pg_authid a),
+    'event triggers', (SELECT coalesce(jsonb_object_agg(e.oid, e.evtname), '{}') FROM pg_event_trigger e),
+    'members', (SELECT coalesce(jsonb_agg(jsonb_build_array(m.roleid, m.member, m.grantor)), '[]') FROM pg_auth_members m),
+    'settings', (SELECT coalesce(jsonb_agg(jsonb_build_array(s.setdatabase, s.setrole)), '[]') FROM pg_db_role_setting s),
+    'comments', (SELECT coalesce(jsonb_agg(jsonb_build_array(d.classoid, d.objoid)), '[]') FROM pg_shdescription d),
+    'databases', (SELECT jsonb_object_agg(d.oid, to_jsonb(d) - '{datacl,datfrozenxid,datminmxid}'::text[]
+      || jsonb_build_object('grantees', (SELECT coalesce(jsonb_agg(DISTINCT x.grantee), '[]') FROM aclexplode(d.datacl) x))) FROM pg_database d)
+  )
+$function$;
+
+-- The attributes of a role, as ALTER ROLE takes them.
+CREATE OR REPLACE FUNCTION multimaster.describe_role(role pg_authid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
+  SELECT concat_ws(' ',
+    CASE WHEN role.rolsuper THEN 'SUPERUSER' ELSE 'NOSUPERUSER' END, CASE WHEN role.rolinherit THEN 'INHERIT' ELSE 'NOINHERIT' END,
+    CASE WHEN role.rolcreaterole THEN 'CREATEROLE' ELSE 'NOCREATEROLE' END, CASE WHEN role.rolcreatedb THEN 'CREATEDB' ELSE 'NOCREATEDB' END,
+    CASE WHEN role.rolcanlogin THEN 'LOGIN' ELSE 'NOLOGIN' END, CASE WHEN role.rolreplication THEN 'REPLICATION' ELSE 'NOREPLICATION' END,
+    CASE WHEN role.rolbypassrls THEN 'BYPASSRLS' ELSE 'NOBYPASSRLS' END, 'CONNECTION LIMIT ' || role.rolconnlimit,
+    'PASSWORD ' || quote_nullable(role.rolpassword), 'VALID UNTIL ' || quote_literal(role.rolvaliduntil))
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_roles(known jsonb) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  told jsonb := coalesce(nullif(current_setting('multimaster.told_roles', true), ''), '{}')::jsonb;
+  role pg_authid;
+  before text;
+  gone record;
+BEGIN
+  FOR role IN SELECT a.* FROM pg_authid a WHERE (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (a.xmin::text::bigint - own) & 4294967295) d (later)) ORDER BY a.oid LOOP
+    before := known -> 'roles' ->> role.oid::text;
+    -- Told without knowing that it had another name.
+    IF before <> told ->> ('first ' || role.oid) THEN
+      RAISE EXCEPTION 'role "%" cannot be renamed before a schema statement of the same function', before
+        USING ERRCODE = '0A000', HINT = 'Send ALTER ROLE ... RENAME as a statement of its own.';
+    END IF;
+    before := coalesce(told ->> role.oid::text, before);
+    IF before <> role.rolname THEN
+      PERFORM multimaster.run_on_others(format('ALTER ROLE %I RENAME TO %I', before, role.rolname));
+    ELSE
+      PERFORM multimaster.run_on_others(format('DO %L', format(
+        'BEGIN IF pg_catalog.to_regrole(%L) IS NULL THEN CREATE ROLE %I; END IF; END', quote_ident(role.rolname), role.rolname)));
+    END IF;
+    PERFORM multimaster.run_on_others(format('ALTER ROLE %I %s', role.rolname, multimaster.describe_role(role)));
+    IF known IS NULL AND before IS NULL THEN told := told || jsonb_build_object('first ' || role.oid, role.rolname); END IF;
+    told := told || jsonb_build_object(role.oid::text, role.rolname);
+  END LOOP;
+  PERFORM set_config('multimaster.told_roles', told::text, true);
+  IF known IS NULL THEN RETURN; END IF;
+  -- DROP ROLE leaves a lock on what is gone.
+  FOR gone IN
+    SELECT coalesce(told ->> l.objid::text, known -> 'roles' ->> l.objid::text) AS name FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_authid'::regclass AND l.mode = 'AccessExclusiveLock'
+      AND NOT EXISTS (SELECT FROM pg_authid a WHERE a.oid = l.objid)
+  LOOP
+    IF gone.name IS NOT NULL THEN PERFORM multimaster.run_on_others(format('DROP ROLE IF EXISTS %I', gone.name)); END IF;
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_members(known jsonb) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  one record;
+BEGIN
+  IF pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass) > 0 THEN
+    PERFORM multimaster.run_on_others(format('REVOKE %I FROM %I GRANTED BY %I', r.rolname, m.rolname, g.rolname))
+    FROM jsonb_array_elements(known -> 'members') k
+      JOIN pg_authid r ON r.oid = (k ->> 0)::oid JOIN pg_authid m ON m.oid = (k ->> 1)::oid JOIN pg_authid g ON g.oid = (k ->> 2)::oid
+    WHERE NOT EXISTS (SELECT FROM pg_auth_members a WHERE a.roleid = r.oid AND a.member = m.oid AND a.grantor = g.oid);
+  END IF;
+  FOR one IN
+    SELECT format('%I', r.rolname) AS role, format('%I', m.rolname) AS member,
+      format('%I', g.rolname) AS grantor, a.admin_option AS admin,
+      -- Of PostgreSQL 16 and later: named only where they are not what they are without.
+      (SELECT string_agg(o.key || ' ' || o.value, ', ') FROM jsonb_each_text(to_jsonb(a)) o
+        WHERE o.key = 'inherit_option' AND o.value::boolean <> m.rolinherit OR o.key = 'set_option' AND NOT o.value::boolean) AS options
+    FROM pg_auth_members a JOIN pg_authid r ON r.oid = a.roleid JOIN pg_authid m ON m.oid = a.member JOIN pg_authid g ON g.oid = a.grantor
+    WHERE (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (a.xmin::text::bigint - own) & 4294967295) d (later)) ORDER BY a.ctid
+  LOOP
+    IF NOT one.admin THEN
+      PERFORM multimaster.run_on_others(format('REVOKE ADMIN OPTION FOR %s FROM %s GRANTED BY %s', one.role, one.member, one.grantor));
+    END IF;
+    PERFORM multimaster.run_on_others(format('GRANT %s TO %s%s GRANTED BY %s', one.role, one.member,
+      ' WITH ' || nullif(concat_ws(', ', CASE WHEN one.admin THEN 'ADMIN OPTION' END, replace(one.options, '_option', '')), ''), one.grantor));
+  END LOOP;
+END
+$function$;
+
+-- ALTER ROLE ... SET and ALTER DATABASE ... SET. As rows: no statement takes a list of names as it is kept there.
+CREATE OR REPLACE FUNCTION multimaster.tell_settings(known jsonb) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  one record;
+BEGIN
+  FOR one IN
+    SELECT CASE k.database WHEN 0 THEN '0' ELSE format('(SELECT oid FROM pg_catalog.pg_database WHERE datname = %L)', d.datname) END AS database,
+      CASE k.role WHEN 0 THEN '0' ELSE format('(SELECT oid FROM pg_catalog.pg_authid WHERE rolname = %L)', a.rolname) END AS role, s.setconfig AS settings
+    FROM (
+      SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'settings') k
+      WHERE pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) > 0
+      UNION SELECT s.setdatabase, s.setrole FROM pg_db_role_setting s WHERE (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (s.xmin::text::bigint - own) & 4294967295) d (later))
+    ) k (database, role)
+    LEFT JOIN pg_db_role_setting s ON s.setdatabase = k.database AND s.setrole = k.role
+    LEFT JOIN pg_database d ON d.oid = k.database LEFT JOIN pg_authid a ON a.oid = k.role
+    WHERE (k.database = 0 OR d.oid IS NOT NULL) AND (k.role = 0 OR a.oid IS NOT NULL) AND (s.setconfig IS NULL OR (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (s.xmin::text::bigint - own) & 4294967295) d (later)))
+  LOOP
+    PERFORM multimaster.run_on_others(format('DELETE FROM pg_catalog.pg_db_role_setting WHERE setdatabase = %s AND setrole = %s', one.database, one.role));
+    IF one.settings IS NOT NULL THEN
+      PERFORM multimaster.run_on_others(format('INSERT INTO pg_catalog.pg_db_role_setting VALUES (%s, %s, %L)', one.database, one.role, one.settings));
+    END IF;
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_comments(known jsonb) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+BEGIN
+  PERFORM multimaster.run_on_others(format('COMMENT ON %s %s IS %L', upper(i.type), i.identity, d.description)) FROM (
+    SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'comments') k
+    WHERE pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
+    UNION SELECT d.classoid, d.objoid FROM pg_shdescription d WHERE (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (d.xmin::text::bigint - own) & 4294967295) d (later))
+  ) k (class, object) LEFT JOIN pg_shdescription d ON d.classoid = k.class AND d.objoid = k.object, pg_identify_object(k.class, k.object, 0) i
+  WHERE i.identity IS NOT NULL AND (d.description IS NULL OR (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (d.xmin::text::bigint - own) & 4294967295) d (later)));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_database_privileges(known jsonb) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  one record;
+BEGIN
+  FOR one IN SELECT d.oid, d.datname, coalesce(d.datacl, acldefault('d', d.datdba)) AS acl FROM pg_database d WHERE (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (d.xmin::text::bigint - own) & 4294967295) d (later)) LOOP
+    PERFORM multimaster.run_on_others(format('REVOKE ALL ON DATABASE %I FROM %s', one.datname, g.name))
+    FROM (SELECT 0::oid UNION SELECT g::oid FROM jsonb_array_elements_text(known -> 'databases' -> one.oid::text -> 'grantees') g
+      UNION SELECT x.grantee FROM aclexplode(one.acl) x) p (grantee), multimaster.grantee_name(p.grantee) g (name) WHERE g.name IS NOT NULL;
+    PERFORM multimaster.run_on_others(format('GRANT %s ON DATABASE %I TO %s%s', x.privilege_type, one.datname, multimaster.grantee_name(x.grantee),
+      CASE WHEN x.is_grantable THEN ' WITH GRANT OPTION' END))
+    -- Once for all its grantors, in the order of the list.
+    FROM aclexplode(one.acl) WITH ORDINALITY x GROUP BY x.grantee, x.privilege_type, x.is_grantable ORDER BY min(x.ordinality);
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.grantee_name(grantee oid) RETURNS text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE (SELECT quote_ident(a.rolname) FROM pg_authid a WHERE a.oid = grantee) END
+$function$;
+
+-- Everybody may call it, and the other nodes run what comes of it with a superuser's rights: so it takes nobody's word.
+CREATE OR REPLACE FUNCTION multimaster.tell_shared_objects(objects text DEFAULT NULL, seal text DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  known jsonb := objects::jsonb;
+BEGIN
+  IF seal IS DISTINCT FROM multimaster.seal_of(objects) THEN
+    RAISE EXCEPTION 'this is not what the proxy has found' USING ERRCODE = 'insufficient_privilege';
+  END IF;
+  -- What was there before can't be told from what others have made since.
+  IF current_setting('transaction_isolation') <> 'read committed' AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
+      + pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) + pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
+    OR EXISTS (SELECT FROM pg_database d WHERE (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (d.xmin::text::bigint - own) & 4294967295) d (later))
+      AND NOT to_jsonb(d) @> (known -> 'databases' -> d.oid::text) - 'grantees')
+    OR EXISTS (SELECT FROM (
+      SELECT xmin FROM pg_tablespace UNION ALL SELECT xmin FROM pg_parameter_acl UNION ALL SELECT xmin FROM pg_shseclabel
+    ) r (maker) WHERE (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (r.maker::text::bigint - own) & 4294967295) d (later)))
+  THEN
+    RAISE EXCEPTION 'databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement'
+      USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and the like as statements of their own.';
+  END IF;
+  PERFORM multimaster.tell_roles(known), multimaster.tell_members(known), multimaster.tell_settings(known), multimaster.tell_comments(known);
+  PERFORM multimaster.tell_event_triggers(known);
+  IF known IS NOT NULL THEN PERFORM multimaster.tell_database_privileges(known); END IF;
+END
+$function$;
+
+-- ==== OWNERS: install
+CREATE OR REPLACE FUNCTION multimaster.note_owners() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.owners', (pg_stat_get_xact_tuples_updated(1214) + pg_stat_get_xact_tuples_deleted(1214))::text, true);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.owners_changed() RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN pg_stat_get_xact_tuples_updated(1214) + pg_stat_get_xact_tuples_deleted(1214)
+    <> coalesce(nullif(current_setting('multimaster.owners', true), ''), '0')::bigint;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_owners() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  catalog record;
+  one record;
+BEGIN
+  -- The counters may stem from an earlier transaction, or a savepoint that was taken back: without such locks there is nothing to look for.
+  IF own IS NULL OR NOT multimaster.owners_changed()
+    OR NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
+      AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384))
+    OR NOT multimaster.is_active()
+  THEN RETURN; END IF;
+  FOR catalog IN
+    SELECT c.oid::regclass AS name, a.attname AS owner FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
+    WHERE c.relnamespace = 'pg_catalog'::regnamespace AND c.relkind = 'r' AND NOT c.relisshared AND a.attname ~ 'owner$'
+      AND c.relname NOT IN ('pg_extension', 'pg_language', 'pg_largeobject_metadata')
+  LOOP
+    FOR one IN EXECUTE format($query$
+      SELECT CASE i.type WHEN 'statistics object' THEN 'statistics' ELSE replace(i.type, '-', ' ') END AS type, i.identity, pg_get_userbyid(o.%I) AS owner
+      FROM (SELECT $1) t (own), %s o, pg_identify_object(%L::regclass, o.oid, 0) i
+      WHERE o.oid >= 16384 AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (o.xmin::text::bigint - own) & 4294967295) d (later)) AND i.type !~ 'toast|index|composite'
+        -- The other nodes have none of the session's temporary objects, nor their schemas.
+        AND coalesce(i.schema, i.identity) !~ '^pg_(toast_)?temp(_[0-9]+)?$'
+        AND NOT multimaster.is_temporary(%3$L::regclass, o.oid, i.schema) AND NOT EXISTS (
+        SELECT FROM pg_depend d WHERE d.classid = %3$L::regclass AND d.objid = o.oid
+          AND (d.deptype IN ('i', 'e') OR d.deptype = 'a' AND i.type = 'sequence'))
+    $query$, catalog.owner, catalog.name, catalog.name) USING own
+    LOOP
+      PERFORM multimaster.run_on_others(format('ALTER %s %s OWNER TO %I', one.type, one.identity, one.owner));
+    END LOOP;
+  END LOOP;
+  PERFORM multimaster.note_owners();
+END
+$function$;
+
+-- ==== REPLAYED_LARGE_OBJECTS: install
+CREATE OR REPLACE FUNCTION multimaster.replay_large_object(change jsonb, content bytea) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  object oid := (change ->> 'object')::oid;
+  own bigint := pg_current_xact_id()::text::bigint;
+  is_marked boolean;
+  gone oid;
+BEGIN
+  PERFORM multimaster.tell_large_object(change, content);
+  IF change ? 'removed' THEN
+    -- One that the same transaction had made was never here.
+    FOR gone IN
+      SELECT m.oid FROM pg_largeobject_metadata m
+      WHERE m.oid = ANY (ARRAY(SELECT r::oid FROM jsonb_array_elements_text(change -> 'removed') r)) ORDER BY m.oid FOR UPDATE
+    LOOP
+      PERFORM lo_unlink(gone);
+    END LOOP;
+    RETURN;
+  ELSIF change ? 'owner' THEN
+    PERFORM multimaster.define_large_object(object, change ->> 'owner', change ->> 'acl', change ->> 'comment');
+    RETURN;
+  END IF;
+  -- Once in a transaction, of which each piece of the content comes here.
+  SELECT (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (m.xmin::text::bigint - own) & 4294967295) d (later)) INTO is_marked FROM pg_largeobject_metadata m WHERE m.oid = object;
+  IF NOT is_marked THEN
+    UPDATE pg_largeobject_metadata m SET lomowner = m.lomowner WHERE m.oid = object;
+  END IF;
+  IF NOT FOUND THEN
+    RAISE EXCEPTION 'could not serialize access due to concurrent removal of large object %', object USING ERRCODE = 'serialization_failure';
+  ELSIF change ? 'kept' THEN
+    DELETE FROM pg_largeobject o WHERE o.loid = object AND NOT o.pageno <@ (change ->> 'kept')::int4multirange;
+  ELSE
+    WITH page AS MATERIALIZED (
+      SELECT p.pageno, substr(content, (sum(p.length) OVER (ORDER BY p.pageno) - p.length)::int + 1, p.length) AS data
+      FROM (SELECT (e ->> 0)::int, (e ->> 1)::int FROM jsonb_array_elements(change -> 'pages') e) p (pageno, length)
+    ), present AS (
+      UPDATE pg_largeobject o SET data = page.data FROM page WHERE o.loid = object AND o.pageno = page.pageno RETURNING o.pageno
+    )
+    INSERT INTO pg_largeobject (loid, pageno, data) SELECT object, page.pageno, page.data FROM page
+    WHERE page.pageno NOT IN (SELECT present.pageno FROM present);
+  END IF;
+EXCEPTION WHEN unique_violation THEN
+  -- Two nodes gave the same number to different objects, or made the same page: another try finds the other one's.
+  RAISE EXCEPTION 'could not serialize access due to concurrent change of large object %', object USING ERRCODE = 'serialization_failure';
+END
+$function$;
+
+-- Each server counts its object ids for itself. Two that have come to the same number would give it to different objects again and again: so whoever hears of
+-- one near its own leaps ahead, by chance.
+CREATE OR REPLACE FUNCTION multimaster.keep_away(object oid) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF abs(pg_nextoid('pg_largeobject_metadata', 'oid', 'pg_largeobject_metadata_oid_index')::bigint - object::bigint) < 100 THEN
+    PERFORM pg_nextoid('pg_largeobject_metadata', 'oid', 'pg_largeobject_metadata_oid_index') FROM generate_series(1, 200 + (random() * 5000)::int);
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.define_large_object(object oid, owner text, acl text, comment text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  known record;
+  command text;
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = object) THEN
+    PERFORM multimaster.keep_away(object);
+    PERFORM lo_create(object);
+  END IF;
+  SELECT pg_get_userbyid(m.lomowner) AS owner, m.lomacl AS acl, obj_description(m.oid, 'pg_largeobject') AS comment INTO known
+  FROM pg_largeobject_metadata m WHERE m.oid = object;
+  IF known.owner <> owner THEN
+    PERFORM multimaster.execute_quietly(format('ALTER LARGE OBJECT %s OWNER TO %I', object, owner));
+    SELECT m.lomacl AS acl, known.comment INTO known FROM pg_largeobject_metadata m WHERE m.oid = object;
+  END IF;
+  IF known.acl::text IS DISTINCT FROM acl THEN
+    -- The statements note which roles have privileges; who has granted them, and in which order, only the value itself says.
+    FOR command IN
+      SELECT DISTINCT format('REVOKE ALL ON LARGE OBJECT %s FROM %s CASCADE', object, multimaster.grantee_name(x.grantee)) FROM aclexplode(known.acl) x
+      UNION ALL SELECT format('GRANT %s ON LARGE OBJECT %s TO %s', x.privilege_type, object, multimaster.grantee_name(x.grantee))
+        FROM aclexplode(acl::aclitem[]) x
+    LOOP
+      PERFORM multimaster.execute_quietly(command);
+    END LOOP;
+    UPDATE pg_largeobject_metadata m SET lomacl = acl::aclitem[] WHERE m.oid = object;
+  END IF;
+  IF known.comment IS DISTINCT FROM comment THEN
+    PERFORM multimaster.execute_quietly(format('COMMENT ON LARGE OBJECT %s IS %L', object, comment));
+  END IF;
+END
+$function$;
+
+-- ==== CLUSTER_VIEWS: install
+CREATE OR REPLACE VIEW multimaster.nodes AS
+  SELECT n.id, n.state, n.leads, n.epoch, n.reachable, n.committed, n.lag, n.client
+  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'nodes') n (
+    id integer, state text, leads boolean, epoch bigint, reachable boolean, committed bigint, lag bigint, client text
+  );
+COMMENT ON VIEW multimaster.nodes IS 'the nodes with data, as this one sees them';
+
+CREATE OR REPLACE VIEW multimaster.transactions AS
+  SELECT d.gid, d.origin, d.database, d.state, d.age, d.waits_for FROM multimaster.in_doubt() d;
+COMMENT ON VIEW multimaster.transactions IS 'transactions that are neither committed nor rolled back on this node';
+
+CREATE OR REPLACE VIEW multimaster.conflicts AS
+  SELECT c."table", c.count, c.last
+  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'conflicts') c ("table" text, count bigint, last timestamptz);
+COMMENT ON VIEW multimaster.conflicts IS 'conflicts that clients of this node have lost since its proxy was started, by table';
+
+CREATE OR REPLACE VIEW multimaster.events AS
+  SELECT e.at, e.kind, e.node, e.reason
+  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'events') e (at timestamptz, kind text, node integer, reason text);
+COMMENT ON VIEW multimaster.events IS 'the last changes of members, leaders, and of whether this node takes writes';
+
+CREATE OR REPLACE VIEW multimaster.settings AS
+  SELECT s.name, s.value, s.change
+  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'settings') s (name text, value text, change text);
+COMMENT ON VIEW multimaster.settings IS 'what the proxy of this node runs with, and whether a change takes a reload or a restart';
+
+-- ==== GATE: install
+-- By the proxy, over another connection. The token stands at both ends, so that a reader knows when it has all.
+CREATE OR REPLACE FUNCTION multimaster.post(mailbox int, token uuid, statement bytea) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  EXECUTE format('COPY (SELECT %L) TO %L', concat_ws(' ', token, encode(statement, 'hex'), token, ''),
+    current_setting('data_directory') || '/' || 'pg_stat_tmp/pgmm_mailbox_' || mailbox);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.ask_proxy(mailbox int, event text, answer text) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  token text;
+  posted text[];
+BEGIN
+  LOOP
+    BEGIN
+      IF token IS NULL THEN
+        token := gen_random_uuid();
+        RAISE INFO '% % %', event, token, encode(convert_to(answer, 'UTF8'), 'hex') USING ERRCODE = 'PGMM1';
+      END IF;
+      FOR look IN 1..200 LOOP
+        PERFORM pg_sleep(0.001);
+        posted := string_to_array(pg_read_file('pg_stat_tmp/pgmm_mailbox_' || mailbox, 0, (pg_stat_file('pg_stat_tmp/pgmm_mailbox_' || mailbox, true)).size, true), ' ');
+        IF posted[1] = token AND posted[3] = token THEN RETURN convert_from(decode(posted[2], 'hex'), 'UTF8'); END IF;
+      END LOOP;
+      -- A backend notices that its proxy is gone only when it says something. This also repeats what a cancel request has cut short.
+      RAISE INFO '% % %', event, token, encode(convert_to(answer, 'UTF8'), 'hex') USING ERRCODE = 'PGMM1';
+    EXCEPTION WHEN query_canceled THEN
+      -- Only the proxy knows whether the transaction may still be given up.
+      RAISE INFO 'canceled - %', encode(convert_to(SQLERRM, 'UTF8'), 'hex') USING ERRCODE = 'PGMM1';
+    END;
+  END LOOP;
+END
+$function$;
+
+-- As the client, like every statement that the proxy adds to a session.
+CREATE OR REPLACE FUNCTION multimaster.serve_proxy(mailbox int, event text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  statement text := multimaster.ask_proxy(mailbox, event, '');
+  answer record;
+BEGIN
+  WHILE statement OPERATOR(pg_catalog.<>) 'COMMIT' LOOP
+    IF statement OPERATOR(pg_catalog.=) 'ROLLBACK' THEN
+      RAISE EXCEPTION 'the procedure was ended by its proxy' USING ERRCODE = 'PGMM1';
+    END IF;
+    EXECUTE statement INTO answer;
+    statement := multimaster.ask_proxy(mailbox, 'answers', pg_catalog.concat(answer));
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.close_gate() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF EXISTS (SELECT FROM pg_cursors WHERE name = 'multimaster gate') THEN EXECUTE 'CLOSE "multimaster gate"'; END IF;
+END
+$function$;
+
+-- At the beginning of a procedure, and with is_new behind each COMMIT and ROLLBACK.
+CREATE OR REPLACE FUNCTION multimaster.set_gate(mailbox int, is_new boolean) RETURNS boolean
+LANGUAGE plpgsql AS $function$
+BEGIN
+  IF is_new THEN
+    PERFORM multimaster.serve_proxy(mailbox, 'begins');
+    PERFORM multimaster.close_gate();
+  ELSIF EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE name OPERATOR(pg_catalog.=) 'multimaster gate') THEN
+    RETURN true;
+  END IF;
+  EXECUTE pg_catalog.format('DECLARE "multimaster gate" NO SCROLL CURSOR WITH HOLD FOR SELECT multimaster.serve_proxy(%s, %L)', mailbox, 'commits');
+  RETURN true;
+END
+$function$;
+
+-- The procedures that a name may mean to the client, if all of them can be copied: their ids and their sources.
+CREATE OR REPLACE FUNCTION multimaster.procedures_named(written text) RETURNS TABLE (id oid, name text, source text)
+LANGUAGE plpgsql STABLE AS $function$
+DECLARE
+  parts pg_catalog.name[] := pg_catalog.parse_ident(written);
+  last int := pg_catalog.cardinality(parts);
+BEGIN
+  RETURN QUERY
+  WITH named AS (
+    SELECT p.oid, p.proname, p.prosrc, l.lanname OPERATOR(pg_catalog.=) 'plpgsql' AND NOT p.prosecdef AND p.proconfig IS NULL
+      AND pg_catalog.has_function_privilege(p.oid, 'EXECUTE') AND pg_catalog.has_schema_privilege(p.pronamespace, 'USAGE') AS is_open
+    FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) p.prolang
+    WHERE p.proname OPERATOR(pg_catalog.=) parts[last] AND p.prokind OPERATOR(pg_catalog.=) 'p'
+      AND CASE last WHEN 1 THEN pg_catalog.pg_function_is_visible(p.oid)
+        ELSE p.pronamespace OPERATOR(pg_catalog.=) pg_catalog.to_regnamespace(pg_catalog.quote_ident(parts[last OPERATOR(pg_catalog.-) 1])) END
+  )
+  SELECT n.oid, pg_catalog.encode(pg_catalog.convert_to(n.proname, 'UTF8'), 'hex'), pg_catalog.encode(pg_catalog.convert_to(n.prosrc, 'UTF8'), 'hex')
+  FROM named n WHERE (SELECT pg_catalog.bool_and(is_open) FROM named) ORDER BY 1;
+END
+$function$;
+
+-- The copy has no other rights than whoever calls it.
+CREATE OR REPLACE FUNCTION multimaster.copy_procedure(original oid, name text, source text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET check_function_bodies = off AS $function$
+BEGIN
+  PERFORM multimaster.execute_quietly(format('CREATE PROCEDURE pg_temp.%I(%s) LANGUAGE plpgsql AS %L; GRANT EXECUTE ON PROCEDURE pg_temp.%1$I(%2$s) TO PUBLIC',
+    name, pg_get_function_identity_arguments(original), source));
+  -- Not as text: reading a constant may run the CHECK of a domain, here with a superuser's rights.
+  UPDATE pg_proc c SET proargdefaults = o.proargdefaults, pronargdefaults = o.pronargdefaults FROM pg_proc o
+  WHERE o.oid = original AND c.proname = name::name AND c.proargtypes = o.proargtypes AND c.pronamespace = pg_my_temp_schema();
+  PERFORM multimaster.explain_locks('{pg_proc}');
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.drop_copied_procedures() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.close_gate(), set_config('synchronous_commit', 'off', true);
+  PERFORM multimaster.execute_quietly('DROP PROCEDURE ' || p.oid::regprocedure) FROM pg_proc p
+  WHERE p.pronamespace = pg_my_temp_schema() AND p.prokind = 'p' AND p.prosrc LIKE '%multimaster.set_gate(%';
+END
+$function$;
+
+-- ==== KEPT_CURSORS: install
+-- An unlogged table in the session's temporary schema. Answers its columns, which are numbered from 1.
+CREATE OR REPLACE FUNCTION multimaster.create_cursor_table(number int, types oid[], modifiers int[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
+DECLARE
+  name text := format('%I.pgmm_cursor_%s', multimaster.enter_temporary_schema(), number);
+  columns text := (
+    SELECT string_agg(format('"%s" %s', c.n, format_type(c.type, c.modifier)), ', ' ORDER BY c.n)
+    FROM unnest(types, modifiers) WITH ORDINALITY c (type, modifier, n));
+BEGIN
+  PERFORM multimaster.execute_quietly(
+    format('DROP TABLE IF EXISTS %s; CREATE UNLOGGED TABLE %1$s (%s, place bigint); GRANT SELECT, INSERT ON %1$s TO PUBLIC', name, columns));
+  PERFORM multimaster.leave_temporary_schema();
+  RETURN columns;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.drop_cursor_table(number int) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('synchronous_commit', 'off', true), multimaster.execute_quietly('DROP TABLE pg_temp.pgmm_cursor_' || number);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.fetch_all(name text) RETURNS SETOF record
+LANGUAGE plpgsql AS $function$
+BEGIN
+  RETURN QUERY EXECUTE pg_catalog.format('FETCH ALL FROM %I', name);
+END
+$function$;
+
+-- As the client, whose query runs to its end here. Answers the cursor's position among the rows that are kept.
+CREATE OR REPLACE FUNCTION multimaster.keep_cursor(kept refcursor, scrolls boolean, number int, types oid[], modifiers int[]) RETURNS bigint
+LANGUAGE plpgsql AS $function$
+DECLARE
+  is_on_row boolean := false;
+  before bigint := 0;
+BEGIN
+  IF scrolls THEN
+    MOVE FORWARD 0 FROM kept;
+    is_on_row := FOUND;
+    MOVE BACKWARD ALL FROM kept;
+    GET DIAGNOSTICS before = ROW_COUNT;
+  END IF;
+  EXECUTE pg_catalog.format('INSERT INTO pg_temp.pgmm_cursor_%s SELECT * FROM ROWS FROM (multimaster.fetch_all(%L) AS (%s)) WITH ORDINALITY',
+    number, kept, multimaster.create_cursor_table(number, types, modifiers));
+  CLOSE kept;
+  RETURN CASE WHEN is_on_row OR before OPERATOR(pg_catalog.>) 0 THEN before OPERATOR(pg_catalog.+) 1 ELSE 0 END;
+END
+$function$;
+
+-- ==== USER_EVENT_TRIGGERS: install
+-- Those that the transaction has made, changed or dropped. DROP leaves a lock on what is gone.
+CREATE OR REPLACE FUNCTION multimaster.changed_event_triggers(own bigint) RETURNS oid[]
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT array_agg(c.oid) FROM (
+    SELECT e.oid FROM pg_event_trigger e WHERE (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (e.xmin::text::bigint - own) & 4294967295) d (later))
+    UNION SELECT l.objid FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_event_trigger'::regclass
+      AND l.mode = 'AccessExclusiveLock'
+  ) c
+  WHERE pg_stat_get_xact_tuples_inserted('pg_event_trigger'::regclass) + pg_stat_get_xact_tuples_updated('pg_event_trigger'::regclass)
+    + pg_stat_get_xact_tuples_deleted('pg_event_trigger'::regclass) > 0 OR current_setting('track_counts') <> 'on'
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_event_triggers(known jsonb) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  changed oid[] := multimaster.changed_event_triggers(pg_current_xact_id_if_assigned()::text::bigint);
+  former name[] := ARRAY(SELECT k.value FROM jsonb_each_text(known -> 'event triggers') k WHERE k.key::oid = ANY (changed));
+  one record;
+BEGIN
+  IF changed IS NULL THEN RETURN; END IF;
+  IF former && ARRAY['multimaster_04_catalogs', '_multimaster_00_catalogs', 'multimaster_05_own', '_multimaster_01_caller', '_multimaster_02_statement', '_multimaster_03_second_run', 'multimaster_05_caller', 'multimaster_10_start', 'multimaster_15_all_triggers', 'multimaster_20_rewrite', 'multimaster_30_drop_check', 'multimaster_40_drop', 'multimaster_45_own', 'multimaster_46_writing', 'multimaster_47_rows', 'multimaster_50_check', 'multimaster_55_all_triggers', 'multimaster_60_end', 'multimaster_70_subscription', 'multimaster_71_subscription']::name[] THEN PERFORM multimaster.refuse_own('ALTER EVENT TRIGGER'); END IF;
+  PERFORM multimaster.run_on_others(format('DO %L',
+    format($gone$
+DECLARE
+  own bigint := pg_current_xact_id()::text::bigint;
+  gone name;
+BEGIN
+  FOR gone IN
+    SELECT e.evtname FROM pg_event_trigger e
+    WHERE e.evtname <> ALL (%L::name[]) AND (e.evtname = ANY (%L::name[]) OR (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (e.xmin::text::bigint - own) & 4294967295) d (later))) AND NOT EXISTS (
+  SELECT FROM pg_depend m WHERE m.classid = 'pg_event_trigger'::regclass AND m.objid = e.oid AND m.deptype = 'e')
+  LOOP
+    EXECUTE 'DROP EVENT TRIGGER ' || quote_ident(gone);
+  END LOOP;
+END$gone$, ARRAY(SELECT e.evtname FROM pg_event_trigger e), former)));
+  FOR one IN
+    SELECT e.*, EXISTS (
+  SELECT FROM pg_depend m WHERE m.classid = 'pg_event_trigger'::regclass AND m.objid = e.oid AND m.deptype = 'e') AS is_member, CASE WHEN e.evtenabled IN ('O', 'A') THEN 'ENABLE' ELSE 'DISABLE' END AS clause
+    FROM pg_event_trigger e WHERE e.oid = ANY (changed) ORDER BY e.oid
+  LOOP
+    IF one.evtname IN ('multimaster_04_catalogs', '_multimaster_00_catalogs', 'multimaster_05_own', '_multimaster_01_caller', '_multimaster_02_statement', '_multimaster_03_second_run', 'multimaster_05_caller', 'multimaster_10_start', 'multimaster_15_all_triggers', 'multimaster_20_rewrite', 'multimaster_30_drop_check', 'multimaster_40_drop', 'multimaster_45_own', 'multimaster_46_writing', 'multimaster_47_rows', 'multimaster_50_check', 'multimaster_55_all_triggers', 'multimaster_60_end', 'multimaster_70_subscription', 'multimaster_71_subscription') THEN PERFORM multimaster.refuse_own('ALTER EVENT TRIGGER'); END IF;
+    IF one.evtevent = 'login' AND one.clause = 'ENABLE' THEN
+      RAISE EXCEPTION 'event triggers on login are not supported' USING ERRCODE = 'feature_not_supported',
+        HINT = 'What they write at a connection to one node would reach no other.';
+    END IF;
+    IF one.evtenabled IN ('A', 'R') THEN
+      EXECUTE format('ALTER EVENT TRIGGER %I %s', one.evtname, one.clause);
+      RAISE NOTICE 'event trigger "%" is kept as by %', one.evtname, one.clause
+    USING DETAIL = 'Event triggers fire where the client is; what they do there reaches the other nodes.';
+    END IF;
+    IF NOT one.is_member THEN
+      PERFORM multimaster.run_on_others(format('DROP EVENT TRIGGER IF EXISTS %1$I; '
+        'CREATE EVENT TRIGGER %1$I ON %2$I %3$s EXECUTE FUNCTION %4$s; COMMENT ON EVENT TRIGGER %1$I IS %5$L',
+        one.evtname, one.evtevent,
+        (SELECT 'WHEN TAG IN (' || string_agg(quote_literal(t), ', ') || ')' FROM unnest(one.evttags) t),
+        one.evtfoid::regprocedure, obj_description(one.oid, 'pg_event_trigger')));
+    END IF;
+    PERFORM multimaster.run_on_others(format('ALTER EVENT TRIGGER %1$I %2$s; ALTER EVENT TRIGGER %1$I OWNER TO %3$I',
+      one.evtname, one.clause, pg_get_userbyid(one.evtowner)));
+  END LOOP;
+END
+$function$;
+
+-- ==== TWO_PHASE: install
+-- Only once: a prepared transaction that has read the view keeps a lock on it.
+DO $do$
+BEGIN
+  IF strpos(pg_get_viewdef('pg_catalog.pg_prepared_xacts'::regclass), 'multimaster.prepared') > 0 THEN RETURN; END IF;
+  CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS 
+  SELECT p.transaction, p.gid, p.prepared, u.rolname AS owner, d.datname AS database
+  FROM pg_prepared_xact() p LEFT JOIN pg_authid u ON p.ownerid = u.oid LEFT JOIN pg_database d ON p.dbid = d.oid WHERE NOT (SELECT nullif(current_setting('multimaster.prepared', true), '') IS NOT NULL AND current_query() ~* 'pg_prepared_xacts')
+  UNION ALL
+  SELECT (SELECT p.transaction FROM pg_prepared_xact() p WHERE p.gid = a.gid), a.name, to_timestamp(a.time / 1000),
+    a.owner, a.database
+  FROM jsonb_to_recordset(nullif(current_setting('multimaster.prepared', true), '')::jsonb) a (gid text, name text, time float8, owner name, database name)
+  WHERE (SELECT nullif(current_setting('multimaster.prepared', true), '') IS NOT NULL AND current_query() ~* 'pg_prepared_xacts');
+END
+$do$;
+
+-- Refuses what PostgreSQL would, had it seen the client's name, notifications and temporary tables, and gives the
+-- transaction an id, so that it is coordinated. Answers whether it had one. "parked": how many there are.
+CREATE OR REPLACE FUNCTION multimaster.ready_to_park(name text, parked integer, listens boolean) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  wrote boolean := pg_current_xact_id_if_assigned() IS NOT NULL;
+  most integer := current_setting('max_prepared_transactions');
+BEGIN
+  IF current_setting('multimaster.temporary_function', true) = 'on' OR pg_my_temp_schema() <> 0 AND EXISTS (
+    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
+    WHERE l.pid = pg_backend_pid() AND (
+      c.relnamespace = pg_my_temp_schema() OR l.classid = 'pg_namespace'::regclass AND l.objid = pg_my_temp_schema()
+      -- What the transaction has dropped may have been temporary.
+      OR l.locktype = 'relation' AND current_setting('multimaster.has_temporary', true) = 'on'
+        AND pg_table_is_visible(l.relation) IS NULL)
+  ) THEN
+    RAISE feature_not_supported USING MESSAGE = 'cannot PREPARE a transaction that has operated on temporary objects';
+  ELSIF octet_length(name) >= 200 THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('transaction identifier "%s" is too long', name);
+  ELSIF parked >= most / 2 THEN
+    RAISE out_of_memory USING MESSAGE = 'maximum number of prepared transactions reached',
+      DETAIL = 'Clients may use half of max_prepared_transactions: every COMMIT needs one of the others.',
+      HINT = format('Increase max_prepared_transactions (currently %s).', most);
+  ELSIF listens OR current_setting('multimaster.notifies', true) = 'on' THEN
+    RAISE feature_not_supported USING MESSAGE = 'cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY';
+  END IF;
+  -- A mark that shows in a copy of this server, where no log is at hand.
+  LOCK TABLE multimaster.held IN ROW SHARE MODE;
+  -- Or one that has changed nothing would be taken for one that has changed temporary tables only.
+  PERFORM set_config('multimaster.has_temporary', '', true), pg_current_xact_id();
+  RETURN wrote;
+END
+$function$;
+
+-- Object ids of the sequences that the transaction has only taken values of, and that claim_values() would write about.
+CREATE OR REPLACE FUNCTION multimaster.unclaimed_sequences() RETURNS text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT string_agg(l.relation::text, ',')
+  FROM (
+    SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
+    GROUP BY relation HAVING bool_and(mode = 'RowExclusiveLock')
+  ) l
+  JOIN multimaster.sequence_run k ON k.sequence = l.relation
+  WHERE CASE WHEN k.filenode = pg_relation_filenode(l.relation)
+    THEN (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
+$function$;
+
+-- claim() in a transaction of the proxy's own. Answers what the other nodes have to be told.
+CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, nodes integer[]) RETURNS text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
+  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, false, nodes) c WHERE c ? 'blocks'
+$function$;
+
+-- ==== LAST_LOOK: install
+DO $do$
+BEGIN
+  IF to_regclass('multimaster.last_look') IS NULL THEN
+    CREATE UNLOGGED TABLE multimaster.last_look (command bigint, has_written boolean, catalog_rows text, shared_rows bigint);
+    COMMENT ON TABLE multimaster.last_look IS 'Has a row for a moment, whose trigger fires behind the deferred ones of a transaction.';
+  END IF;
+END
+$do$;
+
+-- Answers the command that has written it. A scan of the table would make SERIALIZABLE transactions conflict.
+CREATE OR REPLACE FUNCTION multimaster.write_last_look(look multimaster.last_look) RETURNS bigint
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = origin SET enable_seqscan = off SET jit = off AS $function$
+DECLARE
+  written record;
+BEGIN
+  INSERT INTO multimaster.last_look VALUES (look.*) RETURNING ctid AS place, cmin::text::bigint AS command INTO written;
+  DELETE FROM multimaster.last_look WHERE ctid = written.place;
+  RETURN written.command;
+END
+$function$;
+
+-- Its value is null. "is_known": the session knows of such triggers; else the catalog is asked.
+CREATE OR REPLACE FUNCTION multimaster.look_last(is_known boolean) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  look multimaster.last_look;
+BEGIN
+  IF current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
+  IF NOT is_known THEN
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t
+  WHERE t.tgdeferrable AND NOT t.tgisinternal AND t.tgname <> 'multimaster_last_look') THEN RETURN NULL; END IF;
+  END IF;
+  SET CONSTRAINTS multimaster.multimaster_last_look DEFERRED;
+  PERFORM multimaster.write_last_look((multimaster.write_last_look(look), false, concat_ws(' ', (SELECT sum(pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c), pg_catalog.pg_stat_get_xact_tuples_inserted(2995) + pg_catalog.pg_stat_get_xact_tuples_updated(2995) + pg_catalog.pg_stat_get_xact_tuples_deleted(2995) + pg_catalog.pg_stat_get_xact_tuples_inserted(2613) + pg_catalog.pg_stat_get_xact_tuples_updated(2613) + pg_catalog.pg_stat_get_xact_tuples_deleted(2613) + pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1261) + pg_catalog.pg_stat_get_xact_tuples_updated(1261) + pg_catalog.pg_stat_get_xact_tuples_deleted(1261) + pg_catalog.pg_stat_get_xact_tuples_inserted(2964) + pg_catalog.pg_stat_get_xact_tuples_updated(2964) + pg_catalog.pg_stat_get_xact_tuples_deleted(2964) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) + pg_catalog.pg_stat_get_xact_tuples_inserted(1213) + pg_catalog.pg_stat_get_xact_tuples_updated(1213) + pg_catalog.pg_stat_get_xact_tuples_deleted(1213) + pg_catalog.pg_stat_get_xact_tuples_inserted(6243) + pg_catalog.pg_stat_get_xact_tuples_updated(6243) + pg_catalog.pg_stat_get_xact_tuples_deleted(6243) + pg_catalog.pg_stat_get_xact_tuples_inserted(2396) + pg_catalog.pg_stat_get_xact_tuples_updated(2396) + pg_catalog.pg_stat_get_xact_tuples_deleted(2396) + pg_catalog.pg_stat_get_xact_tuples_inserted(3592) + pg_catalog.pg_stat_get_xact_tuples_updated(3592) + pg_catalog.pg_stat_get_xact_tuples_deleted(3592) + pg_catalog.pg_stat_get_xact_tuples_inserted(3466) + pg_catalog.pg_stat_get_xact_tuples_updated(3466) + pg_catalog.pg_stat_get_xact_tuples_deleted(3466)),
+    CASE WHEN current_setting('track_counts') = 'on' THEN multimaster.shared_rows() END));
+  RETURN NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_last_look() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  command bigint := multimaster.write_last_look(NULL);
+BEGIN
+  -- Two rows of its own were inserted and deleted since.
+  IF command > new.command + 4 THEN
+    PERFORM multimaster.write_last_look((command, true, new.catalog_rows, new.shared_rows));
+    RETURN NULL;
+  END IF;
+  IF NOT new.has_written THEN RETURN NULL; END IF;
+  IF concat_ws(' ', (SELECT sum(pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c), pg_catalog.pg_stat_get_xact_tuples_inserted(2995) + pg_catalog.pg_stat_get_xact_tuples_updated(2995) + pg_catalog.pg_stat_get_xact_tuples_deleted(2995) + pg_catalog.pg_stat_get_xact_tuples_inserted(2613) + pg_catalog.pg_stat_get_xact_tuples_updated(2613) + pg_catalog.pg_stat_get_xact_tuples_deleted(2613) + pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1261) + pg_catalog.pg_stat_get_xact_tuples_updated(1261) + pg_catalog.pg_stat_get_xact_tuples_deleted(1261) + pg_catalog.pg_stat_get_xact_tuples_inserted(2964) + pg_catalog.pg_stat_get_xact_tuples_updated(2964) + pg_catalog.pg_stat_get_xact_tuples_deleted(2964) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) + pg_catalog.pg_stat_get_xact_tuples_inserted(1213) + pg_catalog.pg_stat_get_xact_tuples_updated(1213) + pg_catalog.pg_stat_get_xact_tuples_deleted(1213) + pg_catalog.pg_stat_get_xact_tuples_inserted(6243) + pg_catalog.pg_stat_get_xact_tuples_updated(6243) + pg_catalog.pg_stat_get_xact_tuples_deleted(6243) + pg_catalog.pg_stat_get_xact_tuples_inserted(2396) + pg_catalog.pg_stat_get_xact_tuples_updated(2396) + pg_catalog.pg_stat_get_xact_tuples_deleted(2396) + pg_catalog.pg_stat_get_xact_tuples_inserted(3592) + pg_catalog.pg_stat_get_xact_tuples_updated(3592) + pg_catalog.pg_stat_get_xact_tuples_deleted(3592) + pg_catalog.pg_stat_get_xact_tuples_inserted(3466) + pg_catalog.pg_stat_get_xact_tuples_updated(3466) + pg_catalog.pg_stat_get_xact_tuples_deleted(3466)) = new.catalog_rows AND current_setting('track_counts') = 'on' THEN
+    IF pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) THEN
+    PERFORM multimaster.refuse_long_rows(1073000000, 1000);
+  END IF;
+  ELSIF multimaster.unseen_change(new.shared_rows) = 'shared objects' THEN
+    RAISE EXCEPTION 'roles, databases and other objects of the whole server cannot be changed by a deferred trigger'
+      USING ERRCODE = 'feature_not_supported', HINT = 'Run SET CONSTRAINTS ALL IMMEDIATE before COMMIT.';
+  END IF;
+  IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
+  -- It counts for the rows before it.
+  IF current_setting('multimaster.session_told', true) <> '' THEN
+    PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(current_setting('multimaster.session_told'), 'UTF8'));
+  END IF;
+  PERFORM set_config('multimaster.late_sequences', multimaster.unclaimed_sequences(), false);
+  RETURN NULL;
+END
+$function$;
+
+DO $do$
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = 'multimaster.last_look'::regclass AND t.tgdeferrable) THEN
+    CREATE CONSTRAINT TRIGGER multimaster_last_look AFTER INSERT ON multimaster.last_look INITIALLY DEFERRED
+    FOR EACH ROW WHEN (new.command IS NOT NULL) EXECUTE FUNCTION multimaster.on_last_look();
+  END IF;
+END
+$do$;
+
+-- ==== OWN_ACCESS: install
+CREATE TABLE IF NOT EXISTS multimaster.own_role (name name PRIMARY KEY);
+COMMENT ON TABLE multimaster.own_role IS 'The role that the proxy connects as.';
+-- Only once: a prepared transaction that has read the table can end only after the installation.
+DO $do$
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'multimaster.own_role'::regclass AND attname = 'password') THEN
+    ALTER TABLE multimaster.own_role ADD COLUMN password bytea;
+  END IF;
+END
+$do$;
+COMMENT ON COLUMN multimaster.own_role.password IS 'A hash of its entry in pg_authid when the proxy connected; null where the proxy has no password.';
+
+CREATE OR REPLACE FUNCTION multimaster.judge_own_password() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  role record;
+BEGIN
+  SELECT o.name, o.password <> sha256(convert_to(r.rolpassword, 'UTF8')) AS is_new, r.rolvaliduntil AS until INTO role
+  FROM multimaster.own_role o JOIN pg_authid r ON r.rolname = o.name
+  WHERE CASE WHEN o.password IS NOT NULL THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)) END;
+  IF NOT FOUND THEN RETURN; END IF;
+  IF role.is_new IS NULL OR role.until <= clock_timestamp() THEN
+    RAISE EXCEPTION 'role "%" must keep a valid password', role.name
+      USING ERRCODE = 'feature_not_supported', DETAIL = 'The proxy connects as that role.',
+        HINT = 'First set postgres.user to another superuser on every node, and restart the proxies one by one.';
+  END IF;
+  -- A transaction may be looked at more than once.
+  IF current_setting('multimaster.password_judged', true) = 'on' THEN RETURN; END IF;
+  PERFORM set_config('multimaster.password_judged', 'on', true);
+  IF role.is_new THEN
+    RAISE WARNING 'the proxies connect as role "%", whose password has changed', role.name
+      USING DETAIL = 'With another password in its configuration a proxy can make no new connection, and its node drops out.',
+        HINT = 'Put the new one into postgres.password or postgres.password_file on every node now, and restart the proxies one by one.';
+  END IF;
+  IF isfinite(role.until) THEN
+    RAISE WARNING 'the proxies connect as role "%", whose password expires at %', role.name, role.until
+      USING DETAIL = 'From then on no proxy can make a new connection.', HINT = 'Use VALID UNTIL ''infinity''.';
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_lockout() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  locked name;
+BEGIN
+  SELECT o.name INTO locked FROM multimaster.own_role o
+  WHERE NOT EXISTS (SELECT FROM pg_authid r WHERE r.rolname = o.name AND r.rolsuper AND r.rolcanlogin);
+  IF FOUND THEN
+    RAISE EXCEPTION 'role "%" must remain a superuser of that name who may log in', locked
+      USING ERRCODE = 'feature_not_supported', DETAIL = 'The proxy connects as that role.',
+        HINT = 'First set postgres.user to another superuser on every node, and restart the proxies one by one.';
+  END IF;
+  PERFORM multimaster.judge_own_password();
+  SELECT d.datname INTO locked FROM pg_database d
+  WHERE CASE WHEN NOT d.datallowconn THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (d.xmin::text::bigint - own) & 4294967295) d (later)) END
+    AND EXISTS (SELECT FROM pg_replication_slots s WHERE s.slot_name = 'pgmm_live_' || d.oid);
+  IF FOUND THEN
+    RAISE EXCEPTION 'database "%" must allow connections', locked
+      USING ERRCODE = 'feature_not_supported', DETAIL = 'The proxies connect to every database of the cluster.',
+        HINT = 'Use CONNECTION LIMIT 0, or DROP DATABASE ... WITH (FORCE).';
+  END IF;
+END
+$function$;
+
+-- ==== ROW_SIZE: install
+CREATE OR REPLACE FUNCTION multimaster.refuse_long_rows(most bigint, pieces bigint) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  kept record;
+  longest text;
+BEGIN
+  FOR kept IN
+    SELECT c.schema, c.relname, c.times, string_agg(format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname), ' + ') AS length, string_agg(format('(%L, %s)', a.attname, format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)), ', ') AS lengths
+    FROM (
+      SELECT c.oid, c.relname, c.relnamespace::regnamespace AS schema,
+        CASE WHEN c.relreplident = 'f' AND pg_stat_get_xact_tuples_updated(c.oid) > 0 THEN 2 ELSE 1 END AS times
+      FROM pg_class c
+      WHERE c.reltoastrelid <> 0 AND c.relkind = 'r' AND c.relpersistence = 'p' AND pg_stat_get_xact_tuples_inserted(c.reltoastrelid) >= pieces
+      OFFSET 0
+    ) c JOIN pg_attribute a ON a.attrelid = c.oid
+    WHERE a.attnum > 0 AND NOT a.attisdropped AND a.atttypid IN ('bytea'::regtype, 'text'::regtype, 'varchar'::regtype, 'bpchar'::regtype)
+    GROUP BY c.oid, c.schema, c.relname, c.times
+  LOOP
+    EXECUTE format($sql$SELECT (SELECT l.name FROM (VALUES %s) l (name, length) ORDER BY l.length DESC LIMIT 1)
+      FROM ONLY %s.%I r, (SELECT $1) o (own) WHERE (%s) * %s > $2 AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)) LIMIT 1$sql$,
+      kept.lengths, kept.schema, kept.relname, kept.length, kept.times)
+      INTO longest USING own, most;
+    IF longest IS NOT NULL THEN
+      RAISE EXCEPTION 'the value of column "%" is too long for the other nodes', longest
+        USING ERRCODE = 'program_limit_exceeded', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = longest,
+          DETAIL = format('As text, where a bytea takes two digits for each byte, a row of table "%s" can have 1 GB.', kept.relname),
+          HINT = 'Store it in several rows.';
+    END IF;
+  END LOOP;
+END
+$function$;
+
+-- ==== LOCKED_TYPES: install
+CREATE OR REPLACE FUNCTION multimaster.refuse_locked_types() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  kept record;
+  is_used boolean;
+BEGIN
+  FOR kept IN
+    WITH RECURSIVE types (oid, locked) AS (
+      SELECT c.reltype, c.oid FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
+      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'AccessExclusiveLock' AND c.reltype <> 0
+        AND l.database = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database())
+      UNION
+      SELECT coalesce(c.reltype, d.objid), t.locked
+      FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid
+        LEFT JOIN pg_class c ON d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.oid = d.objid AND c.reltype <> 0
+      WHERE d.classid = 'pg_type'::regclass OR c.oid IS NOT NULL
+    )
+    SELECT c.relnamespace::regnamespace AS schema, c.relname, a.attname, t.locked::regclass::text AS type
+    FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid AND d.classid = 'pg_class'::regclass AND d.objsubid > 0
+      JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'r' AND c.relpersistence = 'p'
+      JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = d.objsubid
+    WHERE pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
+  LOOP
+    EXECUTE format($sql$SELECT EXISTS (SELECT FROM ONLY %s.%I r, (SELECT $1) o (own) WHERE r.%I IS DISTINCT FROM NULL AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)))$sql$,
+      kept.schema, kept.relname, kept.attname)
+      INTO is_used USING own;
+    IF is_used THEN
+      RAISE EXCEPTION 'values of a row type cannot be written in the transaction that makes or changes it in a coordinated database'
+        USING ERRCODE = 'feature_not_supported', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = kept.attname,
+          DETAIL = format('Column "%s" of table "%s" has values of type %s.', kept.attname, kept.relname, kept.type),
+          HINT = 'Commit the schema changes first, then write the rows.';
+    END IF;
+  END LOOP;
+END
+$function$;
+
+-- ==== UNSEEN_CHANGES: install
+CREATE OR REPLACE FUNCTION multimaster.shared_rows() RETURNS bigint
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.note_owners(), multimaster.note_catalog_locks();
+  RETURN pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1261) + pg_catalog.pg_stat_get_xact_tuples_updated(1261) + pg_catalog.pg_stat_get_xact_tuples_deleted(1261) + pg_catalog.pg_stat_get_xact_tuples_inserted(2964) + pg_catalog.pg_stat_get_xact_tuples_updated(2964) + pg_catalog.pg_stat_get_xact_tuples_deleted(2964) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) + pg_catalog.pg_stat_get_xact_tuples_inserted(1213) + pg_catalog.pg_stat_get_xact_tuples_updated(1213) + pg_catalog.pg_stat_get_xact_tuples_deleted(1213) + pg_catalog.pg_stat_get_xact_tuples_inserted(6243) + pg_catalog.pg_stat_get_xact_tuples_updated(6243) + pg_catalog.pg_stat_get_xact_tuples_deleted(6243) + pg_catalog.pg_stat_get_xact_tuples_inserted(2396) + pg_catalog.pg_stat_get_xact_tuples_updated(2396) + pg_catalog.pg_stat_get_xact_tuples_deleted(2396) + pg_catalog.pg_stat_get_xact_tuples_inserted(3592) + pg_catalog.pg_stat_get_xact_tuples_updated(3592) + pg_catalog.pg_stat_get_xact_tuples_deleted(3592) + pg_catalog.pg_stat_get_xact_tuples_inserted(3466) + pg_catalog.pg_stat_get_xact_tuples_updated(3466) + pg_catalog.pg_stat_get_xact_tuples_deleted(3466);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.changed_shared_objects(announced bigint) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+BEGIN
+  IF announced IS NOT NULL THEN RETURN pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1261) + pg_catalog.pg_stat_get_xact_tuples_updated(1261) + pg_catalog.pg_stat_get_xact_tuples_deleted(1261) + pg_catalog.pg_stat_get_xact_tuples_inserted(2964) + pg_catalog.pg_stat_get_xact_tuples_updated(2964) + pg_catalog.pg_stat_get_xact_tuples_deleted(2964) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) + pg_catalog.pg_stat_get_xact_tuples_inserted(1213) + pg_catalog.pg_stat_get_xact_tuples_updated(1213) + pg_catalog.pg_stat_get_xact_tuples_deleted(1213) + pg_catalog.pg_stat_get_xact_tuples_inserted(6243) + pg_catalog.pg_stat_get_xact_tuples_updated(6243) + pg_catalog.pg_stat_get_xact_tuples_deleted(6243) + pg_catalog.pg_stat_get_xact_tuples_inserted(2396) + pg_catalog.pg_stat_get_xact_tuples_updated(2396) + pg_catalog.pg_stat_get_xact_tuples_deleted(2396) + pg_catalog.pg_stat_get_xact_tuples_inserted(3592) + pg_catalog.pg_stat_get_xact_tuples_updated(3592) + pg_catalog.pg_stat_get_xact_tuples_deleted(3592) + pg_catalog.pg_stat_get_xact_tuples_inserted(3466) + pg_catalog.pg_stat_get_xact_tuples_updated(3466) + pg_catalog.pg_stat_get_xact_tuples_deleted(3466) > announced; END IF;
+  IF pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1261) + pg_catalog.pg_stat_get_xact_tuples_updated(1261) + pg_catalog.pg_stat_get_xact_tuples_deleted(1261) + pg_catalog.pg_stat_get_xact_tuples_inserted(2964) + pg_catalog.pg_stat_get_xact_tuples_updated(2964) + pg_catalog.pg_stat_get_xact_tuples_deleted(2964) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) + pg_catalog.pg_stat_get_xact_tuples_inserted(1213) + pg_catalog.pg_stat_get_xact_tuples_updated(1213) + pg_catalog.pg_stat_get_xact_tuples_deleted(1213) + pg_catalog.pg_stat_get_xact_tuples_inserted(6243) + pg_catalog.pg_stat_get_xact_tuples_updated(6243) + pg_catalog.pg_stat_get_xact_tuples_deleted(6243) + pg_catalog.pg_stat_get_xact_tuples_inserted(2396) + pg_catalog.pg_stat_get_xact_tuples_updated(2396) + pg_catalog.pg_stat_get_xact_tuples_deleted(2396) + pg_catalog.pg_stat_get_xact_tuples_inserted(3592) + pg_catalog.pg_stat_get_xact_tuples_updated(3592) + pg_catalog.pg_stat_get_xact_tuples_deleted(3592) + pg_catalog.pg_stat_get_xact_tuples_inserted(3466) + pg_catalog.pg_stat_get_xact_tuples_updated(3466) + pg_catalog.pg_stat_get_xact_tuples_deleted(3466) = 0 AND current_setting('track_counts') = 'on' THEN RETURN false; END IF;
+  RETURN EXISTS (
+    SELECT FROM pg_locks
+    WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock' AND relation IN (
+      'pg_authid'::regclass, 'pg_auth_members'::regclass, 'pg_db_role_setting'::regclass, 'pg_database'::regclass,
+      'pg_tablespace'::regclass, 'pg_shdescription'::regclass)
+  ) OR EXISTS (
+    SELECT FROM (
+      SELECT xmin FROM pg_database UNION ALL SELECT xmin FROM pg_tablespace UNION ALL SELECT xmin FROM pg_parameter_acl
+      UNION ALL SELECT xmin FROM pg_shseclabel
+    ) r (maker) WHERE (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (r.maker::text::bigint - own) & 4294967295) d (later))
+  ) OR multimaster.changed_event_triggers(own) IS NOT NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.unseen_change(announced bigint) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.refuse_catalog_writes();
+  IF pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) THEN
+    PERFORM multimaster.refuse_long_rows(1073000000, 1000);
+  END IF;
+  IF pg_stat_get_xact_tuples_inserted(1249) + pg_stat_get_xact_tuples_updated(1249) + pg_stat_get_xact_tuples_updated(1259) > 0 THEN
+    PERFORM multimaster.refuse_locked_types();
+  END IF;
+  IF pg_catalog.current_setting('multimaster.named_roles', true) OPERATOR(pg_catalog.<>) '' THEN
+    PERFORM multimaster.refuse_renamed_roles();
+  END IF;
+  IF pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.refuse_lockout(); END IF;
+  IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
+  -- Once, and behind the roles that may own them.
+  IF pg_catalog.pg_stat_get_xact_tuples_inserted(2995) + pg_catalog.pg_stat_get_xact_tuples_updated(2995) + pg_catalog.pg_stat_get_xact_tuples_deleted(2995) + pg_catalog.pg_stat_get_xact_tuples_inserted(2613) + pg_catalog.pg_stat_get_xact_tuples_updated(2613) + pg_catalog.pg_stat_get_xact_tuples_deleted(2613) > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.tell_large_objects(); END IF;
+  PERFORM multimaster.tell_owners();
+  IF pg_stat_get_xact_tuples_inserted(1259) > 0 THEN PERFORM multimaster.tell_new_tables(); END IF;
+  IF announced IS NULL AND multimaster.changes_only_temporary() THEN
+    PERFORM set_config('transaction_read_only', 'on', true);
+    RETURN 'temporary tables';
+  END IF;
+  -- What was written without the checks of foreign keys is not checked elsewhere either.
+  IF current_setting('session_replication_role') = 'replica' THEN PERFORM pg_logical_emit_message(true, 'pgmm:unchecked', ''); END IF;
+  RETURN NULL;
+END
+$function$;
+
+-- ==== HELD: install
+CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);
+COMMENT ON TABLE multimaster.held IS 'Has a row for a moment when a transaction is held until its outcome is known.';
+CREATE TABLE IF NOT EXISTS multimaster.lent_origin (origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
+COMMENT ON TABLE multimaster.lent_origin IS 'Replication origins with which a held transaction is being committed.';
+REVOKE ALL ON multimaster.held, multimaster.lent_origin FROM PUBLIC;
+
+-- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any of it.
+CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN CASE
+    WHEN current_setting('transaction_isolation') = 'serializable' THEN 'is SERIALIZABLE'
+    WHEN EXISTS (
+      SELECT FROM pg_cursors
+      WHERE is_holdable AND name <> 'multimaster gate' AND creation_time >= least(transaction_timestamp(), statement_timestamp())
+    ) THEN 'has a cursor WITH HOLD'
+    WHEN EXISTS (SELECT FROM pg_foreign_table) AND EXISTS (
+      SELECT FROM pg_locks l JOIN pg_foreign_table f ON f.ftrelid = l.relation
+      WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'
+    ) THEN 'has changed a foreign table'
+    -- ON COMMIT DELETE ROWS may be refused to their tables, and no catalog says which tables have that clause.
+    WHEN current_setting('multimaster.touches_own', true) = 'on' AND EXISTS (
+      SELECT FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
+      WHERE k.contype = 'f' AND k.connamespace = pg_my_temp_schema() AND c.relpersistence = 't'
+    ) THEN 'has made temporary tables with foreign keys'
+  END;
+END
+$function$;
+
+-- What stands before the commit level of a transaction that has touched temporary objects of PostgreSQL's own kind, or tables of postgres_fdw; '' for any other.
+-- A savepoint that is rolled back takes the locks with it by which that shows.
+CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  has_own boolean := current_setting('multimaster.own_temporary', true) IS NOT DISTINCT FROM 'on';
+BEGIN
+  IF NOT has_own AND NOT (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL) THEN RETURN ''; END IF;
+  IF NOT (has_own AND savepoints) AND current_setting('multimaster.touches_own', true) IS DISTINCT FROM 'on' AND NOT EXISTS (
+    -- What is gone may have been temporary.
+    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.relation >= 16384
+      AND (has_own AND c.oid IS NULL OR c.relpersistence = 't' OR c.relkind = 'f')
+  ) THEN RETURN ''; END IF;
+  -- PREPARE TRANSACTION knows for certain, and refuses what it must.
+  RETURN CASE WHEN multimaster.judged_at_commit() IS NULL THEN 'held ' ELSE '' END;
+END
+$function$;
+
+-- Answers the transaction's id. From here on only the cluster ends it.
+CREATE OR REPLACE FUNCTION multimaster.ready_to_hold() RETURNS xid8
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  obstacle text := multimaster.judged_at_commit();
+BEGIN
+  IF obstacle IS NOT NULL THEN
+    RAISE EXCEPTION 'a transaction that % cannot be committed on all nodes from here', obstacle USING ERRCODE = 'feature_not_supported',
+      DETAIL = 'PostgreSQL does not prepare it, and could refuse its COMMIT after the other nodes have committed it.',
+      HINT = 'Let the client create its temporary tables and end the transaction.';
+  END IF;
+  PERFORM set_config('statement_timeout', '0', true), set_config('lock_timeout', '0', true), set_config('idle_in_transaction_session_timeout', '0', true);
+  IF current_setting('transaction_timeout', true) IS NOT NULL THEN PERFORM set_config('transaction_timeout', '0', true); END IF;
+  IF current_setting('synchronous_commit') = 'off' THEN PERFORM set_config('synchronous_commit', 'local', true); END IF;
+  -- PostgreSQL sends nothing of a running transaction whose last change is part of a row, as a failed INSERT leaves one in a TOAST table.
+  IF current_setting('transaction_read_only') = 'off' THEN
+    INSERT INTO multimaster.held VALUES (pg_current_xact_id());
+    DELETE FROM multimaster.held WHERE xid = pg_current_xact_id();
+  END IF;
+  RETURN pg_current_xact_id();
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.hold(message text) RETURNS pg_lsn
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT pg_logical_emit_message(true, 'pgmm:held', message || repeat(repeat(' ', 1024), 256))
+$function$;
+
+-- By the committer: PostgreSQL lets one session at a time have an origin. Answers the seal for take_origin().
+CREATE OR REPLACE FUNCTION multimaster.lend_origin(origin text, xid xid8, place pg_lsn) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM pg_replication_origin_session_reset(), set_config('synchronous_commit', 'off', true);
+  INSERT INTO multimaster.lent_origin VALUES (origin, xid, coalesce(pg_replication_origin_progress(origin, false), '0/0'), place);
+  RETURN multimaster.seal_of(concat_ws(' ', 'origin for', xid, origin, place));
+END
+$function$;
+
+-- What the session commits next has this position of the committer's origin, by which PostgreSQL knows after a crash what is committed.
+CREATE OR REPLACE FUNCTION multimaster.take_origin(origin text, place pg_lsn, at float8, seal text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF seal IS DISTINCT FROM multimaster.seal_of(concat_ws(' ', 'origin for', pg_current_xact_id_if_assigned(), origin, place)) THEN
+    RAISE EXCEPTION 'permission denied for replication origin "%"', origin USING ERRCODE = 'insufficient_privilege';
+  END IF;
+  PERFORM pg_replication_origin_session_setup(origin);
+  PERFORM pg_replication_origin_xact_setup(place, to_timestamp(at));
+END
+$function$;
+
+-- Answers what has become of the transaction.
+CREATE OR REPLACE FUNCTION multimaster.release_origin(xid xid8) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('multimaster.proxy', true) = 'on' AND pg_replication_origin_session_is_setup() THEN
+    PERFORM pg_replication_origin_session_reset();
+  END IF;
+  RETURN pg_xact_status(xid);
+END
+$function$;
+
+-- ==== WRITTEN: install
+CREATE OR REPLACE FUNCTION multimaster.written(gid text, looks_after_sequences boolean) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER AS $function$
+DECLARE
+  has_changed_catalogs boolean;
+  used pg_catalog.oid[];
+  held pg_catalog.text;
+  one pg_catalog.oid;
+BEGIN
+  IF pg_catalog.pg_current_xact_id_if_assigned() IS NULL THEN
+    PERFORM pg_catalog.set_config('transaction_read_only', 'on', true);
+    RETURN '';
+  END IF;
+  IF pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
+    OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'serializable' THEN RETURN NULL; END IF;
+  -- The only query of most calls: to start one costs more than what it asks.
+  SELECT EXISTS (
+    SELECT FROM pg_catalog.unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping,2995,2613,1260,1261,2964,1262,1213,6243,2396,3592,3466,1214}'::pg_catalog.regclass[]::pg_catalog.oid[]) c WHERE pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c) OPERATOR(pg_catalog.>) 0),
+    CASE WHEN NOT (pg_catalog.pg_relation_size(2224) OPERATOR(pg_catalog.>) 131072) THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE pg_catalog.pg_stat_get_xact_blocks_fetched(s.seqrelid) OPERATOR(pg_catalog.>) 0 OR s.seqcache OPERATOR(pg_catalog.>) 1) END
+  INTO has_changed_catalogs, used;
+  IF has_changed_catalogs THEN
+    IF pg_catalog.pg_stat_get_xact_tuples_inserted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1249) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1214) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1214) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0 THEN RETURN NULL; END IF;
+    PERFORM multimaster.refuse_catalog_writes();
+    IF pg_catalog.current_setting('multimaster.named_roles', true) OPERATOR(pg_catalog.<>) '' THEN
+    PERFORM multimaster.refuse_renamed_roles();
+  END IF;
+  END IF;
+  IF pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) THEN
+    PERFORM multimaster.refuse_long_rows(1073000000, 1000);
+  END IF;
+  -- Before the look at sequences, which locks them.
+  IF pg_catalog.current_setting('multimaster.has_temporary', true) OPERATOR(pg_catalog.=) 'on' OR (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL) THEN
+    IF multimaster.changes_only_temporary() THEN
+      PERFORM pg_catalog.set_config('transaction_read_only', 'on', true);
+      RETURN '';
+    END IF;
+    held := multimaster.held_mark(false);
+  END IF;
+  IF looks_after_sequences AND coalesce(pg_catalog.cardinality(used), 1) OPERATOR(pg_catalog.>) 0 THEN
+    IF used IS NULL THEN
+      used := ARRAY(
+        SELECT s.seqrelid FROM pg_catalog.pg_sequence s
+        WHERE s.seqrelid OPERATOR(pg_catalog.=) ANY (ARRAY(SELECT l.relation FROM pg_catalog.pg_locks l WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) 'RowExclusiveLock' AND l.locktype OPERATOR(pg_catalog.=) 'relation')) AND (pg_catalog.pg_stat_get_xact_blocks_fetched(s.seqrelid) OPERATOR(pg_catalog.>) 0 OR s.seqcache OPERATOR(pg_catalog.>) 1));
+    END IF;
+    -- One by one: PostgreSQL would plan a query for all of them anew at every call.
+    FOREACH one IN ARRAY used LOOP
+      IF NOT (pg_catalog.pg_stat_get_xact_blocks_fetched(one) OPERATOR(pg_catalog.>) 0) THEN
+        CONTINUE WHEN NOT EXISTS (SELECT FROM pg_catalog.pg_locks l WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) 'RowExclusiveLock' AND l.locktype OPERATOR(pg_catalog.=) 'relation' AND l.relation OPERATOR(pg_catalog.=) one);
+      END IF;
+      PERFORM FROM multimaster.sequence_run k
+      WHERE k.sequence OPERATOR(pg_catalog.=) one AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one)
+        AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high;
+      IF NOT FOUND THEN RETURN NULL; END IF;
+    END LOOP;
+  END IF;
+  RETURN CASE WHEN pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', gid) IS NOT NULL THEN pg_catalog.concat(held, pg_catalog.current_setting('synchronous_commit')) END;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.probe(gid text, looks_after_sequences boolean, confined_to oid[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER AS $function$
+DECLARE
+  one pg_catalog.oid;
+BEGIN
+  IF confined_to IS NULL OR pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
+    OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'serializable'
+    OR pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) OR pg_catalog.current_setting('multimaster.has_temporary', true) OPERATOR(pg_catalog.=) 'on' OR (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL)
+  THEN
+    RETURN multimaster.written(gid, looks_after_sequences);
+  END IF;
+  FOREACH one IN ARRAY confined_to LOOP
+    CONTINUE WHEN NOT (looks_after_sequences AND pg_catalog.pg_stat_get_xact_blocks_fetched(one) OPERATOR(pg_catalog.>) 0);
+    PERFORM FROM multimaster.sequence_run k
+      WHERE k.sequence OPERATOR(pg_catalog.=) one AND k.filenode OPERATOR(pg_catalog.=) pg_catalog.pg_relation_filenode(one)
+        AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high;
+    IF NOT FOUND THEN RETURN NULL; END IF;
+  END LOOP;
+  RETURN CASE WHEN pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', gid) IS NOT NULL THEN pg_catalog.current_setting('synchronous_commit') END;
+END
+$function$;
+
+-- ==== REFRESH: install
+-- PostgreSQL folds a predicate without columns away.
+CREATE OR REPLACE FUNCTION multimaster.tells_rows_apart(view regclass) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (
+    SELECT FROM pg_index i WHERE i.indrelid = view AND i.indisunique AND i.indimmediate AND i.indisvalid AND i.indexprs IS NULL
+      AND coalesce(i.indpred::text, '') !~ '[{]VAR '
+  )
+$function$;
+
+-- Functions of the view may need the search_path of who refreshes it.
+CREATE OR REPLACE FUNCTION multimaster.refresh_quietly(view text, path text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET session_replication_role = replica SET multimaster.quiet = on AS $function$
+BEGIN
+  PERFORM set_config('search_path', path, true);
+  EXECUTE pg_catalog.concat('REFRESH MATERIALIZED VIEW ', view);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refresh_concurrently(view regclass, path text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 1 AS $function$
+DECLARE
+  found_view pg_class;
+  definition text;
+  twice text;
+  fresh text := format('multimaster.%I', 'refreshed ' || view::oid);
+  caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
+BEGIN
+  SELECT * INTO found_view FROM pg_class WHERE oid = view;
+  IF found_view.relkind <> 'm' THEN
+    RAISE EXCEPTION '"%" is not a materialized view', found_view.relname USING ERRCODE = 'feature_not_supported';
+  ELSIF NOT pg_has_role(caller, found_view.relowner, 'USAGE') THEN
+    RAISE EXCEPTION 'must be owner of materialized view %', found_view.relname USING ERRCODE = 'insufficient_privilege';
+  ELSIF NOT found_view.relispopulated THEN
+    RAISE EXCEPTION 'CONCURRENTLY cannot be used when the materialized view is not populated' USING ERRCODE = 'feature_not_supported';
+  ELSIF NOT multimaster.tells_rows_apart(view) THEN
+    RAISE EXCEPTION 'cannot refresh materialized view "%" concurrently', view USING ERRCODE = 'object_not_in_prerequisite_state',
+      HINT = 'Create a unique index with no WHERE clause on one or more columns of the materialized view.';
+  END IF;
+  -- One at a time. Within this transaction it is a table, whose rows its owner can change.
+  definition := pg_get_viewdef(view);
+  PERFORM multimaster.explain_locks('{pg_class}');
+  UPDATE pg_class SET relkind = 'r', relhasrules = false, relreplident = 'f', relacl = NULL WHERE oid = view;
+  PERFORM multimaster.execute_quietly(format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', view));
+  -- PostgreSQL runs the query, as the owner and with what it forbids there.
+  PERFORM multimaster.execute_quietly(format('CREATE MATERIALIZED VIEW %s AS %s WITH NO DATA', fresh, rtrim(definition, ';')));
+  PERFORM multimaster.execute_quietly(format('ALTER MATERIALIZED VIEW %s OWNER TO %I', fresh, pg_get_userbyid(found_view.relowner)));
+  PERFORM multimaster.refresh_quietly(fresh, path);
+  IF NOT multimaster.tells_rows_apart(view) THEN
+    RAISE EXCEPTION 'could not find suitable unique index on materialized view%',
+      CASE WHEN current_setting('server_version_num')::int >= 180000 THEN format(' "%s"', found_view.relname) ELSE '' END
+      USING ERRCODE = 'feature_not_supported';
+  END IF;
+  twice := multimaster.execute_as_owner(view,
+    format('SELECT t::text INTO answer FROM %s t WHERE t IS NOT NULL GROUP BY 1 HAVING count(*) > 1 LIMIT 1', fresh));
+  IF twice IS NOT NULL THEN
+    RAISE EXCEPTION 'new data for materialized view "%" contains duplicate rows without any null columns', found_view.relname
+      USING ERRCODE = 'cardinality_violation', DETAIL = format('Row: %s', twice);
+  END IF;
+  -- Where no unique index tells rows apart, the same one may be there several times.
+  PERFORM multimaster.execute_as_owner(view, format($query$
+    DELETE FROM ONLY %1$s WHERE ctid IN (
+      SELECT place FROM (SELECT ctid AS place, t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM ONLY %1$s t) o
+      WHERE NOT EXISTS (SELECT FROM (SELECT t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM %2$s t) n
+        WHERE n.image = o.image AND n.number = o.number));
+    INSERT INTO %1$s SELECT (n.found).* FROM (SELECT t AS found, t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM %2$s t) n
+    WHERE NOT EXISTS (SELECT FROM (SELECT t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM ONLY %1$s t) o
+      WHERE o.image = n.image AND o.number = n.number)
+  $query$, view, fresh));
+  PERFORM multimaster.execute_quietly(format('DROP MATERIALIZED VIEW %s', fresh));
+  UPDATE pg_class SET relkind = 'm', relhasrules = true, relreplident = found_view.relreplident, relacl = found_view.relacl WHERE oid = view;
+END
+$function$;
+
+-- ==== MOVE_ALL: install
+CREATE OR REPLACE FUNCTION multimaster.move_all(command text, source text, target text, owners text[], nowait boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  place oid := (SELECT t.oid FROM pg_tablespace t WHERE t.spcname = source);
+  kinds text[] := CASE command WHEN 'ALTER TABLE' THEN '{r,p}' WHEN 'ALTER INDEX' THEN '{i,I}' ELSE '{m}' END;
+  moved regclass[];
+  one regclass;
+  patience text := current_setting('lock_timeout');
+BEGIN
+  IF place IS NULL THEN
+    RAISE EXCEPTION 'tablespace "%" does not exist', source USING ERRCODE = 'undefined_object';
+  END IF;
+  -- What lies in the database's own says so by 0.
+  place := nullif(place, (SELECT d.dattablespace FROM pg_database d WHERE d.datname = current_database()));
+  moved := ARRAY(
+    SELECT c.oid::regclass FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.reltablespace = coalesce(place, 0) AND c.relkind::text = ANY (kinds) AND NOT c.relisshared
+      AND n.nspname NOT IN ('pg_catalog', 'pg_toast', 'multimaster') AND n.nspname !~ '^pg_(toast_)?temp_'
+      AND (owners IS NULL OR pg_get_userbyid(c.relowner) = ANY (owners))
+    ORDER BY c.oid
+  );
+  IF moved = '{}' THEN
+    RAISE NOTICE 'no matching relations in tablespace "%" found', source;
+  END IF;
+  IF nowait THEN PERFORM set_config('lock_timeout', '1ms', true); END IF;
+  FOREACH one IN ARRAY moved LOOP
+    EXECUTE format('%s %s SET TABLESPACE %I', command, one, target);
+  END LOOP;
+  PERFORM set_config('lock_timeout', patience, true);
+END
+$function$;
+
+-- ==== JOBS: install
+CREATE TABLE IF NOT EXISTS multimaster.job_count (
+  only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
+  last bigint NOT NULL
+);
+INSERT INTO multimaster.job_count (last) VALUES (0) ON CONFLICT DO NOTHING;
+
+CREATE TABLE IF NOT EXISTS multimaster.job (
+  id text PRIMARY KEY,
+  number bigint NOT NULL,
+  queue text NOT NULL,
+  origin integer NOT NULL,
+  command text NOT NULL,
+  goal text NOT NULL DEFAULT 'do',
+  outcome text,
+  ended boolean NOT NULL DEFAULT false
+);
+COMMENT ON TABLE multimaster.job IS 'Statements that every node runs for itself; see "pgmm status".';
+
+CREATE TABLE IF NOT EXISTS multimaster.job_report (
+  job text,
+  node integer,
+  goal text,
+  failure text,
+  PRIMARY KEY (job, node, goal)
+);
+
+CREATE TABLE IF NOT EXISTS multimaster.job_state (
+  job text PRIMARY KEY,
+  note text,
+  goal text,
+  failure text
+);
+
+-- This node's own as well: the table that a job detaches a partition from, until its end.
+CREATE TABLE IF NOT EXISTS multimaster.job_parent (
+  job text PRIMARY KEY,
+  relation regclass NOT NULL,
+  name text NOT NULL
+);
+
+REVOKE ALL ON multimaster.job_count, multimaster.job, multimaster.job_report, multimaster.job_state, multimaster.job_parent FROM PUBLIC;
+
+-- The table that a job's target is for its client.
+CREATE OR REPLACE FUNCTION multimaster.target_of_job(command jsonb) RETURNS regclass
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  target text := command #>> '{job,target}';
+BEGIN
+  PERFORM set_config('search_path',
+    regexp_replace(command #>> '{settings,search_path}', '"?\$user"?', replace(quote_ident(command ->> 'role'), '\', '\\'), 'g'), true);
+  RETURN pg_catalog.to_regclass(target);
+END
+$function$;
+
+-- Behind a replayed schema statement. Each node detaches when its own readers let it, so a change of the parent would reach
+-- the partition on some nodes only; nothing could take that back.
+CREATE OR REPLACE FUNCTION multimaster.refuse_beside_detach() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  parent multimaster.job_parent;
+BEGIN
+  FOR parent IN SELECT p.* FROM multimaster.job_parent p JOIN multimaster.job j ON j.id = p.job LOOP
+    IF EXISTS (
+      SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = parent.relation
+        AND l.mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')
+    ) THEN
+      RAISE object_in_use USING MESSAGE = format('cannot change table "%s" while a partition is being detached from it', parent.name),
+        HINT = 'Run the transaction again when DETACH PARTITION CONCURRENTLY has ended on all nodes.';
+    END IF;
+  END LOOP;
+END
+$function$;
+
+-- One after the other in the whole cluster, as each waits for the row that the one before has changed: every node has them in the same order.
+CREATE OR REPLACE FUNCTION multimaster.order_job(id text, queue text, origin integer, command text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  place bigint;
+BEGIN
+  UPDATE multimaster.job_count c SET last = c.last + 1 RETURNING c.last INTO place;
+  INSERT INTO multimaster.job (id, number, queue, origin, command) VALUES (id, place, queue, origin, command);
+  IF command LIKE '%"action":"detach-partition"%' THEN
+    INSERT INTO multimaster.job_parent SELECT id, c.oid, c.relname FROM pg_class c
+    WHERE c.oid = (SELECT multimaster.target_of_job(command::jsonb));
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.report_job(job text, node integer, goal text, failure text) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  INSERT INTO multimaster.job_report VALUES (job, node, goal, failure) ON CONFLICT DO NOTHING
+$function$;
+
+-- Whoever finds the job elsewhere than at goal 'before' comes too late.
+CREATE OR REPLACE FUNCTION multimaster.lead_job(job text, before text, next text, outcome text) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  UPDATE multimaster.job j SET goal = next, outcome = coalesce(j.outcome, lead_job.outcome)
+  WHERE j.id = job AND j.goal = before AND NOT j.ended
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.end_job(job text, last text, outcome text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  found multimaster.job;
+BEGIN
+  SELECT * INTO found FROM multimaster.job j WHERE j.id = job AND j.goal = last AND NOT j.ended FOR UPDATE;
+  IF found.id IS NULL THEN RETURN; END IF;
+  IF (last <> 'do' OR outcome IS NULL) AND NOT EXISTS (
+    SELECT FROM multimaster.job_state s WHERE s.job = end_job.job AND s.goal = last AND s.failure IS NULL
+  ) THEN
+    RAISE EXCEPTION 'job % is still to be done on this node', found.number USING ERRCODE = '55000';
+  END IF;
+  UPDATE multimaster.job j SET ended = true, outcome = coalesce(j.outcome, end_job.outcome) WHERE j.id = job;
+  DELETE FROM multimaster.job_report r WHERE r.job = end_job.job;
+  DELETE FROM multimaster.job_parent p WHERE p.job = end_job.job;
+END
+$function$;
+
+-- What a client's backend runs while it waits for a job, until it is cancelled. "statement" is for pg_stat_activity, and
+-- the lock for pg_blocking_pids(). In short transactions, as a concurrent build waits for every older snapshot.
+CREATE OR REPLACE PROCEDURE multimaster.await_job(statement text, is_of_database boolean)
+LANGUAGE plpgsql AS $function$
+BEGIN
+  LOOP
+    FOR round IN 1..5 LOOP
+      COMMIT;
+      BEGIN
+        BEGIN
+          SET LOCAL lock_timeout = '50ms';
+          IF is_of_database THEN PERFORM pg_catalog.pg_advisory_xact_lock_shared(1885826413, 6975330); END IF;
+          -- Nobody works here now. This gives the lock back.
+          RAISE no_data_found;
+        EXCEPTION
+          WHEN no_data_found THEN PERFORM pg_catalog.pg_sleep(0.05);
+          WHEN lock_not_available OR deadlock_detected THEN CONTINUE;
+        END;
+      EXCEPTION WHEN query_canceled THEN RETURN;
+      END;
+    END LOOP;
+    -- A backend notices that its proxy is gone only when it says something.
+    RAISE INFO 'waiting for a job';
+  END LOOP;
+END
+$function$;
+
+-- ==== NOTIFICATIONS: install
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.pg_notify_here(text, text)') IS NULL THEN
+    ALTER FUNCTION pg_catalog.pg_notify(text, text) RENAME TO pg_notify_here;
+  END IF;
+  IF to_regprocedure('pg_catalog.pg_listening_channels_here()') IS NULL THEN
+    ALTER FUNCTION pg_catalog.pg_listening_channels() RENAME TO pg_listening_channels_here;
+  END IF;
+END
+$do$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.pg_listening_channels() RETURNS SETOF text
+LANGUAGE sql STABLE STRICT PARALLEL RESTRICTED ROWS 10 AS $function$
+  SELECT c FROM pg_catalog.pg_listening_channels_here() c WHERE c OPERATOR(pg_catalog.<>) 'pgmm:sender'
+$function$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.pg_notify(text, text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  channel text := coalesce($1, '');
+  payload text := coalesce($2, '');
+BEGIN
+  IF pg_catalog.current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
+    PERFORM pg_catalog.pg_notify_here(channel, payload);
+    RETURN;
+  END IF;
+  -- PostgreSQL's own checks: nobody could be told of an error after the commit.
+  IF channel OPERATOR(pg_catalog.=) '' THEN
+    RAISE EXCEPTION 'channel name cannot be empty' USING ERRCODE = 'invalid_parameter_value';
+  ELSIF pg_catalog.octet_length(channel) OPERATOR(pg_catalog.>=) 64 THEN
+    RAISE EXCEPTION 'channel name too long' USING ERRCODE = 'invalid_parameter_value';
+  ELSIF pg_catalog.octet_length(payload) OPERATOR(pg_catalog.>=) 8000 THEN
+    RAISE EXCEPTION 'payload string too long' USING ERRCODE = 'invalid_parameter_value';
+  END IF;
+  IF pg_catalog.current_setting('multimaster.notifies', true) IS DISTINCT FROM 'on' THEN
+    PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
+    PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
+      '\x00'::pg_catalog.bytea OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'UTF8'));
+  END IF;
+  PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
+    pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) '\x00'::pg_catalog.bytea OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
+END
+$function$;
+
+-- ==== TEMPORARY_TABLES: install
+-- To be called in a transaction of its own: one in which the schema comes about can't be prepared.
+CREATE OR REPLACE FUNCTION multimaster.open_temporary_schema() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET session_replication_role = replica SET multimaster.quiet = on AS $function$
+BEGIN
+  IF pg_my_temp_schema() <> 0 THEN RETURN; END IF;
+  -- It is gone after a crash in any case.
+  PERFORM set_config('synchronous_commit', 'off', true);
+  CREATE TYPE pg_temp.multimaster;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.enter_temporary_schema() RETURNS name
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  entered name;
+BEGIN
+  UPDATE pg_namespace SET nspname = 'pgmm_' || nspname WHERE oid = pg_my_temp_schema() RETURNING nspname INTO entered;
+  PERFORM multimaster.explain_locks('{pg_namespace}');
+  IF entered IS NULL THEN
+    RAISE EXCEPTION 'temporary tables cannot be made in this transaction' USING ERRCODE = 'feature_not_supported',
+      HINT = 'Run it again: there is a schema for them now.';
+  END IF;
+  PERFORM set_config('multimaster.has_temporary', 'on', false);
+  -- Triggers stay on: whoever may call this may not switch them off.
+  PERFORM set_config('multimaster.quiet', 'on', true);
+  RETURN entered;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.leave_temporary_schema() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  UPDATE pg_namespace SET nspname = substr(nspname, 6) WHERE oid = pg_my_temp_schema() AND nspname LIKE 'pgmm\_%';
+  PERFORM multimaster.explain_locks('{pg_namespace}'), set_config('multimaster.quiet', '', true);
+END
+$function$;
+
+-- PostgreSQL keeps permanent tables apart from its own kind of temporary ones. Here a permanent one would go with the session, on this node only, or show its rows to all.
+CREATE OR REPLACE FUNCTION multimaster.refuse_mixed(relation oid) RETURNS void
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF EXISTS (
+    SELECT FROM (
+      SELECT i.inhparent FROM pg_inherits i WHERE i.inhrelid = relation
+      UNION ALL SELECT i.inhrelid FROM pg_inherits i WHERE i.inhparent = relation
+      UNION ALL SELECT k.confrelid FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'f'
+    ) o (oid) JOIN pg_class c ON c.oid = o.oid
+    WHERE c.relnamespace <> pg_my_temp_schema() AND (SELECT r.relpersistence = 'u' FROM pg_class r WHERE r.oid = relation)
+  ) THEN
+    RAISE EXCEPTION 'temporary tables cannot inherit from permanent ones, hold them as partitions or refer to them in a coordinated database'
+      USING ERRCODE = 'feature_not_supported', HINT = 'Use LIKE for the columns.';
+  END IF;
+END
+$function$;
+
+-- Whether one of the tables is permanent, or of PostgreSQL's own temporary kind.
+CREATE OR REPLACE FUNCTION multimaster.has_other_kind(tables regclass[]) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (
+    SELECT FROM pg_class c WHERE c.oid = ANY (tables::oid[]) AND (c.relnamespace <> pg_my_temp_schema() OR c.relpersistence = 't'))
+$function$;
+
+-- The other nodes would find no parent of that name, or another one.
+CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_parent(relation oid) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  parent name;
+BEGIN
+  SELECT p.relname INTO parent FROM pg_inherits i JOIN pg_class p ON p.oid = i.inhparent
+  WHERE i.inhrelid = relation AND p.relnamespace = pg_my_temp_schema();
+  IF FOUND THEN RAISE EXCEPTION 'cannot inherit from temporary relation "%"', parent USING ERRCODE = 'wrong_object_type'; END IF;
+END
+$function$;
+
+-- A view of temporary tables is temporary, whatever it was made as.
+CREATE OR REPLACE FUNCTION multimaster.place_view(made oid) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  found_view pg_class;
+  place name;
+BEGIN
+  SELECT * INTO found_view FROM pg_class WHERE oid = made;
+  IF found_view.relnamespace = pg_my_temp_schema() OR NOT EXISTS (
+    SELECT FROM pg_rewrite r JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid
+      JOIN pg_class c ON d.refclassid = 'pg_class'::regclass AND c.oid = d.refobjid
+    WHERE r.ev_class = made AND c.relnamespace = pg_my_temp_schema()
+  ) THEN RETURN; END IF;
+  IF found_view.relkind = 'm' THEN
+    RAISE EXCEPTION 'materialized views must not use temporary tables or views' USING ERRCODE = 'feature_not_supported';
+  ELSIF NOT (SELECT (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (t.xmin::text::bigint - own) & 4294967295) d (later)) FROM pg_type t WHERE t.oid = found_view.reltype) THEN
+    RAISE EXCEPTION 'permanent view "%" cannot be replaced by one of temporary tables in a coordinated database', found_view.relname
+      USING ERRCODE = 'feature_not_supported', HINT = 'Use CREATE TEMPORARY VIEW.';
+  END IF;
+  RAISE NOTICE 'view "%" will be a temporary view', found_view.relname;
+  IF parse_ident((regexp_match(current_query(), '^\s*create\s+(?:or\s+replace\s+)?(?:recursive\s+)?view\s+(?:"(?:[^"]|"")*"|[^\s."(]+)\s*\.\s*((?:"(?:[^"]|"")*"|[^\s."(]+))', 'i'))[1]) = ARRAY[found_view.relname::text] THEN
+    RAISE EXCEPTION 'cannot create temporary relation in non-temporary schema' USING ERRCODE = 'invalid_table_definition';
+  END IF;
+  place := multimaster.enter_temporary_schema();
+  IF current_query() ~* '\mor\s+replace\M' THEN
+    PERFORM multimaster.execute_quietly(format('DROP VIEW IF EXISTS %I.%I', place, found_view.relname));
+  END IF;
+  PERFORM multimaster.execute_quietly(format('ALTER VIEW %s SET SCHEMA %I', made::regclass, place));
+  PERFORM multimaster.leave_temporary_schema();
+END
+$function$;
+
+-- The tag with which PostgreSQL answers CREATE TABLE AS, for sql/temporary-tables.ts.
+CREATE OR REPLACE FUNCTION multimaster.note_filled(is_new boolean, filled bigint) RETURNS text
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT set_config('multimaster.tag_of_filled', CASE WHEN is_new THEN 'SELECT ' || filled ELSE 'CREATE TABLE AS' END, true)
+$function$;
+
+-- As the client, whose names and rights the text is read with.
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_table(name text, if_not_exists text, at_commit text, before text, definition text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  own text;
+  is_new boolean := pg_catalog.to_regclass(pg_catalog.concat('pg_temp.', pg_catalog.quote_ident(name))) IS NULL;
+  filled bigint;
+BEGIN
+  -- It may be meant as a partition, which has to be of its parent's kind.
+  IF at_commit OPERATOR(pg_catalog.=) '' AND pg_catalog.current_setting('multimaster.own_temporary', true) OPERATOR(pg_catalog.=) 'on' THEN
+    IF multimaster.has_temporary_parent() THEN
+      EXECUTE pg_catalog.concat('CREATE TEMPORARY TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ', before, definition);
+      GET DIAGNOSTICS filled = ROW_COUNT;
+      PERFORM multimaster.note_filled(is_new, filled);
+      RETURN;
+    END IF;
+  END IF;
+  own := pg_catalog.concat(multimaster.enter_temporary_schema(), '.', pg_catalog.quote_ident(name));
+  EXECUTE pg_catalog.concat('CREATE UNLOGGED TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, own, ' ', before, definition);
+  GET DIAGNOSTICS filled = ROW_COUNT;
+  PERFORM multimaster.note_filled(is_new, filled);
+  PERFORM multimaster.refuse_mixed(own::pg_catalog.regclass);
+  IF is_new AND at_commit OPERATOR(pg_catalog.<>) '' THEN
+    PERFORM pg_catalog.set_config('multimaster.' || at_commit || '_at_commit',
+      pg_catalog.concat(pg_catalog.current_setting('multimaster.' || at_commit || '_at_commit', true), ' ', own::pg_catalog.regclass::pg_catalog.oid),
+      at_commit OPERATOR(pg_catalog.=) 'drop');
+  END IF;
+  PERFORM multimaster.leave_temporary_schema();
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_sequence(name text, if_not_exists text, definition text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  place text := multimaster.enter_temporary_schema();
+BEGIN
+  EXECUTE pg_catalog.concat('CREATE UNLOGGED SEQUENCE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END,
+    place, '.', pg_catalog.quote_ident(name), ' ', definition);
+  PERFORM multimaster.leave_temporary_schema();
+END
+$function$;
+
+-- Views can't be unlogged, and every other one that is made in a temporary schema is of PostgreSQL's own kind: so it is made elsewhere, and moved. One of tables that are of that kind
+-- can't be of another, and only a query could tell which tables it is of.
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_view(name text, or_replace text, kind text, definition text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  command text := CASE or_replace WHEN 'true' THEN 'CREATE OR REPLACE ' ELSE 'CREATE ' END;
+  workshop text;
+BEGIN
+  IF multimaster.has_own_temporary() THEN
+    EXECUTE pg_catalog.concat(command, 'TEMPORARY ', kind, ' ', pg_catalog.quote_ident(name), ' ', definition);
+    RETURN;
+  END IF;
+  workshop := multimaster.open_view_workshop(name, or_replace OPERATOR(pg_catalog.=) 'true');
+  -- As if it were announced: no other node is to hear of it.
+  PERFORM pg_catalog.set_config('multimaster.ddl', 'temporary view', true);
+  EXECUTE pg_catalog.concat(command, kind, ' ', workshop, '.', pg_catalog.quote_ident(name), ' ', definition);
+  PERFORM multimaster.close_view_workshop(name);
+END
+$function$;
+
+-- A schema that nobody else ever sees. A view that is to be replaced is taken there.
+CREATE OR REPLACE FUNCTION multimaster.open_view_workshop(name text, replaces boolean) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  place text := multimaster.enter_temporary_schema();
+  workshop text := 'pgmm_views_' || pg_backend_pid();
+  kind "char" := (SELECT c.relkind FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relname = name);
+BEGIN
+  IF kind IS NOT NULL AND NOT replaces THEN
+    RAISE EXCEPTION 'relation "%" already exists', name USING ERRCODE = 'duplicate_table';
+  ELSIF kind <> 'v' THEN
+    RAISE EXCEPTION '"%" is not a view', name USING ERRCODE = 'wrong_object_type';
+  END IF;
+  PERFORM multimaster.execute_quietly(format('CREATE SCHEMA %I; GRANT USAGE, CREATE ON SCHEMA %1$I TO PUBLIC', workshop));
+  IF kind = 'v' THEN PERFORM multimaster.execute_quietly(format('ALTER VIEW %I.%I SET SCHEMA %I', place, name, workshop)); END IF;
+  RETURN workshop;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.close_view_workshop(name text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  workshop text := 'pgmm_views_' || pg_backend_pid();
+  place name := (SELECT n.nspname FROM pg_namespace n WHERE n.oid = pg_my_temp_schema());
+BEGIN
+  PERFORM multimaster.execute_quietly(format('ALTER VIEW %I.%I SET SCHEMA %I; DROP SCHEMA %1$I', workshop, name, place));
+  PERFORM multimaster.leave_temporary_schema();
+END
+$function$;
+
+-- Tables and views of PostgreSQL's own kind.
+CREATE OR REPLACE FUNCTION multimaster.has_own_temporary() RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (SELECT FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relpersistence = 't' AND c.relkind IN ('r', 'p', 'v'))
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.has_temporary_parent() RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (SELECT FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid WHERE c.relnamespace = pg_my_temp_schema())
+$function$;
+
+-- Whether the transaction concerns nobody but its session, by the locks that it has kept. PostgreSQL's own temporary tables, which functions make, count as well. What
+-- was dropped was temporary if nobody was told of it, and telling takes a lock on a table too. The catalog may be seen as it was before: only what the backend itself
+-- finds gone is gone.
+CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT current_setting('multimaster.has_temporary', true) IS NOT DISTINCT FROM 'on'
+    AND coalesce(current_setting('multimaster.notifies', true), '') = '' AND NOT EXISTS (
+      SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
+      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
+        AND pg_table_is_visible(l.relation) IS NOT NULL
+        AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\_toast\_temp\_%')
+    )
+$function$;
+
+-- ON COMMIT DROP and DELETE ROWS.
+CREATE OR REPLACE FUNCTION multimaster.end_temporary_tables() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
+DECLARE
+  ended regclass;
+  emptied regclass[];
+  reference record;
+BEGIN
+  FOR ended IN SELECT t FROM multimaster.temporary_tables('multimaster.drop_at_commit') t LOOP
+    -- It may have gone with one before.
+    IF pg_table_is_visible(ended) IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP TABLE %s CASCADE', ended)); END IF;
+  END LOOP;
+  emptied := ARRAY(SELECT multimaster.temporary_tables('multimaster.empty_at_commit'));
+  -- By the triggers of foreign keys, as pg_constraint has no index on what they refer to.
+  SELECT c.relname AS child, p.relname AS parent INTO reference
+  FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint AND k.confrelid = t.tgrelid
+    JOIN pg_class c ON c.oid = k.conrelid JOIN pg_class p ON p.oid = k.confrelid
+  WHERE t.tgrelid = ANY (emptied::oid[]) AND k.conrelid <> ALL (emptied::oid[]);
+  IF FOUND THEN
+    RAISE EXCEPTION 'unsupported ON COMMIT and foreign key combination' USING ERRCODE = 'feature_not_supported',
+      DETAIL = format('Table "%s" references "%s", but they do not have the same ON COMMIT setting.', reference.child, reference.parent);
+  END IF;
+  -- CASCADE reaches only tables that are to be emptied too. Heirs have a clause of their own.
+  PERFORM multimaster.execute_quietly(format('TRUNCATE %s CASCADE', string_agg('ONLY ' || t::text, ', ')))
+  FROM unnest(emptied) t WHERE pg_relation_size(t) > 0 HAVING count(*) > 0;
+END
+$function$;
+
+-- For session/features/parallel-vacuum.ts. Workers are of use from the second index on.
+CREATE OR REPLACE FUNCTION multimaster.vacuums_without_workers(relation regclass) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  found_name name := (SELECT c.relname FROM pg_class c
+    WHERE c.oid = relation AND c.relnamespace = pg_my_temp_schema() AND c.relpersistence = 'u'
+      AND (SELECT count(*) FROM pg_index i WHERE i.indrelid = c.oid) > 1);
+BEGIN
+  IF found_name IS NULL THEN RETURN false; END IF;
+  RAISE WARNING 'disabling parallel option of vacuum on "%" --- cannot vacuum temporary tables in parallel', found_name;
+  RETURN true;
+END
+$function$;
+
+-- Those in a list that are there.
+CREATE OR REPLACE FUNCTION multimaster.temporary_tables(list text) RETURNS SETOF regclass
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT c.oid::regclass FROM regexp_split_to_table(trim(current_setting(list, true)), ' ') own (oid)
+  JOIN pg_class c ON c.oid = nullif(own.oid, '')::oid AND c.relnamespace = pg_my_temp_schema() AND c.relkind = 'r'
+$function$;
+
+-- ==== TEMPORARY_FUNCTIONS: install
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_function(before text, definition text) RETURNS void
+LANGUAGE plpgsql AS $function$
+BEGIN
+  -- For two-phase.ts: no lock shows it.
+  PERFORM pg_catalog.set_config('multimaster.temporary_function', 'on', true);
+  EXECUTE pg_catalog.concat(before, ' ', coalesce(
+    (SELECT pg_catalog.quote_ident(n.nspname) FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()), 'pg_temp'
+  ), definition);
+END
+$function$;
+
+-- PostgreSQL answers where there is none, or the client may not drop it.
+CREATE OR REPLACE FUNCTION multimaster.drop_temporary_function(signature text, statement text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  found_function oid := CASE WHEN pg_catalog.right(signature, 1) OPERATOR(pg_catalog.=) ')' THEN pg_catalog.to_regprocedure(signature)::oid ELSE pg_catalog.to_regproc(signature)::oid END;
+BEGIN
+  IF EXISTS (
+    SELECT FROM pg_catalog.pg_proc p WHERE p.oid OPERATOR(pg_catalog.=) found_function AND pg_catalog.pg_has_role(p.proowner, 'USAGE')
+  ) THEN
+    PERFORM multimaster.remove_temporary_function(found_function);
+  ELSE
+    EXECUTE statement;
+  END IF;
+END
+$function$;
+
+-- The type is each backend's own, so that none waits for another.
+CREATE OR REPLACE FUNCTION multimaster.remove_temporary_function(removed oid) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  support text := 'multimaster.support_' || pg_backend_pid();
+BEGIN
+  PERFORM pg_catalog.set_config('multimaster.temporary_function', 'on', true);
+  PERFORM multimaster.execute_quietly('CREATE TYPE ' || support);
+  INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
+  SELECT 'pg_proc'::regclass, p.oid, 0, 'pg_type'::regclass, t.oid, 0, 'a' FROM pg_proc p, pg_type t
+  WHERE p.oid = removed AND p.pronamespace = pg_my_temp_schema()
+    AND t.typnamespace = 'multimaster'::regnamespace AND t.typname = 'support_' || pg_backend_pid();
+  PERFORM multimaster.explain_locks('{pg_depend}');
+  PERFORM multimaster.execute_quietly('DROP TYPE ' || support);
+END
+$function$;
+
+-- ==== OWN_OBJECTS: install
+CREATE OR REPLACE FUNCTION multimaster.refuse_own(tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RAISE EXCEPTION 'cannot execute % on what belongs to pgmm', tag USING ERRCODE = 'insufficient_privilege',
+    DETAIL = 'Schema multimaster, its event triggers and publication "pgmm" are the proxy''s own, on every node.',
+    HINT = 'Leave it out of the statement.';
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_own_check() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('multimaster.quiet', true) = 'on' THEN RETURN; END IF;
+  IF to_regnamespace('multimaster') IS NULL THEN
+    RAISE EXCEPTION 'cannot rename schema multimaster, which belongs to pgmm' USING ERRCODE = 'insufficient_privilege';
+  END IF;
+  -- Not is_active(), which may just have been replaced.
+  IF NOT EXISTS (
+    SELECT FROM multimaster.installation i, pg_control_system() c WHERE i.system_identifier = c.system_identifier
+  ) THEN
+    RETURN;
+  END IF;
+  IF EXISTS (
+    SELECT FROM pg_event_trigger_ddl_commands() c
+    WHERE c.object_identity ~ '(^| on )multimaster\.'
+      OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.classid AND d.objid = c.objid AND d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = (SELECT x.oid FROM pg_catalog.pg_extension x WHERE x.extname = 'plpgsql') AND d.deptype = 'e')
+  ) THEN
+    PERFORM multimaster.refuse_own(tg_tag);
+  END IF;
+  -- These don't say which objects they have changed.
+  IF tg_tag IN ('GRANT', 'REVOKE', 'REASSIGN OWNED', 'DROP OWNED', 'ALTER EXTENSION') AND EXISTS (
+  SELECT o.catalog, o.object, m.is_member FROM (
+  SELECT 'pg_catalog.pg_namespace'::pg_catalog.regclass AS catalog, n.oid AS object, n.nspacl AS privileges
+  FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster'
+  UNION ALL
+  SELECT 'pg_catalog.pg_class', c.oid, c.relacl FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+  WHERE n.nspname = 'multimaster' AND c.relkind IN ('r', 'v', 'S')
+  UNION ALL
+  SELECT 'pg_catalog.pg_proc', p.oid, p.proacl FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
+  WHERE n.nspname = 'multimaster'
+  UNION ALL
+  SELECT 'pg_catalog.pg_event_trigger', e.oid, NULL FROM pg_catalog.pg_event_trigger e WHERE e.evtname IN ('multimaster_04_catalogs', '_multimaster_00_catalogs', 'multimaster_05_own', '_multimaster_01_caller', '_multimaster_02_statement', '_multimaster_03_second_run', 'multimaster_05_caller', 'multimaster_10_start', 'multimaster_15_all_triggers', 'multimaster_20_rewrite', 'multimaster_30_drop_check', 'multimaster_40_drop', 'multimaster_45_own', 'multimaster_46_writing', 'multimaster_47_rows', 'multimaster_50_check', 'multimaster_55_all_triggers', 'multimaster_60_end', 'multimaster_70_subscription', 'multimaster_71_subscription')
+  UNION ALL
+  SELECT 'pg_catalog.pg_publication', p.oid, NULL FROM pg_catalog.pg_publication p WHERE p.pubname = 'pgmm') o
+  CROSS JOIN LATERAL (SELECT EXISTS (
+    SELECT FROM pg_catalog.pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = (SELECT x.oid FROM pg_catalog.pg_extension x WHERE x.extname = 'plpgsql') AND d.deptype = 'e'
+  )) m (is_member)
+  LEFT JOIN pg_catalog.pg_init_privs i ON i.classoid = o.catalog AND i.objoid = o.object AND i.objsubid = 0
+  CROSS JOIN LATERAL (SELECT coalesce(o.privileges::text[], '{}'), coalesce(i.initprivs::text[], '{}')) p (now, before)
+  WHERE NOT m.is_member OR NOT (p.now @> p.before AND p.now <@ p.before)) THEN
+    PERFORM multimaster.refuse_own(tg_tag);
+  END IF;
+END
+$function$;
+
+-- Its members would go with the extension, this trigger among them: afterwards nobody could refuse.
+CREATE OR REPLACE FUNCTION multimaster.on_own_start() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
+DECLARE
+  context text;
+BEGIN
+  IF tg_tag <> 'DROP EXTENSION' THEN RETURN; END IF;
+  GET DIAGNOSTICS context = PG_CONTEXT;
+  IF current_query() || E'\n' || context ~* '\mdrop\s+extension\M[^;]*\mplpgsql\M' THEN
+    RAISE EXCEPTION 'cannot drop extension plpgsql because other objects depend on it'
+      USING ERRCODE = 'dependent_objects_still_exist', DETAIL = 'The functions of schema multimaster are written in it.';
+  END IF;
+END
+$function$;
+
+-- The proxy's own functions may: the line after the first says who runs the statement.
+CREATE OR REPLACE FUNCTION multimaster.on_own_rows() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
+DECLARE
+  context text;
+BEGIN
+  GET DIAGNOSTICS context = PG_CONTEXT;
+  IF context !~ '\n(PL/pgSQL function multimaster\.|SQL function "[a-z_]+" statement)' THEN
+    PERFORM multimaster.refuse_own(tg_op);
+  END IF;
+  RETURN NULL;
+END
+$function$;
+
+DO $do$
+DECLARE
+  own regclass;
+BEGIN
+  FOR own IN
+    SELECT c.oid FROM pg_class c WHERE c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 'r'
+      AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_own')
+  LOOP
+    EXECUTE format('CREATE TRIGGER multimaster_own BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
+      'WHEN (pg_catalog.current_setting(''multimaster.proxy'', true) = ''on'') EXECUTE FUNCTION multimaster.on_own_rows()', own);
+  END LOOP;
+END
+$do$;
+
+-- ==== SESSION_STATE: install
+CREATE OR REPLACE FUNCTION multimaster.tell_session(names text[], of_user boolean, path name[]) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
+  IF names IS NULL THEN
+    -- In a migration the schema is always new, and most transactions write no rows.
+    IF NOT EXISTS (
+      SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
+        AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = l.relation AND c.relnamespace = 'multimaster'::regnamespace OFFSET 0)
+    ) THEN RETURN NULL; END IF;
+    SELECT d.names, d.of_user INTO names, of_user FROM (
+WITH expression (content, is_generated) AS MATERIALIZED (
+  SELECT e.content, e.is_generated FROM (
+  SELECT pg_catalog.hashtidextended(k.ctid, (k.tableoid::pg_catalog.int8 << 32) | k.xmin::pg_catalog.text::pg_catalog.int8) AS version, k.conbin::pg_catalog.text AS content, false AS is_generated FROM pg_catalog.pg_constraint k
+    WHERE k.contype = 'c' AND k.oid >= 16384 AND k.connamespace <> ALL (SELECT n.oid FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster')
+  UNION ALL
+  SELECT pg_catalog.hashtidextended(d.ctid, (d.tableoid::pg_catalog.int8 << 32) | d.xmin::pg_catalog.text::pg_catalog.int8), d.adbin::pg_catalog.text, true FROM pg_catalog.pg_attrdef d
+    WHERE (SELECT a.attgenerated <> '' FROM pg_catalog.pg_attribute a WHERE a.attrelid = d.adrelid AND a.attnum = d.adnum)
+  UNION ALL
+  SELECT pg_catalog.hashtidextended(i.ctid, (i.tableoid::pg_catalog.int8 << 32) | i.xmin::pg_catalog.text::pg_catalog.int8), pg_catalog.concat(i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text), false FROM pg_catalog.pg_index i
+    WHERE i.indexrelid >= 16384 AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)
+  UNION ALL
+  SELECT pg_catalog.hashtidextended(p.ctid, (p.tableoid::pg_catalog.int8 << 32) | p.xmin::pg_catalog.text::pg_catalog.int8), p.partexprs::pg_catalog.text, false FROM pg_catalog.pg_partitioned_table p WHERE p.partexprs IS NOT NULL) e WHERE true
+), dependent (content) AS MATERIALIZED (
+  SELECT e.content FROM expression e WHERE e.content ~ '\{SQLVALUEFUNCTION :op ([0-25-9]|1\d) '
+    OR e.content ~ '\{COERCEVIAIO |:(funcid|opfuncid) (2003|2004) ' AND EXISTS (
+    SELECT FROM pg_catalog.regexp_matches(e.content, ':(?:[a-z_]*type(?:id)?|typeId) (\d+)', 'g') m
+    JOIN pg_catalog.pg_type a ON a.oid = m[1]::pg_catalog.oid
+    JOIN pg_catalog.pg_type t ON t.oid = CASE WHEN a.typcategory = 'A' THEN a.typelem ELSE a.oid END
+    JOIN pg_catalog.pg_proc o ON o.oid = t.typoutput JOIN pg_catalog.pg_proc i ON i.oid = t.typinput
+    WHERE t.typtype <> 'e' AND (t.oid = 'pg_catalog.bytea'::pg_catalog.regtype OR o.provolatile <> 'i' OR i.provolatile <> 'i' AND t.typtype <> 'd')
+  ) OR EXISTS (
+    SELECT FROM pg_catalog.regexp_matches(e.content, ':(?:funcid|opfuncid) (\d+)', 'g') m
+    JOIN pg_catalog.pg_proc p ON p.oid = m[1]::pg_catalog.oid JOIN pg_catalog.pg_language l ON l.oid = p.prolang
+    WHERE p.provolatile <> 'i' AND p.oid NOT IN (2003, 2004, 1299, 2647, 2648, 2649) OR l.lanname NOT IN ('c', 'internal') AND p.oid >= 16384
+  )
+  UNION ALL
+  -- Their checksums are told with the session, whatever the function's language.
+  SELECT g.content FROM expression g WHERE CASE WHEN g.is_generated THEN EXISTS (
+    SELECT FROM pg_catalog.regexp_matches(g.content::pg_catalog.text, ':(?:op)?funcid ([0-9]{5,})', 'g') m
+    WHERE (SELECT p.oid >= 16384 AND p.probin IS NULL FROM pg_catalog.pg_proc p WHERE p.oid = m[1]::pg_catalog.oid)) END
+), body (content, tree) AS MATERIALIZED (
+  SELECT p.prosrc, p.prosqlbody::pg_catalog.text FROM pg_catalog.pg_proc p
+    JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language l ON l.oid = p.prolang
+    WHERE p.oid >= 16384 AND n.nspname NOT IN ('multimaster', 'information_schema') AND l.lanname NOT IN ('c', 'internal')
+      AND (n.nspname, p.proname) <> ('pg_catalog', 'pg_notify')
+      AND EXISTS (SELECT FROM dependent)
+), tree (content) AS (
+  SELECT content FROM dependent UNION ALL SELECT b.tree FROM body b WHERE b.tree IS NOT NULL
+), name (setting) AS (
+  SELECT (SELECT pg_catalog.string_agg(pg_catalog.chr(b.code::pg_catalog.int4), '' ORDER BY b.n)
+      FROM pg_catalog.regexp_split_to_table(pg_catalog.btrim(m[1]), ' ') WITH ORDINALITY b (code, n)
+      WHERE b.n > 4 AND b.code::pg_catalog.int4 BETWEEN 33 AND 126)
+    FROM tree t, pg_catalog.regexp_matches(t.content, ':consttype 25 [^{}]*:constvalue \d+ \[([-\d ]+)\]', 'g') m
+    WHERE t.content ~ ':funcid (2077|3294) '
+  UNION
+  SELECT m[1] FROM body b, pg_catalog.regexp_matches(b.content, 'current_setting\s*\(\s*''([^'']+)''', 'gi') m
+)
+SELECT CASE WHEN EXISTS (SELECT FROM dependent) THEN
+    ARRAY(SELECT pg_catalog.lower(n.setting) FROM name n WHERE n.setting ~ '^[A-Za-z_][\w$.]*$' ORDER BY 1) END AS names,
+  EXISTS (SELECT FROM tree t WHERE t.content ~ '\{SQLVALUEFUNCTION :op (9|10|11|12) ')
+    OR EXISTS (SELECT FROM body b WHERE b.content ~* '\m(current_user|session_user|current_role|user)\M') AS of_user) d;
+    IF names IS NULL THEN RETURN NULL; END IF;
+  END IF;
+  PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(set_config('multimaster.session_told', json_build_object(
+    'settings', (
+      SELECT json_object_agg(s.name, current_setting(s.name, true))
+      FROM (SELECT unnest('{DateStyle,IntervalStyle,TimeZone,bytea_output,xmlbinary,lc_numeric,lc_time,default_text_search_config,transform_null_equals,application_name}'::text[]) UNION SELECT n FROM unnest(names) n WHERE n LIKE '%.%' AND n NOT LIKE 'multimaster.%') s (name)
+      WHERE current_setting(s.name, true) IS NOT NULL
+    ),
+    'path', (SELECT coalesce(string_agg(quote_ident(p.schema), ', ' ORDER BY p.n), '') FROM unnest(path) WITH ORDINALITY p (schema, n)
+      -- Searched first where it is not named, so that replay's own statements mean the same.
+      WHERE p.schema <> 'pg_catalog' AND p.schema NOT LIKE 'pg\_temp%'),
+    'role', CASE WHEN of_user THEN current_user END,
+    'sessionRole', CASE WHEN of_user THEN session_user END
+  )::text, true), 'UTF8'));
+  RETURN NULL;
+END
+$function$;
+
+-- ==== UNCOMPILED: install
+DO $do$
+DECLARE
+  own regprocedure;
+BEGIN
+  FOR own IN
+    SELECT p.oid FROM pg_proc p WHERE p.pronamespace = 'multimaster'::regnamespace AND p.prokind = 'f'
+      AND NOT p.proconfig @> '{jit=off}' AND p.proname !~ '^refresh_'
+  LOOP
+    EXECUTE format('ALTER FUNCTION %s SET jit = off', own);
+  END LOOP;
+END
+$do$;
+
+-- ==== SCHEMA: grants
+-- These grants come first. No function is open to PUBLIC unless a later line says so.
+REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA multimaster FROM PUBLIC;
+GRANT USAGE ON SCHEMA multimaster TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.switch_triggers(text) TO PUBLIC;
+
+-- ==== SEQUENCE_BLOCKS: grants
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.claim_values(boolean, integer[]) TO PUBLIC;
+
+-- ==== SEQUENCE_BOUNDS: grants
+-- A client's session calls this before a schema statement.
+GRANT EXECUTE ON FUNCTION multimaster.ready_for_bounds(regclass, text) TO PUBLIC;
+
+-- ==== CATALOG_WRITES: grants
+-- Every session calls these at COMMIT and around a schema statement.
+GRANT EXECUTE ON FUNCTION multimaster.explain_locks(regclass[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.note_catalog_locks() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_catalog_writes() TO PUBLIC;
+
+-- ==== GENERATED_COLUMNS: grants
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.tell_checksums() TO PUBLIC;
+
+-- ==== OWN_TRIGGERS: grants
+-- The event trigger calls these as the statement's role.
+GRANT EXECUTE ON FUNCTION multimaster.show_own_triggers(regclass) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.hide_own_triggers() TO PUBLIC;
+
+-- ==== RENAMED_ROLES: grants
+-- Every session that changes the schema calls these.
+GRANT EXECUTE ON FUNCTION multimaster.note_roles(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_renamed_roles() TO PUBLIC;
+
+-- ==== DDL: grants
+GRANT EXECUTE ON FUNCTION multimaster.passing_functions() TO PUBLIC;
+
+-- ==== SUBSCRIPTIONS: grants
+GRANT EXECUTE ON FUNCTION multimaster.take_subscription_everywhere(name) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.is_enabled(oid, boolean) TO PUBLIC;
+
+-- ==== MADE_TABLES: grants
+GRANT EXECUTE ON FUNCTION multimaster.settle_new_tables() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.tell_new_tables() TO PUBLIC;
+
+-- ==== OUTCOME: grants
+-- Applications call these, answers() through the others.
+GRANT EXECUTE ON FUNCTION multimaster.answers() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.outcome(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.current_gid() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.in_doubt() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.token() TO PUBLIC;
+
+-- ==== LARGE_OBJECTS: grants
+GRANT EXECUTE ON FUNCTION multimaster.tell_large_objects() TO PUBLIC;
+
+-- ==== SHARED_OBJECTS: grants
+-- The session that ends the transaction calls this.
+GRANT EXECUTE ON FUNCTION multimaster.tell_shared_objects(text, text) TO PUBLIC;
+
+-- ==== OWNERS: grants
+GRANT EXECUTE ON FUNCTION multimaster.note_owners() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.owners_changed() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.tell_owners() TO PUBLIC;
+
+-- ==== CLUSTER_VIEWS: grants
+GRANT SELECT ON multimaster.nodes TO PUBLIC;
+GRANT SELECT ON multimaster.transactions TO PUBLIC;
+GRANT SELECT ON multimaster.conflicts TO PUBLIC;
+GRANT SELECT ON multimaster.events TO PUBLIC;
+GRANT SELECT ON multimaster.settings TO PUBLIC;
+
+-- ==== GATE: grants
+GRANT EXECUTE ON FUNCTION multimaster.ask_proxy(int, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.serve_proxy(int, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.close_gate() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.set_gate(int, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.procedures_named(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.copy_procedure(oid, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.drop_copied_procedures() TO PUBLIC;
+
+-- ==== KEPT_CURSORS: grants
+GRANT EXECUTE ON FUNCTION multimaster.create_cursor_table(int, oid[], int[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.drop_cursor_table(int) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, oid[], int[]) TO PUBLIC;
+
+-- ==== USER_EVENT_TRIGGERS: grants
+GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers(bigint) TO PUBLIC;
+
+-- ==== TWO_PHASE: grants
+GRANT EXECUTE ON FUNCTION multimaster.ready_to_park(text, integer, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.unclaimed_sequences() TO PUBLIC;
+
+-- ==== LAST_LOOK: grants
+-- Any session may call this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.look_last(boolean) TO PUBLIC;
+
+-- ==== OWN_ACCESS: grants
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.refuse_lockout() TO PUBLIC;
+
+-- ==== ROW_SIZE: grants
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.refuse_long_rows(bigint, bigint) TO PUBLIC;
+
+-- ==== LOCKED_TYPES: grants
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.refuse_locked_types() TO PUBLIC;
+
+-- ==== UNSEEN_CHANGES: grants
+-- Every session calls these at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.shared_rows() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.changed_shared_objects(bigint) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.unseen_change(bigint) TO PUBLIC;
+
+-- ==== HELD: grants
+GRANT EXECUTE ON FUNCTION multimaster.held_mark(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.ready_to_hold() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.hold(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.take_origin(text, pg_lsn, float8, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.release_origin(xid8) TO PUBLIC;
+
+-- ==== WRITTEN: grants
+-- Every session calls these at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.written(text, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.probe(text, boolean, oid[]) TO PUBLIC;
+
+-- ==== REFRESH: grants
+GRANT EXECUTE ON FUNCTION multimaster.refresh_concurrently(regclass, text) TO PUBLIC;
+
+-- ==== MOVE_ALL: grants
+GRANT EXECUTE ON FUNCTION multimaster.move_all(text, text, text, text[], boolean) TO PUBLIC;
+
+-- ==== JOBS: grants
+GRANT EXECUTE ON PROCEDURE multimaster.await_job(text, boolean) TO PUBLIC;
+
+-- ==== TEMPORARY_TABLES: grants
+GRANT EXECUTE ON FUNCTION multimaster.open_temporary_schema() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.enter_temporary_schema() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.leave_temporary_schema() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_other_kind(regclass[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.note_filled(boolean, bigint) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.vacuums_without_workers(regclass) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_table(text, text, text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_sequence(text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_view(text, text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_own_temporary() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_temporary_parent() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.open_view_workshop(text, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.close_view_workshop(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_mixed(oid) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.end_temporary_tables() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
+
+-- ==== TEMPORARY_FUNCTIONS: grants
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_function(text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.drop_temporary_function(text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.remove_temporary_function(oid) TO PUBLIC;
+
+-- ==== SESSION_STATE: grants
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO PUBLIC;
