@@ -4,7 +4,7 @@ import type { ErrorReport } from '../commit/core/types.ts';
 import type { Config } from '../config/schema.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import { stepsOf, type CommitStep } from './commit-steps.ts';
+import { stepsOf, type CommitReport, type CommitStep } from './commit-steps.ts';
 import type { CommitTraces } from './commit-traces.ts';
 
 export interface CommitReporterOptions {
@@ -14,15 +14,6 @@ export interface CommitReporterOptions {
   readonly leader: () => NodeId | null;
   readonly nameOf: (database: string) => string;
   readonly winnerOf: (error: ErrorReport) => NodeId | undefined;
-}
-
-/** What the log and a trace say of a commit. The texts of errors are left out, as they may quote rows. */
-export interface CommitReport {
-  readonly course: CommitCourse;
-  readonly database: string;
-  readonly outcome: CoordinatorOutcome['type'];
-  readonly sqlstate: string | undefined;
-  readonly steps: readonly CommitStep[];
 }
 
 /** Milliseconds between two lines of one kind. A busy node may lose hundreds of conflicts a second. */

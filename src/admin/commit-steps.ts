@@ -1,4 +1,5 @@
 import type { CommitCourse } from '../cluster/clients/commit-course.ts';
+import type { CoordinatorOutcome } from '../commit/core/coordinator.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Phase } from './metrics.ts';
 
@@ -9,6 +10,15 @@ export interface CommitStep {
   readonly to: number;
   /** The nodes that the phase waited for, or the one that made it fail. */
   readonly nodes: readonly NodeId[];
+}
+
+/** What the log and a trace say of a commit. The texts of errors are left out, as they may quote rows. */
+export interface CommitReport {
+  readonly course: CommitCourse;
+  readonly database: string;
+  readonly outcome: CoordinatorOutcome['type'];
+  readonly sqlstate: string | undefined;
+  readonly steps: readonly CommitStep[];
 }
 
 export interface CommitEnd {

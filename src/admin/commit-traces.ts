@@ -6,7 +6,7 @@ import { resourceFromAttributes } from '@opentelemetry/resources';
 import { BatchSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace';
 import type { SpanExporter } from '@opentelemetry/sdk-trace';
 import type { Logger } from '../runtime/log.ts';
-import type { CommitReport } from './commit-reporter.ts';
+import type { CommitReport } from './commit-steps.ts';
 
 export interface CommitTracesOptions {
   readonly endpoint: string;

@@ -1,6 +1,6 @@
 import { LogState, type LogSnapshot } from '../commit/core/log-state.ts';
 import { decodeCommand, decodeSnapshot, encodeSnapshot } from '../commit/log-codec.ts';
-import type { Entry, Snapshot } from '../consensus/core/types.ts';
+import type { Entry, Snapshot } from '../consensus/core/entries.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 
 interface CompactibleLog {

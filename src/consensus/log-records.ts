@@ -9,7 +9,8 @@
  */
 import { crc32 } from 'node:zlib';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
-import type { Entry, HardState } from './core/types.ts';
+import type { Entry } from './core/entries.ts';
+import type { HardState } from './core/types.ts';
 
 export type LogRecord =
   /** The first of every segment. `previousIndex` is the log's end when the segment was begun. */

@@ -1,7 +1,8 @@
 /** Reads the log back: which bytes count, what they say, and whether anything that was durable is damaged. */
 import { join } from 'node:path';
 import type { LogIndex } from '../runtime/ids.ts';
-import type { Entry, HardState, Snapshot } from './core/types.ts';
+import type { Entry, Snapshot } from './core/entries.ts';
+import type { HardState } from './core/types.ts';
 import type { Disk } from './disk.ts';
 import { decodeRecord, findProofOfDamage, type Decoded, type LogRecord } from './log-records.ts';
 

@@ -15,7 +15,8 @@
  */
 import { join } from 'node:path';
 import type { LogIndex } from '../runtime/ids.ts';
-import type { HardState, PersistBatch, Restored, Snapshot } from './core/types.ts';
+import type { Snapshot } from './core/entries.ts';
+import type { HardState, PersistBatch, Restored } from './core/types.ts';
 import { nodeDisk, type Disk, type DiskFile } from './disk.ts';
 import { encodeBatch, recordBytes, SEAL_BYTES, type LogRecord } from './log-records.ts';
 import { recover, segmentName, type Recovered, type RecoveredSegment } from './log-recovery.ts';

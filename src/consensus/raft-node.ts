@@ -8,9 +8,9 @@
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Message } from './core/messages.ts';
 import { RaftCore } from './core/raft-core.ts';
+import type { Entry, Snapshot } from './core/entries.ts';
 import type {
   Effects,
-  Entry,
   Leadership,
   PersistBatch,
   ProposalAnswer,
@@ -20,7 +20,6 @@ import type {
   RejectReason,
   Restored,
   Role,
-  Snapshot,
 } from './core/types.ts';
 import type { Storage } from './log-store.ts';
 import { RaftClock, type RaftClockOptions } from './raft-clock.ts';

@@ -5,7 +5,7 @@
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import type { LogIndex } from '../runtime/ids.ts';
-import type { Snapshot } from './core/types.ts';
+import type { Snapshot } from './core/entries.ts';
 import type { Disk } from './disk.ts';
 import { LogCorruption } from './log-recovery.ts';
 

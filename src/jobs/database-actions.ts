@@ -1,7 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import { quote } from '../runtime/sql-text.ts';
-import type { SharedObject } from '../sql/databases.ts';
-import type { Action } from './actions.ts';
+import type { SharedObject } from '../sql/jobs.ts';
+import type { Action } from './action.ts';
 import { endAll, vacate, whenUnused } from './database-sessions.ts';
 import type { JobCommand, JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';

@@ -1,5 +1,5 @@
 import { PgError } from '../runtime/errors.ts';
-import type { Action } from './actions.ts';
+import type { Action } from './action.ts';
 import { invalidateAgain, noteInvalid } from './invalid-indexes.ts';
 import { sweptTables } from './sweep.ts';
 import type { WorkSession } from './work-session.ts';

@@ -2,27 +2,6 @@ import type { JobStatement } from './jobs.ts';
 import { child, flag, list, text } from './parser.ts';
 import type { Node } from './parser.ts';
 
-/**
- * What a statement does to a database or a tablespace as a whole. It stands in tables of schema multimaster, as a part of JobStatement: it may be added
- * to, not changed.
- */
-export interface SharedObject {
-  /** As the catalogs have it, not quoted. */
-  readonly name: string;
-  /** Of RENAME. */
-  readonly newName?: string;
-  /** That CREATE DATABASE copies; template1 where the statement does not say. */
-  readonly template?: string;
-  /** IF EXISTS. */
-  readonly ifExists?: boolean;
-  /** WITH (FORCE). */
-  readonly force?: boolean;
-  /** What the cluster calls the new database for as long as it exists, whatever its name is by then; see replication/databases/known-databases.ts. */
-  readonly key?: string;
-  /** Of CREATE TABLESPACE. */
-  readonly location?: string;
-}
-
 /** Whether a statement concerns the whole server, so that its job is the cluster's and no single database's. */
 export const isOfServer = ({ shared }: JobStatement): boolean => shared !== undefined;
 

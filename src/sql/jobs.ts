@@ -2,8 +2,6 @@ import { scan } from './parser.ts';
 import { child, flag, list, text } from './parser.ts';
 import type { Node } from './parser.ts';
 import { quote } from '../runtime/sql-text.ts';
-import type { SharedObject } from './databases.ts';
-import type { SubscriptionStatement } from './subscriptions.ts';
 
 /**
  * What PostgreSQL runs in no transaction block, or commits on its way, and what rewrites tables: no such statement can be prepared, so each node runs
@@ -33,6 +31,39 @@ export interface Sweep {
   readonly schema?: string;
   /** Where the statement names it, which must be the session's. */
   readonly database?: string;
+}
+
+/**
+ * What a statement does to a database or a tablespace as a whole. It stands in tables of schema multimaster, as a part of JobStatement: it may be added
+ * to, not changed.
+ */
+export interface SharedObject {
+  /** As the catalogs have it, not quoted. */
+  readonly name: string;
+  /** Of RENAME. */
+  readonly newName?: string;
+  /** That CREATE DATABASE copies; template1 where the statement does not say. */
+  readonly template?: string;
+  /** IF EXISTS. */
+  readonly ifExists?: boolean;
+  /** WITH (FORCE). */
+  readonly force?: boolean;
+  /** What the cluster calls the new database for as long as it exists, whatever its name is by then; see replication/databases/known-databases.ts. */
+  readonly key?: string;
+  /** Of CREATE TABLESPACE. */
+  readonly location?: string;
+}
+
+/** A statement that starts a subscription, or needs its publisher: the client's proxy does that part (src/subscriptions). */
+export interface SubscriptionStatement {
+  readonly verb: 'create' | 'enable' | 'refresh' | 'drop';
+  readonly name: string;
+  /** The rest, which PostgreSQL does without the publisher. */
+  readonly sql: string;
+  readonly copiesData?: boolean;
+  readonly createsSlot?: boolean;
+  readonly hasFailover?: boolean;
+  readonly enables?: boolean;
 }
 
 export interface JobStatement {

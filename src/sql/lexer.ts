@@ -1,6 +1,6 @@
 import { CATALOGS, STATISTICS } from './catalog-writes.ts';
 import { SUBENABLED } from './enabled-subscriptions.ts';
-import { hashName } from './names.ts';
+import { hashName } from './hash-name.ts';
 import type { NameHashes } from './names.ts';
 
 /**

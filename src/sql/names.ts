@@ -1,6 +1,7 @@
 import type { Lsn } from '../runtime/ids.ts';
 import type { HiddenLocks } from './advisory.ts';
 import { LOCK_FUNCTIONS } from './advisory.ts';
+import { hashName } from './hash-name.ts';
 import type { Reach } from './reach.ts';
 
 /** What is computed with rows and depends on the session that writes them. */
@@ -57,14 +58,6 @@ const EFFECTFUL_FUNCTIONS: readonly string[] = [
 
 /** The same by oid, for the FunctionCall message (pg_proc.dat; built-in oids never change). */
 export const LARGE_OBJECT_OIDS: ReadonlySet<number> = new Set([715, 957, 964, 3460, 3457, 764, 767, 955, 1004, 3172]);
-
-/** FNV-1a over bytes; a collision only makes a statement look less harmless than it is. */
-export function hashName(name: string): number {
-  const bytes = Buffer.from(name, 'utf8');
-  let hash = 0x811c9dc5 | 0;
-  for (const byte of bytes) hash = Math.imul(hash ^ byte, 0x01000193);
-  return hash | 0;
-}
 
 /** Names as hashes, the form in which the lexer meets them. */
 export interface NameHashes {

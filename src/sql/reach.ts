@@ -1,4 +1,4 @@
-import { hashName } from './names.ts';
+import { hashName } from './hash-name.ts';
 
 /**
  * How far a statement can reach by the names in its text, in one database. One that is *confined* runs nothing but

@@ -1,18 +1,7 @@
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
+import type { SubscriptionStatement } from './jobs.ts';
 import { asJob, DDL, unsupported, type StatementKind } from './kinds.ts';
 import { child, firstEntry, flag, list, text, type Node } from './parser.ts';
-
-/** A statement that starts a subscription, or needs its publisher: the client's proxy does that part (src/subscriptions). */
-export interface SubscriptionStatement {
-  readonly verb: 'create' | 'enable' | 'refresh' | 'drop';
-  readonly name: string;
-  /** The rest, which PostgreSQL does without the publisher. */
-  readonly sql: string;
-  readonly copiesData?: boolean;
-  readonly createsSlot?: boolean;
-  readonly hasFailover?: boolean;
-  readonly enables?: boolean;
-}
 
 type Option = readonly [name: string, value: string];
 

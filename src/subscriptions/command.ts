@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto';
 import { asPgError, type WorkSession } from '../jobs/work-session.ts';
 import { PgError } from '../runtime/errors.ts';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
-import type { SubscriptionStatement } from '../sql/subscriptions.ts';
+import type { SubscriptionStatement } from '../sql/jobs.ts';
 import { definitionSql, requireSuperuser, type Definition } from './definition.ts';
 import { Publisher } from './publisher.ts';
 import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts';

@@ -1,4 +1,5 @@
-import { EMPTY, type PersistBatch, type Restored, type Snapshot } from '../../src/consensus/core/types.ts';
+import type { Snapshot } from '../../src/consensus/core/entries.ts';
+import { EMPTY, type PersistBatch, type Restored } from '../../src/consensus/core/types.ts';
 import type { Loop, Process } from './loop.ts';
 import type { Rng } from './rng.ts';
 

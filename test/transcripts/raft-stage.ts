@@ -13,14 +13,13 @@
  */
 import type { Message } from '../../src/consensus/core/messages.ts';
 import { RaftCore } from '../../src/consensus/core/raft-core.ts';
+import type { Entry, Snapshot } from '../../src/consensus/core/entries.ts';
 import {
   DEFAULT_LIMITS,
   EMPTY,
   type Effects,
-  type Entry,
   type PersistBatch,
   type RaftEvent,
-  type Snapshot,
 } from '../../src/consensus/core/types.ts';
 import { logIndex, nodeId, type NodeId } from '../../src/runtime/ids.ts';
 

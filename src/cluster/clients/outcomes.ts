@@ -3,7 +3,7 @@ import { namesIn } from '../../commit/core/commit-queue.ts';
 import { decodeCommand } from '../../commit/log-codec.ts';
 import { parseGid } from '../../commit/gid.ts';
 import { NO_LEADER } from '../../commit/core/reports.ts';
-import type { Entry } from '../../consensus/core/types.ts';
+import type { Entry } from '../../consensus/core/entries.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { OutcomeMessage, TransactionOutcome } from '../messages.ts';
 

@@ -1,7 +1,7 @@
 import type { ErrorReport, LogCommand, Rejection } from '../../commit/core/types.ts';
 import type { Message } from '../../consensus/core/messages.ts';
 import type { Memory } from '../../consensus/core/standing.ts';
-import type { Entry, Snapshot } from '../../consensus/core/types.ts';
+import type { Entry, Snapshot } from '../../consensus/core/entries.ts';
 import { Unreadable } from './frames.ts';
 import type { LinkKind } from './handshake.ts';
 import type { BulkMessage, Chunk, CloneMessage, HistoryMessage, HistoryPiece, PeerMessage } from '../messages.ts';

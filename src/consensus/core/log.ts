@@ -4,7 +4,8 @@
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
-import type { Entry, PersistBatch, Snapshot } from './types.ts';
+import type { Entry, Snapshot } from './entries.ts';
+import type { PersistBatch } from './types.ts';
 
 type Unsaved = Pick<PersistBatch, 'truncateFrom' | 'snapshot' | 'entries'>;
 

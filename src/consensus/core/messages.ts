@@ -3,7 +3,7 @@
  * the sender's current term, except where noted.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
-import type { Entry, Snapshot } from './types.ts';
+import type { Entry, Snapshot } from './entries.ts';
 
 /** "Would you vote for me?" (section 9.6). `term` is the term the sender would campaign in: its own plus one. */
 export interface PreVote {

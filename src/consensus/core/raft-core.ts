@@ -14,9 +14,9 @@ import type { Progress } from './progress.ts';
 import { majority, voteResult } from './quorum.ts';
 import { Prng } from './random.ts';
 import { LogReplica } from './replica.ts';
+import type { Entry, Snapshot } from './entries.ts';
 import type {
   Effects,
-  Entry,
   Leadership,
   Outgoing,
   ProposalAnswer,
@@ -26,7 +26,6 @@ import type {
   RejectReason,
   Restored,
   Role,
-  Snapshot,
 } from './types.ts';
 
 export class RaftCore {

@@ -6,7 +6,8 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import { Durability } from './durability.ts';
 import { invariant } from './invariant.ts';
 import { RaftLog } from './log.ts';
-import type { Entry, HardState, Outgoing, PersistBatch, Restored, Snapshot } from './types.ts';
+import type { Entry, Snapshot } from './entries.ts';
+import type { HardState, Outgoing, PersistBatch, Restored } from './types.ts';
 
 const at = (n: number): LogIndex => n as LogIndex;
 

@@ -5,31 +5,13 @@
  * Names follow the Raft paper (Ongaro and Ousterhout 2014) and Ongaro's thesis; section numbers below are the thesis's.
  */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Entry, Snapshot } from './entries.ts';
 import type { Message } from './messages.ts';
-
-/**
- * One log entry. An empty payload is the no-op that a leader appends at the start of its term (section 6.4); a proposal
- * is never empty. The core doesn't look into payloads.
- */
-export interface Entry {
-  readonly index: LogIndex;
-  readonly term: number;
-  readonly payload: Uint8Array;
-}
-
-export const isNoop = (entry: Entry): boolean => entry.payload.length === 0;
 
 /** What a voter must remember across a crash beside its log: figure 2's currentTerm and votedFor. */
 export interface HardState {
   readonly term: number;
   readonly votedFor: NodeId | null;
-}
-
-/** The state machine after the entry at `index`, as the layer above encoded it. Replaces the log up to there. */
-export interface Snapshot {
-  readonly index: LogIndex;
-  readonly term: number;
-  readonly state: Uint8Array;
 }
 
 /** What storage gave back at start. `entries` follow `snapshot` without a gap. */

@@ -3,7 +3,8 @@
  * gathered over all nodes and all their incarnations.
  */
 import type { RaftCore } from '../../../src/consensus/core/raft-core.ts';
-import type { Effects, Entry, Snapshot } from '../../../src/consensus/core/types.ts';
+import type { Entry, Snapshot } from '../../../src/consensus/core/entries.ts';
+import type { Effects } from '../../../src/consensus/core/types.ts';
 import { logIndex, type LogIndex } from '../../../src/runtime/ids.ts';
 
 export class SafetyViolation extends Error {}

@@ -11,6 +11,7 @@ import {
 } from '../../../src/consensus/core/referee.ts';
 import { Prng } from '../../../src/consensus/core/random.ts';
 import { RaftCore } from '../../../src/consensus/core/raft-core.ts';
+import type { Snapshot } from '../../../src/consensus/core/entries.ts';
 import {
   EMPTY,
   type Effects,
@@ -18,7 +19,6 @@ import {
   type PersistBatch,
   type RaftEvent,
   type Restored,
-  type Snapshot,
 } from '../../../src/consensus/core/types.ts';
 import { logIndex, nodeId, type LogIndex, type NodeId } from '../../../src/runtime/ids.ts';
 import { Checker, SafetyViolation } from './checker.ts';

@@ -2,7 +2,8 @@
 import { expect, test } from 'vitest';
 import type { Message } from '../../../src/consensus/core/messages.ts';
 import { RaftCore } from '../../../src/consensus/core/raft-core.ts';
-import { DEFAULT_LIMITS, type Effects, type Entry, type RaftConfig } from '../../../src/consensus/core/types.ts';
+import type { Entry } from '../../../src/consensus/core/entries.ts';
+import { DEFAULT_LIMITS, type Effects, type RaftConfig } from '../../../src/consensus/core/types.ts';
 import { logIndex, nodeId } from '../../../src/runtime/ids.ts';
 
 const config: RaftConfig = {

@@ -1,7 +1,8 @@
 import { pack, unpack } from 'msgpackr';
 import { afterEach, expect, test } from 'vitest';
 import type { Message } from '../../../src/consensus/core/messages.ts';
-import { DEFAULT_LIMITS, isNoop, type Leadership, type Snapshot } from '../../../src/consensus/core/types.ts';
+import { isNoop, type Snapshot } from '../../../src/consensus/core/entries.ts';
+import { DEFAULT_LIMITS, type Leadership } from '../../../src/consensus/core/types.ts';
 import { LogStore, type Storage } from '../../../src/consensus/log-store.ts';
 import { RaftNode, ReadRefused } from '../../../src/consensus/raft-node.ts';
 import { nodeId, type NodeId } from '../../../src/runtime/ids.ts';

@@ -1,0 +1,7 @@
+/** FNV-1a over bytes; a collision only makes a statement look less harmless than it is. */
+export function hashName(name: string): number {
+  const bytes = Buffer.from(name, 'utf8');
+  let hash = 0x811c9dc5 | 0;
+  for (const byte of bytes) hash = Math.imul(hash ^ byte, 0x01000193);
+  return hash | 0;
+}
