@@ -1,42 +1,33 @@
 /**
- * Prints "N passed, N failed" from vitest's JSON report, as the last line of .ci/run. What fails outside a test (the
- * build, a rule, a file that can't be loaded, an error after the last test) is a failure too, so that this line never
- * says 0 failed when the run has failed.
+ * Ends .ci/run: prints the duration of each test file, the failures, and "N passed, N failed" as the last line. A step
+ * that failed without a failed test counts as a failure, and so does a test file that did not run.
+ *
+ * Usage: summary.mjs REPORT [FAILED-STEP ...], where REPORT is what test/support/reporter.ts has written.
  */
-import { readFileSync } from 'node:fs';
-import { relative } from 'node:path';
+import { readFileSync, readdirSync } from 'node:fs';
 
-const [file, status] = process.argv.slice(2);
+const [report, ...failedSteps] = process.argv.slice(2);
+const files = readFileSync(report, 'utf8')
+  .split('\n')
+  .filter(Boolean)
+  .map((line) => JSON.parse(line));
+const sum = (field) => files.reduce((total, file) => total + file[field], 0);
+const column = (seconds) => seconds.toFixed(1).padStart(8);
 
-/** A line for each, at the very end: a long trace of one failure must not hide the others where a log is cut. */
-function failuresOf({ name, status, message, assertionResults }) {
-  const line = (title, reason = '') =>
-    `FAILED ${relative('.', name)} > ${title}: ${reason.replaceAll(/\s+/g, ' ').slice(0, 400)}`;
-  const tests = assertionResults.filter((test) => test.status === 'failed');
-  if (status === 'failed' && tests.length === 0) return [line('outside its tests', message)];
-  return tests.map(({ title, failureMessages }) => line(title, failureMessages[0]));
+console.log(' seconds start-up  file (start-up is the time outside its tests)');
+for (const { file, seconds, testSeconds } of files.toSorted((a, b) => a.seconds - b.seconds)) {
+  if (seconds >= 1) console.log(`${column(seconds)} ${column(Math.max(0, seconds - testSeconds))}  ${file}`);
 }
 
-function count() {
-  let report;
-  try {
-    report = JSON.parse(readFileSync(file, 'utf8'));
-  } catch {
-    console.log('no test has run: an earlier step failed, or the report is missing');
-    return { passed: 0, failed: 1 };
-  }
-  const broken = report.testResults.filter(
-    ({ status, assertionResults }) => status === 'failed' && assertionResults.length === 0,
-  );
-  for (const line of report.testResults.flatMap(failuresOf)) console.log(line);
-  const failed = report.numFailedTests + broken.length;
-  const skipped = report.numPendingTests + report.numTodoTests;
-  if (skipped > 0) console.log(`${skipped} skipped`);
-  const outside = failed === 0 && (!report.success || status !== '0') ? 1 : 0;
-  return { passed: report.numPassedTests, failed: failed + outside };
-}
+const failures = files.flatMap(({ file, failed }) =>
+  failed.map(({ name, message = '' }) => `${file} > ${name}: ${message.replaceAll(/\s+/g, ' ').slice(0, 400)}`),
+);
+const notRun = readdirSync('test', { recursive: true })
+  .map((name) => `test/${name}`)
+  .filter((name) => name.endsWith('.test.ts') && !files.some(({ file }) => file === name));
+failures.push(...notRun.map((file) => `${file}: did not run`));
+for (const failure of [...failures, ...failedSteps.map((step) => `step: ${step}`)]) console.log(`FAILED ${failure}`);
 
-const { passed, failed } = count();
-if (passed === 0 && failed === 0) console.log('the report holds no test');
-console.log(`${passed} passed, ${failed} failed`);
-process.exitCode = failed > 0 || passed === 0 ? 1 : 0;
+const failed = Math.max(failures.length, failedSteps.length);
+console.log(`${sum('passed')} passed, ${failed} failed, ${sum('skipped')} skipped`);
+process.exitCode = failed > 0 ? 1 : 0;

@@ -6,6 +6,7 @@ import { later, Nemesis } from '../faults/nemesis.ts';
 import { Rng } from '../sim/rng.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
+import { roundsFrom, seedFrom } from '../support/seed.ts';
 import { waitFor } from '../support/wait-for.ts';
 import type { Level } from './levels.ts';
 import { runWorkloads, type RunResult } from './run.ts';
@@ -15,12 +16,9 @@ import { listAppend } from './workloads/list-append.ts';
 import { monotonic } from './workloads/monotonic.ts';
 import { bank, counters, uniqueRace, writeSkew } from './workloads/small.ts';
 
-/**
- * Which transactions and faults come: PGMM_CONSISTENCY_SEED tries others, _ROUNDS more faults at each level. These are a
- * PostgreSQL and a proxy killed, a proxy paused, a node cut off; then a node cut off one way, two pauses, a client's server process killed.
- */
-const SEED = Number(process.env['PGMM_CONSISTENCY_SEED'] ?? 14);
-const ROUNDS = Number(process.env['PGMM_CONSISTENCY_ROUNDS'] ?? 4);
+/** PGMM_CONSISTENCY_SEED chooses the transactions and faults, PGMM_CONSISTENCY_ROUNDS the faults at each level. */
+const SEED = seedFrom('PGMM_CONSISTENCY_SEED');
+const ROUNDS = roundsFrom('PGMM_CONSISTENCY_ROUNDS', 3, 4);
 const LEVELS: readonly Level[] = ['READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE'];
 const NODES = [1, 2, 3];
 /** One of each workload on each node. */

@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { useCommitters } from '../support/committers.ts';
+import { seedFrom } from '../support/seed.ts';
 import type { CommitOrder, Level } from './levels.ts';
 import { runWorkload, runWorkloads } from './run.ts';
 import type { Target } from './session.ts';
@@ -12,7 +13,7 @@ import { monotonic } from './workloads/monotonic.ts';
 import { bank, counters, uniqueRace, writeSkew } from './workloads/small.ts';
 
 /** PGMM_CONSISTENCY_SEED tries other transactions, _SECONDS more of them in each run, _ORDER nodes that commit in the order "relaxed". */
-const SEED = Number(process.env['PGMM_CONSISTENCY_SEED'] ?? 1);
+const SEED = seedFrom('PGMM_CONSISTENCY_SEED');
 const SECONDS = Number(process.env['PGMM_CONSISTENCY_SECONDS'] ?? 1.5);
 /** The control only shows that the checks ask of nobody what one server does not keep. */
 const CONTROL_SECONDS = SECONDS / 3;

@@ -7,6 +7,7 @@ import { Rng } from '../sim/rng.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { installedBin } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
+import { seedFrom } from '../support/seed.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { contradictions, type Marks } from './checks.ts';
 import { FaultClient, FaultReader } from './clients.ts';
@@ -18,7 +19,7 @@ import { MARKS, SCHEMA } from './operations.ts';
 
 /** How long the day is: PGMM_DAY_SECONDS=600 is one of ten minutes; PGMM_DAY_SEED draws another one. */
 const SECONDS = Number(process.env['PGMM_DAY_SECONDS'] ?? 20);
-const SEED = Number(process.env['PGMM_DAY_SEED'] ?? 1);
+const SEED = seedFrom('PGMM_DAY_SEED');
 /** How long what is under way at the end may take, on a slow machine, before it counts as hung. */
 const PATIENCE = { timeoutMs: 400_000 };
 const NODES = [1, 2, 3];

@@ -1,16 +1,16 @@
-import { execFileSync, spawnSync } from 'node:child_process';
+import { execFileSync } from 'node:child_process';
 import { appendFileSync, mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { isDiskFull } from '../../src/runtime/errors.ts';
+import { has } from '../support/programs.ts';
 import { isReady } from '../support/ready.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
-const mayMount = spawnSync('unshare', ['--mount', 'mount', '-t', 'tmpfs', 'tmpfs', '/tmp']).status === 0;
 
 /** Fills the disk of a directory; gives what frees it. */
 function fill(directory: string): () => void {
@@ -24,7 +24,7 @@ function fill(directory: string): () => void {
   return () => rmSync(filler);
 }
 
-describe.runIf(mayMount)('a disk that is full', () => {
+describe.runIf(has('mount namespaces (root)'))('a disk that is full', () => {
   let dir: string;
   let c: ReplayCluster;
   /** Node 2's data_dir, and all that node 3 writes: its log too. */

@@ -6,11 +6,12 @@ import { Rng } from '../sim/rng.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
+import { seedFrom } from '../support/seed.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const NODES = [1, 2, 3];
 const PATIENCE = { timeoutMs: 120_000 };
-const SEED = Number(process.env['PGMM_FAULT_SEED'] ?? 1);
+const SEED = seedFrom('PGMM_FAULT_SEED');
 const ORDERS = permutations(NODES);
 /** A run takes long, so only two are played unless all are asked for. */
 const PLAYED =

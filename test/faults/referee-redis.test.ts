@@ -12,6 +12,7 @@ import type { RefereeCommand } from '../../src/consensus/referee/script.ts';
 import { logIndex } from '../../src/runtime/ids.ts';
 import { TestRedis } from '../support/redis.ts';
 import { freePort } from '../support/free-ports.ts';
+import { has } from '../support/programs.ts';
 import { RefereeModel } from '../unit/consensus/referee-model.ts';
 
 const KEY = 'pgmm:test:referee';
@@ -66,7 +67,7 @@ function randomRequest(prng: Prng, term: number, last: Omit<LogPosition, 'term'>
   }
 }
 
-describe('a Redis that will do', () => {
+describe.runIf(has('redis-server'))('a Redis that will do', () => {
   let redis: TestRedis;
   let connection: RefereeConnection;
   beforeAll(async () => {
@@ -166,7 +167,7 @@ describe('a Redis that will do', () => {
   });
 });
 
-describe('a Redis that will not do', () => {
+describe.runIf(has('redis-server'))('a Redis that will not do', () => {
   let redis: TestRedis | undefined;
   const others: TestRedis[] = [];
   afterEach(async () => {
@@ -225,7 +226,7 @@ describe('a Redis that will not do', () => {
   });
 });
 
-describe('a Redis with a password and TLS', () => {
+describe.runIf(has('redis-server'))('a Redis with a password and TLS', () => {
   it('is reached with both, and not without', async () => {
     const dir = mkdtempSync(join(tmpdir(), 'pgmm-redis-tls-'));
     const pem = await generate([{ name: 'commonName', value: 'localhost' }], {

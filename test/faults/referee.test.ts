@@ -4,13 +4,14 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
+import { has } from '../support/programs.ts';
 import { isReady } from '../support/ready.ts';
 import { TestRedis } from '../support/redis.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 
-describe('two nodes and a referee', () => {
+describe.runIf(has('redis-server'))('two nodes and a referee', () => {
   let redis: TestRedis;
   let cluster: TestCluster;
   let next = 0;

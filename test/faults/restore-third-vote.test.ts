@@ -3,10 +3,11 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { Machine, startAll } from '../support/machine.ts';
+import { has } from '../support/programs.ts';
 import { TestRedis } from '../support/redis.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-describe('two nodes that are restored', () => {
+describe.runIf(has('redis-server'))('two nodes that are restored', () => {
   let nodes: Machine[];
 
   beforeEach(async () => {

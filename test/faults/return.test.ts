@@ -5,6 +5,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
+import { has } from '../support/programs.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -51,7 +52,7 @@ class Writer {
   }
 }
 
-describe('a node that dies and returns', () => {
+describe.runIf(has('psql'))('a node that dies and returns', () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {

@@ -4,13 +4,14 @@ import pg from 'pg';
 import { chromium, type Browser, type BrowserContextOptions, type Page } from 'playwright-core';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
+import { has } from '../support/programs.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /** `PGMM_SCREENSHOTS=docs/images` renews the pictures of docs/how-to/monitoring.md. */
 const SCREENSHOTS = process.env['PGMM_SCREENSHOTS'];
 const PATIENCE = { timeoutMs: 30_000 };
 
-describe('the status page in Chromium', () => {
+describe.runIf(has('chromium'))('the status page in Chromium', () => {
   /** Errors of scripts, breaches of the page's policy, and requests to anybody but the node. */
   const complaints: string[] = [];
   let cluster: TestCluster;

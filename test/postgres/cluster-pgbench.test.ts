@@ -4,6 +4,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
+import { has } from '../support/programs.ts';
 
 const run = promisify(execFile);
 /** Seconds of load per mode; a minute by hand, a few seconds in CI. */
@@ -25,7 +26,7 @@ async function pgbench(uri: string, mode: string, ...args: string[]): Promise<{ 
   };
 }
 
-describe('pgbench against every node at once', () => {
+describe.runIf(has('psql', 'pgbench'))('pgbench against every node at once', () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {

@@ -1,16 +1,15 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { startCluster } from '../support/cluster.ts';
-import type { TestCluster } from '../support/cluster.ts';
+import { SharedCluster } from '../support/shared-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /** They are asked less before PREPARE TRANSACTION: nothing may get past by that. */
 describe('confined transactions', () => {
-  let cluster: TestCluster;
+  let cluster: SharedCluster;
   const nodes: pg.Client[] = [];
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false })).ready();
+    cluster = await SharedCluster.createDatabase();
     for (const node of [1, 2]) {
       const client = new pg.Client({ connectionString: cluster.node(node).uri });
       await client.connect();

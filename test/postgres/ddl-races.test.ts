@@ -2,6 +2,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import pg from 'pg';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /** How often each pair runs at once on two nodes, other ones each time: who is first differs. */
@@ -148,12 +149,12 @@ interface OneServer {
 }
 
 describe('two schema changes at once', () => {
-  let cluster: ReplayCluster;
+  let cluster: ReplayCluster<SharedCluster>;
   let server: TestPostgres;
   let sessions: pg.Client[];
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start();
+    cluster = await ReplayCluster.shared();
     server = await startPostgres();
     sessions = await Promise.all([server.connect(), server.connect()]);
   });

@@ -2,6 +2,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type pg from 'pg';
 import type { Rng } from '../sim/rng.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
 import { LoadWriter, type WriterTransaction } from './load-writers.ts';
 
 const ROWS = 300;
@@ -66,12 +67,12 @@ const CASES: readonly Case[] = [
 ];
 
 describe('DDL under steady writes on all nodes', () => {
-  let cluster: ReplayCluster;
+  let cluster: ReplayCluster<SharedCluster>;
   let admins: pg.Client[];
   let writers: LoadWriter[] = [];
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start();
+    cluster = await ReplayCluster.shared();
     for (const [table, more] of [
       ['load', ', extra text'],
       ['other', ''],

@@ -1,11 +1,12 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
 
 describe('rows that schema statements make', () => {
-  let c: ReplayCluster;
+  let c: ReplayCluster<SharedCluster>;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start();
+    c = await ReplayCluster.shared();
   });
   afterAll(() => c.stop());
 

@@ -1,6 +1,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
 
 /** About `n` times 32 bytes that don't compress. */
 const noise = (n: number, seed = '') =>
@@ -9,11 +10,11 @@ const noise = (n: number, seed = '') =>
 const one = (table: string, where: string) => `ctid = (SELECT min(ctid) FROM ${table} WHERE ${where})`;
 
 describe('replay of rows', () => {
-  let c: ReplayCluster;
+  let c: ReplayCluster<SharedCluster>;
   let major: number;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start();
+    c = await ReplayCluster.shared();
     const [[version]] = (await c.rows(`SELECT current_setting('server_version_num')::int / 10000`)) as [[string]];
     major = Number(version);
   });

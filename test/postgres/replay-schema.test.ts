@@ -1,11 +1,12 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
 
 describe('replay of schema changes', () => {
-  let c: ReplayCluster;
+  let c: ReplayCluster<SharedCluster>;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start();
+    c = await ReplayCluster.shared();
   });
   afterAll(() => c.stop());
 
@@ -118,7 +119,7 @@ describe('replay of schema changes', () => {
       `ALTER SERVER elsewhere OPTIONS (SET host 'somewhere')`,
       'CREATE ACCESS METHOD app_heap TYPE TABLE HANDLER heap_tableam_handler',
       `COMMENT ON ACCESS METHOD app_heap IS 'like heap'`,
-      `COMMENT ON DATABASE postgres IS 'ours'`,
+      `COMMENT ON DATABASE ${c.cluster.database} IS 'ours'`,
     );
     await c.expectSame();
     expect(await rows('SELECT v FROM app.inside ORDER BY v')).toEqual(['x!', 'y']);

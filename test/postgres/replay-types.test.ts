@@ -1,5 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
 
 const AWKWARD = `E'a\\\\b\\tc\\nd\\re''f"g\\b\\f\\v,{}\\\\N €𝄞 '`;
 
@@ -104,11 +105,11 @@ interface Typed {
 }
 
 describe('replay of every type', () => {
-  let c: ReplayCluster;
+  let c: ReplayCluster<SharedCluster>;
   let types: Typed[];
 
   beforeAll(async () => {
-    c = await ReplayCluster.start();
+    c = await ReplayCluster.shared();
     await c.each(
       'CREATE TABLE types_key (id int PRIMARY KEY)',
       `CREATE TYPE mood AS ENUM ('sad', 'it''s "ok", really', 'é')`,

@@ -1,15 +1,12 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { installedBin } from '../support/postgres.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import type { SharedCluster } from '../support/shared-cluster.ts';
 
-const versions: [string, string | undefined][] = [['from npm', undefined]];
-if (installedBin !== undefined) versions.push(['installed', installedBin]);
-
-describe.each(versions)('tables whose schema is renamed, on PostgreSQL %s', (_name, postgresBin) => {
-  let c: ReplayCluster;
+describe('tables whose schema is renamed', () => {
+  let c: ReplayCluster<SharedCluster>;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ postgresBin });
+    c = await ReplayCluster.shared();
     await c.run(
       'CREATE SCHEMA a CREATE TABLE t (id int PRIMARY KEY, v text)',
       'CREATE SCHEMA b CREATE TABLE t (id int PRIMARY KEY, v text)',

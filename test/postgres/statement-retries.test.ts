@@ -1,8 +1,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
-import { startCluster } from '../support/cluster.ts';
-import type { TestCluster } from '../support/cluster.ts';
+import { SharedCluster } from '../support/shared-cluster.ts';
 import { extended } from './session-raw.ts';
 
 const NODES = [1, 2, 3];
@@ -18,11 +17,11 @@ const WAYS: Record<string, string | pg.QueryConfig> = {
 };
 
 describe('twelve clients of three nodes on one row', () => {
-  let cluster: TestCluster;
+  let cluster: SharedCluster;
   const clients: pg.Client[] = [];
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false })).ready();
+    cluster = await SharedCluster.createDatabase();
     for (const node of NODES) {
       for (let n = 0; n < CLIENTS_A_NODE; n++) {
         const client = new pg.Client({ connectionString: cluster.node(node).uri });

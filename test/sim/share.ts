@@ -1,16 +1,17 @@
 import { expect } from 'vitest';
+import { RUN_SEED } from '../support/seed.ts';
 import { printFailure, runSeed } from './run.ts';
 import { Summary } from './summary.ts';
 
 /** How many runs the test files make together, each file its share of them. */
-export const SEEDS = Number(process.env['SEEDS'] ?? 300);
+export const SEEDS = Number(process.env['SEEDS'] ?? (process.env['CI'] === undefined ? 100 : 300));
 export const STEPS = 2000;
 
-/** The seeds from the first up to the last; every run keeps every rule, and what is usual has happened in them. */
+/** Runs are numbered from 1, and their seeds follow the seed of the test run. Every run keeps every rule, and what is usual has happened in them. */
 export function runShare(first: number, last: number): void {
   const summary = new Summary();
-  for (let seed = first; seed <= last; seed++) {
-    const result = runSeed(seed, STEPS);
+  for (let run = first; run <= last; run++) {
+    const result = runSeed(RUN_SEED + run, STEPS);
     if (result.failure !== undefined) throw new Error(printFailure(result));
     summary.add(result.steps, result.counts);
   }

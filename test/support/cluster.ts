@@ -1,14 +1,15 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
-import { existsSync, readFileSync, readdirSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { devCommand } from '../../src/cli/dev.ts';
 import { askRunning } from '../../src/cli/dev/control.ts';
 import type { PlaygroundStatus } from '../../src/cli/dev/control.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { freeFirstPort } from './free-ports.ts';
+import { copyDataDirectory } from './initdb.ts';
 import { testedBin } from './postgres.ts';
+import { RunningCluster } from './running-cluster.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 import { waitFor } from './wait-for.ts';
 
@@ -39,21 +40,8 @@ export interface ClusterOptions {
   readonly within?: readonly string[];
 }
 
-export interface ClusterNode {
-  readonly id: number;
-  /** Of the proxy; what an application would use. */
-  readonly uri: string;
-  readonly metrics: string;
-  readonly postgresPort: number;
-  /** Of the PostgreSQL behind the proxy: for a look at the node's own state. */
-  readonly postgresUri: string;
-  readonly pids: { readonly proxy: number | null; readonly postgres: number | null };
-}
-
 /** A `pgmm dev up` that runs as a process of its own. */
-export class TestCluster {
-  readonly dir: string;
-  readonly nodes: number;
+export class TestCluster extends RunningCluster {
   readonly firstPort: number;
   readonly #ownsDir: boolean;
   readonly #process: ChildProcess;
@@ -61,9 +49,8 @@ export class TestCluster {
   #output = '';
 
   private constructor(process: ChildProcess, dir: string, firstPort: number, nodes: number, ownsDir: boolean) {
-    this.dir = dir;
+    super(dir, nodes, 'postgres');
     this.firstPort = firstPort;
-    this.nodes = nodes;
     this.#ownsDir = ownsDir;
     this.#process = process;
     const keep = (bytes: Buffer): void => {
@@ -82,24 +69,31 @@ export class TestCluster {
     const firstPort = options.firstPort ?? (await freeFirstPort(nodes + (options.witness === true ? 1 : 0)));
     const dir = options.dir ?? makeTempDir('cluster');
     const args = ['dev', 'up', '--dir', dir, '--port', String(firstPort), '--nodes', String(nodes)];
-    args.push('--postgres-bin', options.postgresBin ?? testedBin);
+    const bin = options.postgresBin ?? testedBin;
+    args.push('--postgres-bin', bin);
+    // The tests of the playground itself, which use stubs or their own directory, let it run initdb.
+    if (options.dir === undefined && options.stub !== true) {
+      for (let id = 1; id <= nodes; id++)
+        await copyDataDirectory(bin, new PlaygroundDirectory(dir).node(id).postgresData);
+    }
     if (options.witness === true) args.push('--witness');
     if (options.referee !== undefined) args.push('--referee', options.referee);
     if (options.relays === false) args.push('--no-relays');
+    const pgmm = options.main === undefined ? program(options.stub === true) : [options.main];
     const stub = {
       PGMM_DEV_PROXY_COMMAND: JSON.stringify([process.execPath, ...TSX, inRoot('test/support/stub-proxy.ts')]),
     };
     const other = options.settings !== undefined && {
-      PGMM_DEV_PROXY_COMMAND: JSON.stringify([process.execPath, ...TSX, inRoot('test/support/proxy-with.ts'), 'run']),
+      PGMM_DEV_PROXY_COMMAND: JSON.stringify([
+        process.execPath,
+        ...pgmm.slice(0, -1),
+        inRoot('test/support/proxy-with.mjs'),
+        'run',
+      ]),
       PGMM_TEST_CONFIG: JSON.stringify(options.settings),
-      PGMM_TEST_MAIN: options.main ?? program(false).at(-1),
+      PGMM_TEST_MAIN: pgmm.at(-1),
     };
-    const [command, ...words] = [
-      ...(options.within ?? []),
-      process.execPath,
-      ...(options.main === undefined ? program(options.stub === true) : [options.main]),
-      ...args,
-    ];
+    const [command, ...words] = [...(options.within ?? []), process.execPath, ...pgmm, ...args];
     const child = spawn(command, words, {
       cwd: ROOT,
       env: { ...process.env, ...(options.stub === true ? stub : {}), ...other, ...options.env },
@@ -127,45 +121,6 @@ export class TestCluster {
     await waitFor('the playground comes up', probe, { timeoutMs: READY_TIMEOUT_MS, describe: () => this.#output });
     if (this.hasEnded) throw new Error(`the playground ended before it was up:\n${this.#output}`);
     return this;
-  }
-
-  /** A node's addresses and process numbers as they are now. */
-  node(id: number): ClusterNode {
-    const text = readFileSync(new PlaygroundDirectory(this.dir).clusterFile, 'utf8');
-    const { nodes } = JSON.parse(text) as { nodes: Omit<ClusterNode, 'postgresUri'>[] };
-    const node = nodes.find((one) => one.id === id);
-    if (node === undefined) throw new Error(`no node ${id} in ${text}`);
-    return { ...node, postgresUri: `postgresql://postgres@127.0.0.1:${node.postgresPort}/postgres` };
-  }
-
-  /** Where the witness shows its state. */
-  get witnessStatus(): URL {
-    const { witnesses } = JSON.parse(readFileSync(new PlaygroundDirectory(this.dir).clusterFile, 'utf8')) as {
-      witnesses: { metrics: string }[];
-    };
-    return new URL('/status', witnesses[0].metrics);
-  }
-
-  /** What a node's proxy or PostgreSQL has logged. */
-  log(id: number, of: 'proxy' | 'postgres'): string {
-    const { proxyLog, postgresLog } = new PlaygroundDirectory(this.dir).node(id);
-    return readFileSync(of === 'proxy' ? proxyLog : postgresLog, 'utf8');
-  }
-
-  /** Runs a `pgmm dev` command on this playground, such as `dev('kill', '2', 'proxy')`; returns what it prints. */
-  async dev(...args: string[]): Promise<string> {
-    const lines: string[] = [];
-    const failures: unknown[] = [];
-    const command = devCommand({ print: (line) => lines.push(line), fail: (error) => failures.push(error) });
-    // Commander would end the process on a wrong argument.
-    for (const one of [command, ...command.commands]) one.exitOverride().configureOutput({ writeErr: () => undefined });
-    await command.parseAsync([...args, '--dir', this.dir], { from: 'user' });
-    if (failures.length > 0) throw failures[0];
-    return lines.join('\n');
-  }
-
-  async status(): Promise<PlaygroundStatus> {
-    return JSON.parse(await this.dev('status', '--json')) as PlaygroundStatus;
   }
 
   /** Sends the foreground process a signal and waits for its end; returns its exit code. */

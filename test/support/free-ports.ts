@@ -8,7 +8,7 @@ const HIGHEST = 32_000;
  * Test files that run at a time each draw from a range of their own: what is free now may be taken before it is used. The last ports that
  * are derived from the first one stand some hundreds above it.
  */
-const RANGES = 2;
+const RANGES = 4;
 const RANGE = Math.floor((HIGHEST - LOWEST) / RANGES);
 const DERIVED = 1000;
 const BEGIN = LOWEST + (Number(process.env['VITEST_POOL_ID'] ?? 1) % RANGES) * RANGE;

@@ -1,17 +1,17 @@
 import fc from 'fast-check';
 import { expect } from 'vitest';
+import { seedFrom } from './seed.ts';
 
-/** How many inputs each property gets, and a run to repeat: a failure names its seed. The short run is always the same; longer ones draw others. */
-const { PGMM_FUZZ_RUNS, PGMM_FUZZ_SEED } = process.env;
-const RUNS = Number(PGMM_FUZZ_RUNS ?? 100);
-const SEED = PGMM_FUZZ_SEED ?? (PGMM_FUZZ_RUNS === undefined ? '1' : undefined);
+/** The number of inputs of each property. A failure names its seed. */
+const RUNS = Number(process.env['PGMM_FUZZ_RUNS'] ?? 100);
+const SEED = seedFrom('PGMM_FUZZ_SEED');
 
 /** Checks a property with generated inputs; one that fails is made as small as possible. */
 export async function holds<T>(inputs: fc.Arbitrary<T>, check: (input: T) => void | Promise<void>): Promise<void> {
   const property = fc.asyncProperty(inputs, async (input) => {
     await check(input);
   });
-  await fc.assert(property, { numRuns: RUNS, ...(SEED !== undefined && { seed: Number(SEED) }) });
+  await fc.assert(property, { numRuns: RUNS, seed: SEED });
 }
 
 /** What lengths and counts are like in the worst case. */

@@ -1,18 +1,16 @@
-import { execFile, spawn, spawnSync, type ChildProcess } from 'node:child_process';
+import { execFile, spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, existsSync, mkdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
-import { installedBin } from './postgres.ts';
+import { has } from './programs.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 
 const run = promisify(execFile);
 const NAMESPACES = ['--net', '--mount', '--ipc', '--pid', '--fork', '--kill-child', '--mount-proc'];
 
 /** It takes root on Linux, iproute2, and Debian's PostgreSQL. */
-export const canHaveHosts: boolean =
-  installedBin !== undefined &&
-  spawnSync('unshare', [...NAMESPACES, 'ip', 'link', 'add', 'type', 'bridge']).status === 0;
+export const canHaveHosts: boolean = has('postgresql-15', 'curl', 'openssl', 'network namespaces (root and ip)');
 
 /** A machine as the manual has them, with its own network, processes, /etc and /var/lib. See the scripts in host/. */
 export class Host {

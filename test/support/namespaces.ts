@@ -1,30 +1,10 @@
-import { execFile, execFileSync, spawn } from 'node:child_process';
+import { execFile, spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { promisify } from 'node:util';
 
 const run = promisify(execFile);
 let count = 0;
-
-/** Why network namespaces can't be used here; undefined if they can. */
-export function namespacesMissing(): string | undefined {
-  const name = `pgmm-probe-${process.pid}`;
-  try {
-    execFileSync('ip', ['netns', 'add', name], { stdio: 'pipe' });
-    execFileSync('ip', ['-n', name, 'link', 'add', 'probe0', 'type', 'veth', 'peer', 'name', 'probe1'], {
-      stdio: 'pipe',
-    });
-    return undefined;
-  } catch (error) {
-    return (error as Error).message.replaceAll('\n', ' ');
-  } finally {
-    try {
-      execFileSync('ip', ['netns', 'del', name], { stdio: 'pipe' });
-    } catch {
-      // It was never made.
-    }
-  }
-}
 
 /** Two machines and a cable between them, as network namespaces. Pulled out, nothing arrives and nobody is told. */
 export class Cable {

@@ -1,4 +1,4 @@
-import { chownSync, existsSync } from 'node:fs';
+import { chownSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
 import { FROM_NPM, findBinaries } from '../../src/cli/dev/binaries.ts';
@@ -7,12 +7,12 @@ import { PostgresServer, nodeSettings } from '../../src/cli/dev/postgres-server.
 import { HOST } from '../../src/cli/dev/ports.ts';
 import { canReach, runUser } from '../../src/cli/dev/run-user.ts';
 import { freePort } from './free-ports.ts';
+import { copyDataDirectory } from './initdb.ts';
+import { DEBIAN_BIN, has } from './programs.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 
-const DEBIAN_BIN = '/usr/lib/postgresql/15/bin';
-
 /** The programs of the PostgreSQL 15 that Debian installs, the oldest that is supported; undefined where it is missing. */
-export const installedBin: string | undefined = existsSync(join(DEBIAN_BIN, 'postgres')) ? DEBIAN_BIN : undefined;
+export const installedBin: string | undefined = has('postgresql-15') ? DEBIAN_BIN : undefined;
 
 /** What tests run on unless they name another: the same on every machine, unless PGMM_TEST_POSTGRES_BIN says where. */
 export const testedBin: string = process.env['PGMM_TEST_POSTGRES_BIN'] ?? FROM_NPM;
@@ -104,6 +104,7 @@ export async function startPostgres(options: TestPostgresOptions = {}): Promise<
     socketDir,
     settings: { ...nodeSettings(binaries.major), shared_buffers: '32MB', ...options.settings },
   });
+  await copyDataDirectory(options.bin ?? testedBin, join(dir, 'data'));
   await server.init();
   await server.start(60_000);
   return new TestPostgres(server, binaries, dir, socketDir);

@@ -7,6 +7,8 @@ import { ServerConnection } from '../../src/postgres/connection.ts';
 import { FrontendWriter } from '../../src/wire/frontend.ts';
 import { startCluster } from './cluster.ts';
 import type { ClusterOptions, TestCluster } from './cluster.ts';
+import type { RunningCluster } from './running-cluster.ts';
+import { SharedCluster } from './shared-cluster.ts';
 import { waitFor } from './wait-for.ts';
 
 type Row = Record<string, unknown>;
@@ -18,18 +20,26 @@ const AS_TEXT: pg.CustomTypesConfig = { getTypeParser: () => String };
  * A cluster with a client on each node. What one of them has committed the next one sees (`remote_apply`), so statements
  * may go to the nodes in turn and still follow one another.
  */
-export class ReplayCluster {
-  readonly cluster: TestCluster;
+export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
+  readonly cluster: Cluster;
   readonly clients: readonly pg.Client[];
   #turn = 0;
 
-  private constructor(cluster: TestCluster, clients: readonly pg.Client[]) {
+  private constructor(cluster: Cluster, clients: readonly pg.Client[]) {
     this.cluster = cluster;
     this.clients = clients;
   }
 
   static async start(options: ClusterOptions = {}): Promise<ReplayCluster> {
-    const cluster = await (await startCluster({ relays: false, ...options })).ready();
+    return await ReplayCluster.#open(await (await startCluster({ relays: false, ...options })).ready());
+  }
+
+  /** In a new database of the cluster that the files of test/quick share. */
+  static async shared(): Promise<ReplayCluster<SharedCluster>> {
+    return await ReplayCluster.#open(await SharedCluster.createDatabase());
+  }
+
+  static async #open<Cluster extends RunningCluster>(cluster: Cluster): Promise<ReplayCluster<Cluster>> {
     const nodes = Array.from({ length: cluster.nodes }, (_, i) => cluster.node(i + 1));
     // A proxy that serves need not be a member yet.
     await waitFor('every node takes writes', async () => {
@@ -138,7 +148,11 @@ export class ReplayCluster {
   async #rawConnection(node: number): Promise<ServerConnection> {
     const { hostname: host, port } = new URL(this.cluster.node(node).uri);
     return await ServerConnection.connect({
-      ...{ host, port: Number(port), user: 'postgres', database: 'postgres', applicationName: 'copy' },
+      host,
+      port: Number(port),
+      user: 'postgres',
+      database: this.cluster.database,
+      applicationName: 'copy',
       settings: { synchronous_commit: 'remote_apply' },
     });
   }

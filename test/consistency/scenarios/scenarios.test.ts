@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { startCluster, type TestCluster } from '../../support/cluster.ts';
 import { startPostgres, type TestPostgres } from '../../support/postgres.ts';
+import { seedFrom } from '../../support/seed.ts';
+import { SharedCluster } from '../../support/shared-cluster.ts';
 import { SECTIONS } from './all.ts';
 import { Possible } from './judge.ts';
 import { allOrders, someOf } from './orders.ts';
@@ -10,7 +11,7 @@ import { stepCounts, Target, type Outcome } from './target.ts';
 
 /** PGMM_SCENARIO_ORDERS: how many orders of the steps run on the cluster, or `all`; PGMM_SCENARIO_SEED chooses others. */
 const ORDERS = process.env['PGMM_SCENARIO_ORDERS'] ?? '2';
-const SEED = Number(process.env['PGMM_SCENARIO_SEED'] ?? 0);
+const SEED = seedFrom('PGMM_SCENARIO_SEED');
 const COUNT = ORDERS === 'all' ? Infinity : Number(ORDERS);
 
 const CASES = SECTIONS.flatMap(({ title, scenarios }) =>
@@ -18,14 +19,14 @@ const CASES = SECTIONS.flatMap(({ title, scenarios }) =>
 );
 
 describe('transactions on two nodes end as on one server', () => {
-  let cluster: TestCluster;
+  let cluster: SharedCluster;
   let server: TestPostgres;
   let one: Target;
   let three: Target;
   let prepared: Scenario | undefined;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false })).ready();
+    cluster = await SharedCluster.createDatabase();
     server = await startPostgres({ settings: { deadlock_timeout: '50ms' } });
     one = await Target.connect([{ uri: server.uri(), postgresUri: server.uri() }]);
     three = await Target.connect([1, 2, 3].map((node) => cluster.node(node)));

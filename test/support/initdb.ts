@@ -1,0 +1,42 @@
+import { execFile } from 'node:child_process';
+import { existsSync, mkdirSync, renameSync, rmSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { promisify } from 'node:util';
+import { findBinaries } from '../../src/cli/dev/binaries.ts';
+import { errorCode } from '../../src/cli/dev/dev-error.ts';
+import { PostgresServer } from '../../src/cli/dev/postgres-server.ts';
+import { runUser } from '../../src/cli/dev/run-user.ts';
+
+/** The number of copies that this test file has taken, by directory of programs. */
+const taken = new Map<string, number>();
+
+/**
+ * Creates a data directory by copying one that initdb made earlier in the run, which takes a tenth of the time. The
+ * n-th server of each test file is a copy of the n-th template, so the servers of one file have different system
+ * identifiers. Outside a test run nothing is copied, and the server runs initdb itself.
+ */
+export async function copyDataDirectory(bin: string, dataDir: string): Promise<void> {
+  const templates = process.env['PGMM_TEST_TEMPLATES'];
+  if (templates === undefined) return;
+  const number = (taken.get(bin) ?? 0) + 1;
+  taken.set(bin, number);
+  const template = join(templates, `${bin.replaceAll(/\W/g, '_')}-${number}`);
+  if (!existsSync(template)) await createTemplate(bin, template);
+  mkdirSync(dirname(dataDir), { recursive: true });
+  await promisify(execFile)('cp', ['-Rp', template, dataDir]);
+}
+
+async function createTemplate(bin: string, template: string): Promise<void> {
+  const user = runUser();
+  const binaries = await findBinaries({ bin, user, say: console.log });
+  const dataDir = `${template}.${process.pid}`;
+  const unused = { logFile: '', port: 0, socketDir: undefined, settings: {} };
+  await new PostgresServer({ name: 'a template', binaries, user, dataDir, ...unused }).init();
+  try {
+    renameSync(dataDir, template);
+  } catch (error) {
+    // Another test file created the same template in the meantime.
+    if (errorCode(error) !== 'ENOTEMPTY') throw error;
+    rmSync(dataDir, { recursive: true });
+  }
+}

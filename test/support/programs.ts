@@ -1,0 +1,31 @@
+import { spawnSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { delimiter, join } from 'node:path';
+
+/** The programs of the PostgreSQL 15 that Debian installs, the oldest supported version. */
+export const DEBIAN_BIN = '/usr/lib/postgresql/15/bin';
+
+const onPath = (program: string) => (): boolean =>
+  (process.env['PATH'] ?? '').split(delimiter).some((directory) => existsSync(join(directory, program)));
+const succeeds = (program: string, words: string) => (): boolean => spawnSync(program, words.split(' ')).status === 0;
+
+/** What tests need and npm does not install, and how to find out whether this machine has it. */
+const NEEDS = {
+  'postgresql-15': () => existsSync(join(DEBIAN_BIN, 'postgres')),
+  psql: onPath('psql'),
+  pgbench: onPath('pgbench'),
+  pg_dump: onPath('pg_dump'),
+  'redis-server': onPath('redis-server'),
+  chromium: onPath('chromium'),
+  curl: onPath('curl'),
+  openssl: () => /^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout)),
+  'network namespaces (root and ip)': succeeds('unshare', '--net --pid --fork ip link add type veth'),
+  'mount namespaces (root)': succeeds('unshare', '--mount mount -t tmpfs tmpfs /tmp'),
+};
+export type Need = keyof typeof NEEDS;
+
+/** The names of what is missing among `needs`; by default among all that any test needs. */
+export const missing = (needs = Object.keys(NEEDS) as Need[]): Need[] => needs.filter((need) => !NEEDS[need]());
+
+/** For `describe.runIf` and `it.runIf`. The run lists each skipped test; .ci/run fails if anything is missing. */
+export const has = (...needs: Need[]): boolean => missing(needs).length === 0;

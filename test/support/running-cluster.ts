@@ -1,0 +1,71 @@
+import { readFileSync } from 'node:fs';
+import { devCommand } from '../../src/cli/dev.ts';
+import type { PlaygroundStatus } from '../../src/cli/dev/control.ts';
+import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
+
+export interface ClusterNode {
+  readonly id: number;
+  /** Of the proxy; what an application would use. */
+  readonly uri: string;
+  readonly metrics: string;
+  readonly postgresPort: number;
+  /** Of the PostgreSQL behind the proxy: for a look at the node's own state. */
+  readonly postgresUri: string;
+  readonly pids: { readonly proxy: number | null; readonly postgres: number | null };
+}
+
+/** One database of a playground, whichever process started that playground. */
+export abstract class RunningCluster {
+  readonly dir: string;
+  readonly nodes: number;
+  readonly database: string;
+
+  protected constructor(dir: string, nodes: number, database: string) {
+    this.dir = dir;
+    this.nodes = nodes;
+    this.database = database;
+  }
+
+  /** Removes what was created for the test file. */
+  abstract stop(): Promise<void>;
+
+  /** A node's addresses and process numbers as they are now. */
+  node(id: number): ClusterNode {
+    const text = readFileSync(new PlaygroundDirectory(this.dir).clusterFile, 'utf8');
+    const { nodes } = JSON.parse(text) as { nodes: Omit<ClusterNode, 'postgresUri'>[] };
+    const node = nodes.find((one) => one.id === id);
+    if (node === undefined) throw new Error(`no node ${id} in ${text}`);
+    const uri = (port: number | string): string => `postgresql://postgres@127.0.0.1:${port}/${this.database}`;
+    return { ...node, uri: uri(new URL(node.uri).port), postgresUri: uri(node.postgresPort) };
+  }
+
+  /** Where the witness shows its state. */
+  get witnessStatus(): URL {
+    const { witnesses } = JSON.parse(readFileSync(new PlaygroundDirectory(this.dir).clusterFile, 'utf8')) as {
+      witnesses: { metrics: string }[];
+    };
+    return new URL('/status', witnesses[0].metrics);
+  }
+
+  /** What a node's proxy or PostgreSQL has logged. */
+  log(id: number, of: 'proxy' | 'postgres'): string {
+    const { proxyLog, postgresLog } = new PlaygroundDirectory(this.dir).node(id);
+    return readFileSync(of === 'proxy' ? proxyLog : postgresLog, 'utf8');
+  }
+
+  /** Runs a `pgmm dev` command on this playground, such as `dev('kill', '2', 'proxy')`; returns what it prints. */
+  async dev(...args: string[]): Promise<string> {
+    const lines: string[] = [];
+    const failures: unknown[] = [];
+    const command = devCommand({ print: (line) => lines.push(line), fail: (error) => failures.push(error) });
+    // Commander would end the process on a wrong argument.
+    for (const one of [command, ...command.commands]) one.exitOverride().configureOutput({ writeErr: () => undefined });
+    await command.parseAsync([...args, '--dir', this.dir], { from: 'user' });
+    if (failures.length > 0) throw failures[0];
+    return lines.join('\n');
+  }
+
+  async status(): Promise<PlaygroundStatus> {
+    return JSON.parse(await this.dev('status', '--json')) as PlaygroundStatus;
+  }
+}

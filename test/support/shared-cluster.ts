@@ -1,0 +1,49 @@
+import pg from 'pg';
+import { RunningCluster } from './running-cluster.ts';
+import { waitFor } from './wait-for.ts';
+
+/** The number of shared clusters, and of the files of test/quick that run at a time. */
+export const SHARED_CLUSTERS = 2;
+const NODES = 3;
+
+/**
+ * A database of its own for a test file, in a cluster with workers that setup/shared-clusters.ts has started. Files use
+ * a cluster one after the other. A file may create roles; it must not stop a process or change a server's settings.
+ */
+export class SharedCluster extends RunningCluster {
+  static async createDatabase(): Promise<SharedCluster> {
+    const directories = process.env['PGMM_TEST_SHARED_CLUSTERS'];
+    if (directories === undefined) throw new Error('only the files of test/quick can use a shared cluster');
+    const dir = (JSON.parse(directories) as string[])[Number(process.env['VITEST_POOL_ID']) % SHARED_CLUSTERS];
+    const cluster = new SharedCluster(dir, NODES, `test_${process.pid}`);
+    for (let id = 1; id <= NODES; id++) {
+      const isReady = async (): Promise<boolean> => (await fetch(new URL('/readyz', cluster.node(id).metrics))).ok;
+      await waitFor(`node ${id} of the shared cluster accepts writes`, isReady, { timeoutMs: 60_000 });
+    }
+    await cluster.#administer((client) => client.query(`CREATE DATABASE ${cluster.database}`));
+    return cluster;
+  }
+
+  /** Drops the database, and the roles that the file has created. */
+  async stop(): Promise<void> {
+    await this.#administer(async (client) => {
+      await client.query(`DROP DATABASE ${this.database} WITH (FORCE)`);
+      const { rows } = await client.query<{ name: string }>(
+        'SELECT oid::regrole::text AS name FROM pg_roles WHERE oid >= 16384',
+      );
+      const roles = rows.map(({ name }) => name).join(', ');
+      if (roles !== '') await client.query(`DROP OWNED BY ${roles}; DROP ROLE ${roles}`);
+    });
+  }
+
+  async #administer(work: (client: pg.Client) => Promise<unknown>): Promise<void> {
+    const connectionString = new URL('/postgres', this.node(1).uri).href;
+    const client = new pg.Client({ connectionString, options: '-c synchronous_commit=remote_apply' });
+    await client.connect();
+    try {
+      await work(client);
+    } finally {
+      await client.end();
+    }
+  }
+}
