@@ -9,13 +9,13 @@ import { installedBin } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { seedFrom } from '../support/seed.ts';
 import { waitFor } from '../support/wait-for.ts';
-import { contradictions, type Marks } from './checks.ts';
-import { FaultClient, FaultReader } from './clients.ts';
-import * as applications from './day/applications.ts';
-import { Worker, type Duty } from './day/duty.ts';
-import * as operators from './day/operators.ts';
-import { later } from './nemesis.ts';
-import { MARKS, SCHEMA } from './operations.ts';
+import { contradictions, type Marks } from '../faults/checks.ts';
+import { FaultClient, FaultReader } from '../faults/clients.ts';
+import * as applications from '../faults/day/applications.ts';
+import { Worker, type Duty } from '../faults/day/duty.ts';
+import * as operators from '../faults/day/operators.ts';
+import { later } from '../faults/nemesis.ts';
+import { MARKS, SCHEMA } from '../faults/operations.ts';
 
 /** How long the day is: PGMM_DAY_SECONDS=600 is one of ten minutes; PGMM_DAY_SEED draws another one. */
 const SECONDS = Number(process.env['PGMM_DAY_SECONDS'] ?? 20);

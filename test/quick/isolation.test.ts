@@ -1,13 +1,13 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { startPostgres, type TestPostgres } from '../../support/postgres.ts';
-import { seedFrom } from '../../support/seed.ts';
-import { SharedCluster } from '../../support/shared-cluster.ts';
-import { SECTIONS } from './all.ts';
-import { Possible } from './judge.ts';
-import { allOrders, someOf } from './orders.ts';
-import { COMMITTED } from './run-order.ts';
-import { LEVELS, type Level, type Scenario } from './scenario.ts';
-import { stepCounts, Target, type Outcome } from './target.ts';
+import { startPostgres, type TestPostgres } from '../support/postgres.ts';
+import { seedFrom } from '../support/seed.ts';
+import { SharedCluster } from '../support/shared-cluster.ts';
+import { SECTIONS } from '../consistency/scenarios/all.ts';
+import { Possible } from '../consistency/scenarios/judge.ts';
+import { allOrders, someOf } from '../consistency/scenarios/orders.ts';
+import { COMMITTED } from '../consistency/scenarios/run-order.ts';
+import { LEVELS, type Level, type Scenario } from '../consistency/scenarios/scenario.ts';
+import { stepCounts, Target, type Outcome } from '../consistency/scenarios/target.ts';
 
 /** PGMM_SCENARIO_ORDERS: how many orders of the steps run on the cluster, or `all`; PGMM_SCENARIO_SEED chooses others. */
 const ORDERS = process.env['PGMM_SCENARIO_ORDERS'] ?? '2';

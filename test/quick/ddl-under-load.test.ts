@@ -3,7 +3,7 @@ import type pg from 'pg';
 import type { Rng } from '../sim/rng.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import type { SharedCluster } from '../support/shared-cluster.ts';
-import { LoadWriter, type WriterTransaction } from './load-writers.ts';
+import { LoadWriter, type WriterTransaction } from '../postgres/load-writers.ts';
 
 const ROWS = 300;
 const LOCK_TIMEOUT = '20s';
