@@ -1,8 +1,9 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { existsSync, readdirSync, statSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
+import { fileURLToPath, pathToFileURL } from 'node:url';
 import { askRunning } from '../../src/cli/dev/control.ts';
 import type { PlaygroundStatus } from '../../src/cli/dev/control.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
@@ -14,7 +15,7 @@ import { makeTempDir, removeTempDir } from './temp-dir.ts';
 import { waitFor } from './wait-for.ts';
 
 const ROOT = fileURLToPath(new URL('../../', import.meta.url));
-const TSX = ['--import', import.meta.resolve('tsx')];
+const TSX = ['--import', pathToFileURL(createRequire(import.meta.url).resolve('tsx')).href];
 const READY_TIMEOUT_MS = 180_000;
 
 export interface ClusterOptions {
