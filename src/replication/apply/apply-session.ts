@@ -7,7 +7,7 @@ import type { ConnectionOptions, ServerConnection } from '../../postgres/connect
 import { CommitStatements, type Members } from '../commit/commit-statements.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
 import type { Together } from './bulk/bulk-changes.ts';
-import { ClientSession, sessionsOf, toldSessions } from './client-session.ts';
+import { ClientSession, sessionsOf, toldSessions } from './role.ts';
 import { bufferOf, pieces, type RemoteSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
 import { RecordReader } from './record-reader.ts';

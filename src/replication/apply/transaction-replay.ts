@@ -7,7 +7,7 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import { Message, readLogicalMessage, readRelationId, readTruncate, type Relation } from '../pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
 import { BulkChanges, type Together } from './bulk/bulk-changes.ts';
-import { SESSION_PREFIX, type ClientSession } from './client-session.ts';
+import { SESSION_PREFIX, type ClientSession } from './role.ts';
 import { ExtensionScripts } from './extension-scripts.ts';
 import { FilledViews } from './filled-views.ts';
 import {
