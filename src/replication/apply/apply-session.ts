@@ -1,4 +1,3 @@
-import { GENERATED_DIFFERS } from '../../catalog/sql/generated-columns.ts';
 import { namesText } from '../../commit/gid.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
@@ -6,11 +5,12 @@ import { literal } from '../../runtime/sql-text.ts';
 import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
 import { CommitStatements, type Members } from '../commit/commit-statements.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
-import type { Together } from './bulk/bulk-changes.ts';
-import { ClientSession, sessionsOf, toldSessions } from './role.ts';
+import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
 import { bufferOf, pieces, type RemoteSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
 import { RecordReader } from './record-reader.ts';
+import { ReplayRole } from './role.ts';
+import { scanForSessions, sessionsOf } from './session-messages.ts';
 import { divergence, TransactionReplay, type ReplayedDdl, type TableCache } from './transaction-replay.ts';
 import { WaivedChecks } from './waived-checks.ts';
 
@@ -28,15 +28,14 @@ export type ApplyResult =
   | { readonly type: 'prepared'; readonly rows: number }
   /** Rolled back; the session can be used again. */
   | { readonly type: 'failed'; readonly error: PgError }
-  /** The connection is gone: whether the transaction is prepared has to be looked up. */
+  /** The connection is gone: the caller has to check whether the transaction is prepared. */
   | { readonly type: 'lost'; readonly error: PgError };
 
-/** Everything is rolled back, and worth another try; `error` if that was the last. */
+/** The attempt is rolled back, and another may succeed. `error` is reported if there is no other. */
 interface Again {
   readonly type: 'again';
   readonly error: PgError;
-  /** In the same way, now that it is known by which settings, or without which constraints. */
-  readonly same?: boolean;
+  readonly retry: Retry;
 }
 
 export interface ApplySessionOptions {
@@ -49,15 +48,15 @@ export interface ApplySessionOptions {
   readonly ddl: (gid: Gid, content: Buffer, ordinal: number) => ReplayedDdl;
   readonly nestedDdl: (gid: Gid, body: Buffer, ordinal: number) => ReplayedDdl & { readonly message: Buffer };
   readonly sequences: (gid: Gid, content: Buffer) => readonly string[];
-  /** What a replayed transaction notifies, when it is committed; told again when it is replayed again. */
+  /** Reports a notification to deliver when the transaction commits. Every attempt reports it again. */
   readonly notifies: (gid: Gid, content: Buffer) => void;
   /** A replayed transaction changed the schema. */
   readonly onDdl: (gid: Gid) => void;
-  /** The replay of a large transaction got on. */
+  /** The replay of a large transaction has made progress. */
   readonly onProgress: (gid: Gid) => void;
 }
 
-/** Waiting is looked at from outside. Nothing that a database or a role sets may change what is written. */
+/** Another connection monitors lock waits. No setting of a database or role may change what is written. */
 export const APPLY_SETTINGS = {
   session_replication_role: 'replica',
   deadlock_timeout: '50ms',
@@ -81,37 +80,30 @@ export const APPLY_SETTINGS = {
   enable_memoize: 'off',
 };
 
-/** By attempt: what finds nothing because others have changed it meanwhile is worth the same again; in the end it is one by one. */
-const TOGETHER: readonly Together[] = ['all', 'keyless', 'none', 'none'];
 const SCHEMA_CHANGED = new PgError('40001', 'the schema changed while a transaction was being replayed');
 
 const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without the settings of its session');
 
 const DUPLICATE_OBJECT = '42710';
 const QUERY_CANCELED = '57014';
-/** Integrity constraint violations, serialization failures and deadlocks, cancellations. */
-const SAYS_NOTHING_OF_TABLES = /^(23|40|57014)/;
-/** Keys that are there twice or not at all, conflicts, and what is wrong with the server. */
-const SAYS_NOTHING_OF_SESSIONS = /^(2350[35]|08|40|5[3-8])/;
-/** A row that is missing can be one of several equal ones that another transaction took meanwhile. */
-const MAX_ATTEMPTS = 4;
-/** Bytes of changes from which on many of them can be of the same kind. */
+/** Constraint violations, serialization failures, deadlocks and cancellations do not indicate a changed table. */
+const INDEPENDENT_OF_SCHEMA = /^(23|40|57014)/;
+/** A transaction of at least this many bytes may have enough similar changes to combine them. */
 const BULK_SIZE = 4096;
-/** Several changes at a time may meet a duplicate that one after the other would not. */
-const MEETS_ANOTHER = /^(23505|23P01)$/;
 
 /** One connection that replays one transaction at a time and prepares it under its gid. */
 export class ApplySession {
   readonly #options: ApplySessionOptions;
   readonly #connection: ServerConnection;
   readonly #pipeline: StatementPipeline;
+  readonly #role: ReplayRole;
   readonly #cache: TableCache = { statements: new Map(), lookups: 0 };
   readonly #commitStatements: CommitStatements;
   #stale = false;
   /** A schema change is being committed: what is looked up now may be out of date at once. */
   #changePending = false;
   #cancelled: PgError | undefined;
-  /** Large transactions have told of their client's session: the next is asked for it before it is replayed. */
+  /** True if a large transaction had session messages: the next one is scanned for them before its replay. */
   #expectsSessions = false;
 
   private constructor(options: ApplySessionOptions, connection: ServerConnection) {
@@ -119,6 +111,7 @@ export class ApplySession {
     this.#connection = connection;
     this.#commitStatements = new CommitStatements(connection);
     this.#pipeline = new StatementPipeline(connection, options.statementCache);
+    this.#role = new ReplayRole(connection, this.#pipeline);
   }
 
   static async connect(options: ApplySessionOptions): Promise<ApplySession> {
@@ -137,8 +130,8 @@ export class ApplySession {
   }
 
   /**
-   * Some table may have changed: look everything up again. To be called before a schema change is committed, with `pending`,
-   * and after it: what is being replayed meanwhile, and may have waited for it, is then looked at once more.
+   * Invalidates the cached table definitions. Call it with `pending` before a schema change commits, and again after:
+   * a replay that is in progress, and may have waited for the change, then checks its tables once more.
    */
   schemaChanged(pending = false): void {
     this.#stale = true;
@@ -153,14 +146,14 @@ export class ApplySession {
   /** Never rejects. */
   async apply(gid: Gid, source: RecordSource): Promise<ApplyResult> {
     this.#cancelled = undefined;
-    const waived = new WaivedChecks(this.#pipeline, source.isNext === true);
-    for (let attempt = 1; ; attempt++) {
+    const waived = new WaivedChecks(this.#role.asProxy, source.isNext === true);
+    for (let at = 0; ;) {
       if (this.#stale) this.#forget();
-      const outcome = await this.#attempt(gid, source, attempt, waived);
+      const outcome = await this.#attempt(gid, source, ATTEMPTS[at], waived);
       if (outcome.type !== 'again') return outcome;
-      if (outcome.same === true) attempt -= 1;
+      if (outcome.retry === 'next') at += 1;
       const cancelled = this.#cancellation();
-      if (cancelled !== undefined || attempt === MAX_ATTEMPTS)
+      if (cancelled !== undefined || at === ATTEMPTS.length)
         return { type: 'failed', error: cancelled ?? outcome.error };
     }
   }
@@ -175,20 +168,19 @@ export class ApplySession {
     this.#pipeline.forget();
   }
 
-  /** `again` when something odd was found: everything is rolled back then. */
-  async #attempt(gid: Gid, source: RecordSource, attempt: number, waived: WaivedChecks): Promise<ApplyResult | Again> {
+  async #attempt(gid: Gid, source: RecordSource, attempt: Attempt, waived: WaivedChecks): Promise<ApplyResult | Again> {
     const large = source.type === 'remote';
-    const careful = attempt > 1;
+    const { careful } = attempt;
     const isBulk = source.type === 'remote' || source.data.length >= BULK_SIZE;
-    const together = isBulk ? TOGETHER[attempt - 1] : undefined;
-    const told = source.type === 'inline' ? sessionsOf(bufferOf(source.data)) : await this.#askForSessions(source);
-    if (told instanceof PgError) return { type: 'failed', error: told };
-    const client = new ClientSession(this.#pipeline, told, attempt % 2 === 1);
+    const together = isBulk ? attempt.together : undefined;
+    const sessions = source.type === 'inline' ? sessionsOf(bufferOf(source.data)) : await this.#scanForSessions(source);
+    if (sessions instanceof PgError) return { type: 'failed', error: sessions };
+    const role = this.#role;
+    role.begin(sessions, attempt.writer);
     const replay = new TransactionReplay(
       {
-        connection: this.#connection,
+        role,
         pipeline: this.#pipeline,
-        client,
         waived,
         cache: this.#cache,
         ddl: (content, ordinal) => this.#options.ddl(gid, content, ordinal),
@@ -205,13 +197,16 @@ export class ApplySession {
       await this.#feed(gid, replay, source);
       await replay.finish(namesText(gid, source.members));
       if (this.#cancelled !== undefined) throw this.#cancelled;
-      // A small transaction is one write and one answer; of others every result is looked at before PREPARE.
+      // A small transaction is one write and one answer; of others every result is checked before PREPARE.
       if (careful || large || replay.changesSchema) error = await this.#pipeline.settle();
-      if (error === undefined && client.missed) return await this.#againWithSessions(SESSION_UNKNOWN);
+      if (error === undefined && role.missedSession) {
+        this.#expectsSessions = true;
+        return await this.#undo('ROLLBACK', SESSION_UNKNOWN, 'same');
+      }
       if (error === undefined && replay.changesSchema && this.#stale && (await replay.tablesChanged()))
         return await this.#undo('ROLLBACK', SCHEMA_CHANGED);
       if (error === undefined && replay.doubt === undefined) {
-        this.#pipeline.once(`PREPARE TRANSACTION ${literal(gid)}`);
+        role.asProxy.once(`PREPARE TRANSACTION ${literal(gid)}`);
         error = await this.#pipeline.settle();
         if (error === undefined) return await this.#prepared(gid, replay);
       }
@@ -219,49 +214,40 @@ export class ApplySession {
       const sent = await this.#pipeline.settle();
       error = failure instanceof PgError ? failure : (sent ?? new PgError('XX000', (failure as Error).message));
     }
-    if (error !== undefined && replay.hasBulk && MEETS_ANOTHER.test(error.sqlstate))
-      return this.#undo('ROLLBACK', error);
-    if (error !== undefined && client.mayFailForRole(error)) return this.#undo('ROLLBACK', error);
-    if (error !== undefined && (await this.#mayFailForSession(source, error))) return this.#againWithSessions(error);
-    // The origin's UPDATE may have left the column alone, as a careful one does.
-    if (error?.sqlstate === GENERATED_DIFFERS && !careful) return this.#undo('ROLLBACK', error);
-    if (error !== undefined && waived.waive(error)) return this.#sameAgain(error);
-    if (error !== undefined) return this.#failed(gid, waived.original(error));
-    return this.#undo('ROLLBACK', divergence(replay.doubt ?? 'nothing was prepared'));
+    if (error === undefined) return this.#undo('ROLLBACK', divergence(replay.doubt ?? 'nothing was prepared'));
+    const retry = await retryAfter({
+      attempt,
+      error,
+      usedBulk: replay.hasBulk,
+      usedClientRole: role.usesClientRole,
+      findSessions: () => this.#findSessions(source),
+      waiveCheck: () => waived.waive(error),
+    });
+    return retry === undefined ? this.#failed(gid, waived.original(error)) : this.#undo('ROLLBACK', error, retry);
   }
 
-  /** Of a large transaction, which most of the time has none: only where the last one had. */
-  async #askForSessions(source: RemoteSource): Promise<Buffer[] | PgError> {
+  /** Most large transactions have no session message, so one is scanned only if an earlier one had some. */
+  async #scanForSessions(source: RemoteSource): Promise<Buffer[] | PgError> {
     if (!this.#expectsSessions) return [];
     try {
-      return await toldSessions(pieces(source));
+      return await scanForSessions(pieces(source));
     } catch (error) {
       return error instanceof PgError ? error : new PgError('XX000', (error as Error).message);
     }
   }
 
-  /** The message about the client's session stands behind the row that has failed, and was not read. */
-  async #mayFailForSession(source: RecordSource, { sqlstate }: PgError): Promise<boolean> {
-    if (source.type === 'inline' || this.#expectsSessions || this.#cancelled !== undefined) return false;
-    if (this.#connection.closed !== undefined || SAYS_NOTHING_OF_SESSIONS.test(sqlstate)) return false;
+  /** See FailedAttempt.findSessions. */
+  async #findSessions(source: RecordSource): Promise<boolean> {
+    if (source.type === 'inline' || this.#expectsSessions) return false;
+    if (this.#cancelled !== undefined || this.#connection.closed !== undefined) return false;
     this.#expectsSessions = true;
-    const told = await this.#askForSessions(source);
-    this.#expectsSessions = !(told instanceof PgError) && told.length > 0;
+    const sessions = await this.#scanForSessions(source);
+    this.#expectsSessions = !(sessions instanceof PgError) && sessions.length > 0;
     return this.#expectsSessions;
   }
 
-  #againWithSessions(error: PgError): Promise<ApplyResult | Again> {
-    this.#expectsSessions = true;
-    return this.#sameAgain(error);
-  }
-
-  async #sameAgain(error: PgError): Promise<ApplyResult | Again> {
-    const undone = await this.#undo('ROLLBACK', error);
-    return undone.type === 'again' ? { ...undone, same: true } : undone;
-  }
-
   /**
-   * A row that was not found shows only here: PREPARE was sent along. A crash in the moment until it is undone would leave
+   * A missing row shows only here, because PREPARE was sent with the changes. A crash before the rollback would leave
    * the transaction prepared without that row, on a node whose data differed already.
    */
   async #prepared(gid: Gid, replay: TransactionReplay): Promise<ApplyResult | Again> {
@@ -272,7 +258,7 @@ export class ApplySession {
     return { type: 'prepared', rows: replay.rows };
   }
 
-  /** Also where that can't be told, as when a cancellation hits the look: what is prepared must not be taken for failed. */
+  /** Also true if the check fails, as when it is cancelled: a prepared transaction must not be reported as failed. */
   async #mayHaveChanged(replay: TransactionReplay): Promise<boolean> {
     try {
       return await replay.tablesChanged();
@@ -281,9 +267,9 @@ export class ApplySession {
     }
   }
 
-  async #undo(sql: string, error: PgError): Promise<ApplyResult | Again> {
+  async #undo(sql: string, error: PgError, retry: Retry = 'next'): Promise<ApplyResult | Again> {
     const failure = await this.#tryQuery(sql);
-    return failure === undefined ? { type: 'again', error } : { type: 'lost', error: failure };
+    return failure === undefined ? { type: 'again', error, retry } : { type: 'lost', error: failure };
   }
 
   async #feed(gid: Gid, replay: TransactionReplay, source: RecordSource): Promise<void> {
@@ -305,8 +291,8 @@ export class ApplySession {
     if (this.#connection.closed !== undefined) return { type: 'lost', error };
     const rolledBack = await this.#tryQuery('ROLLBACK');
     if (rolledBack !== undefined) return { type: 'lost', error: rolledBack };
-    // A statement may have failed because what it was prepared for is gone. A lost conflict says nothing of the kind.
-    if (!SAYS_NOTHING_OF_TABLES.test(error.sqlstate)) this.#forget();
+    // A statement may have failed because the table that it was prepared for has changed.
+    if (!INDEPENDENT_OF_SCHEMA.test(error.sqlstate)) this.#forget();
     if (error.sqlstate === DUPLICATE_OBJECT && (await this.#isPrepared(gid))) return { type: 'prepared', rows: 0 };
     return { type: 'failed', error };
   }

@@ -7,6 +7,9 @@ import type { Statement } from './statements.ts';
 /** Called with the number of rows that the statement touched, or found. */
 export type RowCheck = (rows: number) => void;
 
+/** The methods of a pipeline that add statements. */
+export type StatementSink = Pick<StatementPipeline, 'prepared' | 'once' | 'copy'>;
+
 /** Bytes after which what was written is sent, so that the server works while more is being written. */
 const CHUNK = 128 * 1024;
 /** Requests that may be unanswered. */

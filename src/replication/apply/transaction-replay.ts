@@ -3,11 +3,9 @@ import { GENERATED_PREFIX } from '../../catalog/sql/generated-columns.ts';
 import { NOTIFY_PREFIX } from '../../catalog/sql/notifications.ts';
 import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/writing-functions.ts';
 import { PgError } from '../../runtime/errors.ts';
-import type { ServerConnection } from '../../postgres/connection.ts';
 import { Message, readLogicalMessage, readRelationId, readTruncate, type Relation } from '../pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
 import { BulkChanges, type Together } from './bulk/bulk-changes.ts';
-import { SESSION_PREFIX, type ClientSession } from './role.ts';
 import { ExtensionScripts } from './extension-scripts.ts';
 import { FilledViews } from './filled-views.ts';
 import {
@@ -18,13 +16,15 @@ import {
   type ForeignKeyCheck,
 } from './foreign-key-checks.ts';
 import { decodeLocks, LOCKS_RECORD, type Locks, type RowLocks } from '../row-locks/lock-record.ts';
-import type { StatementPipeline } from './pipeline.ts';
+import type { StatementPipeline, StatementSink } from './pipeline.ts';
 import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES, PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
 import type { TakeRun } from './record-reader.ts';
-import { lockedRelation, lockRows, lockTable } from './replayed-locks.ts';
+import { lockedRelation, lockTable } from './replayed-locks.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
+import type { ReplayRole } from './role.ts';
 import { SchemaNames, type SchemaRename } from './schema-names.ts';
 import { ROWS_PREFIX, SentRows } from './sent-rows.ts';
+import { SESSION_PREFIX } from './session-messages.ts';
 import { tableName, TableStatements, type Statement } from './statements.ts';
 import { loadTableInfo } from './table-info.ts';
 import { truncate } from './truncate.ts';
@@ -82,15 +82,15 @@ export interface ReplayedDdl {
 }
 
 export interface ReplayContext {
-  readonly connection: ServerConnection;
-  readonly pipeline: StatementPipeline;
-  /** In which rows are written. */
-  readonly client: ClientSession;
+  /** Sends every statement. */
+  readonly role: ReplayRole;
+  /** For flow control and results only. */
+  readonly pipeline: Pick<StatementPipeline, 'full' | 'room' | 'settle' | 'forget'>;
   readonly waived: WaivedChecks;
   readonly cache: TableCache;
   /** Checks a DDL message's signature and gives what to run. Throws a PgError if it isn't genuine. */
   readonly ddl: (content: Buffer, ordinal: number) => ReplayedDdl;
-  /** The same for a schema statement inside a function, as its record has it, with the DDL message for this node's own WAL. */
+  /** The same for a schema statement inside a function. Also returns the DDL message for this node's WAL. */
   readonly nestedDdl: (body: Buffer, ordinal: number) => ReplayedDdl & { readonly message: Buffer };
   /** The same for a message about sequences. */
   readonly sequences: (content: Buffer) => readonly string[];
@@ -102,13 +102,13 @@ export interface ReplayContext {
 
 /** How a transaction is replayed. */
 export interface Manner {
-  /** Looks at every result before PREPARE: the slower way, taken when the fast one found something odd. */
+  /** See Attempt.careful. */
   readonly careful: boolean;
   /** It is read piece by piece. */
   readonly large: boolean;
   /** Which changes are carried out many at a time; undefined: it has too few for that. */
   readonly together: Together | undefined;
-  /** The log has committed it, so its foreign keys have been judged. */
+  /** The log has committed it, so its foreign keys have been validated. */
   readonly isDecided: boolean;
 }
 
@@ -117,6 +117,7 @@ export interface Manner {
  */
 export class TransactionReplay {
   readonly #context: ReplayContext;
+  readonly #role: ReplayRole;
   readonly #careful: boolean;
   readonly #large: boolean;
   readonly #isDecided: boolean;
@@ -138,18 +139,19 @@ export class TransactionReplay {
   hasBulk = false;
   /** It runs schema statements, whose tables only it can see until it commits. */
   changesSchema = false;
-  /** Something that the fast way can't tell apart: to be replayed again, carefully. */
+  /** An unexpected row count. The next attempt may explain it. */
   doubt: string | undefined;
 
   constructor(context: ReplayContext, { careful, large, together, isDecided }: Manner) {
     this.#context = context;
-    this.#scripts = new ExtensionScripts(context.connection);
-    this.#views = new FilledViews(context.pipeline);
+    this.#role = context.role;
+    this.#scripts = new ExtensionScripts(context.role.catalog);
+    this.#views = new FilledViews(context.role.asProxy);
     this.#careful = careful;
     this.#large = large;
     this.#isDecided = isDecided;
     this.#takesOrphans = isDecided;
-    // The few updates of a small transaction are looked at one by one; of a large one the distinct keys are fewer.
+    // The few updates of a small transaction are checked one by one; of a large one the distinct keys are fewer.
     this.#checking = large ? 'late' : careful ? 'both' : 'probe';
     if (together !== undefined) {
       this.#bulk = new BulkChanges(
@@ -208,7 +210,7 @@ export class TransactionReplay {
   /** Before everything else. */
   begin(): void {
     this.#context.waived.begin();
-    this.#context.pipeline.prepared(BEGIN);
+    this.#role.asProxy.prepared(BEGIN);
   }
 
   #onRelation(bytes: Buffer): Promise<void> | undefined {
@@ -229,12 +231,12 @@ export class TransactionReplay {
     const described = this.#relations.get(id);
     if (described === undefined) throw new Error(`relation ${id} was not described`);
     const { relation, key } = described;
-    const { cache, connection } = this.#context;
+    const { cache } = this.#context;
     this.#flushInserts();
     this.#views.close();
-    this.#context.client.leave();
+    this.#role.resetSettings();
     await this.#settled();
-    const info = await loadTableInfo(connection, relation.schema, relation.name).catch((error: unknown) => {
+    const info = await loadTableInfo(this.#role.catalog, relation.schema, relation.name).catch((error: unknown) => {
       if ((error as PgError).sqlstate !== UNDEFINED_TABLE) throw error;
     });
     if (info === undefined) {
@@ -254,7 +256,7 @@ export class TransactionReplay {
     this.#tables.set(id, table);
     if (!table.info.deferrable || this.#deferred) return;
     this.#deferred = true;
-    this.#context.pipeline.once(DEFER);
+    this.#role.asProxy.once(DEFER);
   }
 
   /**
@@ -263,13 +265,13 @@ export class TransactionReplay {
    */
   #checkDeferred(): void {
     if (!this.#deferred) return;
-    this.#context.pipeline.once(CHECK_DEFERRED);
-    this.#context.pipeline.once(DEFER);
+    this.#role.asProxy.once(CHECK_DEFERRED);
+    this.#role.asProxy.once(DEFER);
   }
 
   async #onScriptRow(change: RowChange): Promise<void> {
-    const told = this.#sent.isStatement(change);
-    if (told || !(await this.#isOfScript(this.#described(change.relation)))) await this.#onRow(change);
+    const isStatement = this.#sent.isStatement(change);
+    if (isStatement || !(await this.#isOfScript(this.#described(change.relation)))) await this.#onRow(change);
   }
 
   async #isOfScript(relation: Relation): Promise<boolean> {
@@ -300,7 +302,7 @@ export class TransactionReplay {
     const before = table.foreignKeys.length > 0 ? this.#checks.add(table, change, this.#checking) : [];
     this.#flushInserts();
     for (const { statement, check } of before) {
-      this.#context.pipeline.prepared(statement, (rows) => {
+      this.#role.checkBeforeChange(statement, (rows) => {
         if (check === undefined) this.#onParent(rows);
         else check.isNew ||= rows === 0;
       });
@@ -315,9 +317,9 @@ export class TransactionReplay {
     this.#flushInserts();
     this.#views.close();
     this.#checkDeferred();
-    this.#context.client.leave();
+    this.#role.resetSettings();
     this.#context.waived.close();
-    this.#context.pipeline.once('SELECT multimaster.run_for_origin($1)', [row?.[0] ?? null]);
+    this.#role.runForOrigin(row?.[0] ?? null);
   }
 
   #openView(name: string): void {
@@ -325,19 +327,20 @@ export class TransactionReplay {
     this.#views.open(name);
   }
 
-  #write({ name, info }: TableStatements, type: RowChange['type'], write: () => void): void {
+  #write(table: TableStatements, type: RowChange['type'], write: (sink: StatementSink) => void): void {
+    const { name, info } = table;
     const { ofCheck = null, other = null } = info.writers ?? {};
     if (other !== null && type !== 'delete') throw writesAgain(name, other);
     this.#context.waived.openDomains();
     this.#context.waived.open(name, ofCheck !== null);
-    this.#context.client.write(name, type, write);
+    this.#role.writeRows(table, type, write);
   }
 
   #send(table: TableStatements, change: RowChange): void {
     const statement = table.build(change, this.#careful);
     const { type } = change;
     const check = type === 'insert' ? undefined : (rows: number) => this.#onRowResult(rows, table, type);
-    this.#write(table, type, () => this.#context.pipeline.prepared(statement, check));
+    this.#write(table, type, (sink) => sink.prepared(statement, check));
   }
 
   #onRowResult(rows: number, table: TableStatements, type: RowChange['type']): void {
@@ -369,26 +372,25 @@ export class TransactionReplay {
   }
 
   #sendMany(table: TableStatements, statement: Statement, rows: number, allRows: boolean): void {
-    const { pipeline } = this.#context;
     this.hasBulk = true;
     const check = (found: number) => {
       if (found !== rows) this.doubt ??= `${found} rows instead of ${rows} to change in table ${table.name}`;
     };
-    this.#write(table, 'update', () => {
-      pipeline.once(MANY_VALUES);
+    this.#write(table, 'update', (sink) => {
+      sink.once(MANY_VALUES);
       if (allRows) {
-        pipeline.once(IN_ANY_ORDER);
-        pipeline.once(statement.sql, statement.parameters, check);
-        pipeline.once(IN_ORDER);
+        sink.once(IN_ANY_ORDER);
+        sink.once(statement.sql, statement.parameters, check);
+        sink.once(IN_ORDER);
       } else {
-        pipeline.prepared(statement, check);
+        sink.prepared(statement, check);
       }
-      pipeline.once(FEW_VALUES);
+      sink.once(FEW_VALUES);
     });
   }
 
   #sendCopy(table: TableStatements, data: Buffer): void {
-    this.#write(table, 'insert', () => this.#context.pipeline.copy(table.copySql, data));
+    this.#write(table, 'insert', (sink) => sink.copy(table.copySql, data));
   }
 
   #flushInserts(): void {
@@ -407,7 +409,7 @@ export class TransactionReplay {
     }
     this.#checks.emptied(names);
     const options = `${restartIdentity ? ' RESTART IDENTITY' : ''}${cascade ? ' CASCADE' : ''}`;
-    if (names.length > 0) this.#context.pipeline.once(truncate(names, options));
+    if (names.length > 0) this.#role.asProxy.once(truncate(names, options));
   }
 
   /**
@@ -415,23 +417,23 @@ export class TransactionReplay {
    * takes nothing of its tables, and the origin calls them by the names that others know.
    */
   async #lock({ tables, rows }: Locks): Promise<void> {
-    const { pipeline, client } = this.#context;
-    client.leave();
+    const role = this.#role;
+    role.resetSettings();
     this.#context.waived.openDomains();
     for (const { schema, table, mode } of tables)
-      pipeline.once(lockTable(tableName({ schema: this.#schemas.now(schema), name: table }), mode));
-    for (const locked of rows) await lockRows(pipeline, await this.#lockedTable(locked), locked);
+      role.asProxy.once(lockTable(tableName({ schema: this.#schemas.now(schema), name: table }), mode));
+    for (const locked of rows) await role.lockRows(await this.#lockedTable(locked), locked);
   }
 
   async #lockedTable(locked: RowLocks): Promise<TableStatements> {
     const { schema: before, table, columns, byKey } = locked;
-    const { cache, connection } = this.#context;
+    const { cache } = this.#context;
     const schema = this.#schemas.now(before);
     const key = `locks ${JSON.stringify([schema, table, byKey, columns])}`;
     const known = cache.statements.get(key);
     if (known !== undefined) return known;
     await this.#settled();
-    const info = await loadTableInfo(connection, schema, table);
+    const info = await loadTableInfo(this.#role.catalog, schema, table);
     const statements = new TableStatements(lockedRelation(schema, locked), info, String(++cache.lookups));
     cache.statements.set(key, statements);
     return statements;
@@ -441,7 +443,7 @@ export class TransactionReplay {
     const { pipeline } = this.#context;
     const end = record.indexOf(0);
     const content = Buffer.from(`\\x${record.toString('hex', end + 1)}`);
-    pipeline.prepared({ ...CHANGE_LARGE_OBJECT, parameters: [record.subarray(1, end), content] });
+    this.#role.asProxy.prepared({ ...CHANGE_LARGE_OBJECT, parameters: [record.subarray(1, end), content] });
     return pipeline.full ? pipeline.room() : undefined;
   }
 
@@ -459,24 +461,23 @@ export class TransactionReplay {
       this.#checkDeferred();
       return this.#runDdl(content);
     }
-    if (prefix === SEQUENCES_PREFIX)
-      for (const sql of this.#context.sequences(content)) this.#context.pipeline.once(sql);
-    if (prefix === SESSION_PREFIX) this.#context.client.passed();
+    if (prefix === SEQUENCES_PREFIX) for (const sql of this.#context.sequences(content)) this.#role.asProxy.once(sql);
+    if (prefix === SESSION_PREFIX) this.#role.nextSession();
     if (prefix === NOTIFY_PREFIX) this.#context.notifies(content);
     if (prefix === UNCHECKED_PREFIX) this.#checks.drop();
     if (prefix === MAY_SKIP_PREFIX) this.#takesOrphans = true;
     if (prefix === CHECKED_PREFIX) this.#checks.confirm();
-    // Only a script has to be told where it ends, also to who reads it from this node's WAL.
+    // Only the end of a script matters, here and to readers of this node's WAL.
     if (prefix === END_PREFIX && !this.#scripts.end()) return undefined;
     this.#repeat(prefix, content);
-    if (prefix === NAMES_PREFIX) this.#context.pipeline.once(CHECK_NAMES, [asBytea(content)]);
-    if (prefix === GENERATED_PREFIX) this.#context.pipeline.once(COMPARE_CHECKSUMS, [asBytea(content)]);
+    if (prefix === NAMES_PREFIX) this.#role.asProxy.once(CHECK_NAMES, [asBytea(content)]);
+    if (prefix === GENERATED_PREFIX) this.#role.asProxy.once(COMPARE_CHECKSUMS, [asBytea(content)]);
     return undefined;
   }
 
   /** As bytes, which no encoding of a database changes: a schema statement is signed. */
   #repeat(prefix: string, content: Buffer): void {
-    this.#context.pipeline.once(EMIT_BYTES, [Buffer.from(prefix), asBytea(content)]);
+    this.#role.asProxy.once(EMIT_BYTES, [Buffer.from(prefix), asBytea(content)]);
   }
 
   #runDdl(content: Buffer): Promise<void> {
@@ -493,26 +494,26 @@ export class TransactionReplay {
 
   async #runStatement({ statements, renamed, runsScript }: ReplayedDdl, content: Buffer): Promise<void> {
     this.changesSchema = true;
-    const { pipeline } = this.#context;
+    const { pipeline, cache } = this.#context;
+    const role = this.#role;
     // By the names and keys that the tables had.
     if (this.#checks.size > 0) await this.#checkOnTheWay();
-    this.#context.client.leave();
+    role.resetSettings();
     this.#context.waived.close();
-    pipeline.once(PLAN_FREELY);
-    // The message itself goes on, so that this node's own WAL tells the whole transaction as well: before what the statement does.
+    role.asProxy.once(PLAN_FREELY);
+    // The message precedes the statement's changes in this node's WAL too, for nodes that catch up from it.
     this.#repeat(DDL_PREFIX, content);
-    for (const sql of statements) pipeline.once(sql);
-    if (!this.#isDecided) pipeline.once(REFUSE_BESIDE_DETACH);
-    pipeline.once(PLAN_BY_KEY);
+    role.runSchemaStatement(statements);
+    if (!this.#isDecided) role.asProxy.once(REFUSE_BESIDE_DETACH);
+    role.asProxy.once(PLAN_BY_KEY);
     if (renamed !== undefined) this.#schemas.rename(renamed);
     this.#scripts.end();
     if (runsScript) this.#scripts.begin();
     await this.#settled();
-    this.#context.cache.statements.clear();
+    cache.statements.clear();
     this.#tables.clear();
     pipeline.forget();
-    const { cache, connection } = this.#context;
-    if (this.#checks.size > 0) await this.#checks.lookAgain(connection, () => String(++cache.lookups));
+    if (this.#checks.size > 0) await this.#checks.lookAgain(role.catalog, () => String(++cache.lookups));
     this.#context.schemaChanged();
   }
 
@@ -521,27 +522,26 @@ export class TransactionReplay {
     this.#flushInserts();
     this.#views.close();
     this.#sent.finish();
-    const { pipeline, client, waived } = this.#context;
-    client.leave();
+    const { role, waived } = this.#context;
+    role.resetSettings();
     if (this.#careful || this.#large) {
       await this.#settled();
       if (this.doubt !== undefined) return;
       const missing = (await this.#missingParents()).filter(({ isNew }) => isNew && !this.#takesOrphans);
-      if (missing.length > 0 && !(await functionsMaySkipChecks(this.#context.connection)))
+      if (missing.length > 0 && !(await functionsMaySkipChecks(this.#role.catalog)))
         for (const check of missing) await this.#refuseIfChildIsLeft(check);
     } else {
-      for (const { table, placed, values } of this.#checks)
-        pipeline.prepared(table.parent(placed, values), this.#onParent);
+      for (const check of this.#checks) role.findParent(check, this.#onParent);
     }
     waived.close();
-    pipeline.prepared({ key: 'emit', sql: EMIT, parameters: [Buffer.from(GID_PREFIX), Buffer.from(names)] });
+    role.asProxy.prepared({ key: 'emit', sql: EMIT, parameters: [Buffer.from(GID_PREFIX), Buffer.from(names)] });
   }
 
   async #missingParents(): Promise<ForeignKeyCheck[]> {
     const missing: ForeignKeyCheck[] = [];
     for (const check of this.#checks) {
       const { pipeline } = this.#context;
-      pipeline.prepared(check.table.parent(check.placed, check.values), (rows) => {
+      this.#role.findParent(check, (rows) => {
         if (rows === 0) missing.push(check);
       });
       if (pipeline.full) await pipeline.room();
@@ -559,17 +559,17 @@ export class TransactionReplay {
   /** A row that the same transaction removed again needs no parent. */
   async #refuseIfChildIsLeft(check: ForeignKeyCheck): Promise<void> {
     const left: ForeignKeyCheck[] = [];
-    this.#context.pipeline.prepared(check.table.child(check.placed, check.values), (rows) => {
+    this.#role.findChild(check, (rows) => {
       if (rows > 0) left.push(check);
     });
     await this.#settled();
     if (left.length > 0) throw foreignKeyViolation(check);
   }
 
-  /** Whether a table that was written to is not any more what it was taken for. Nobody can change it now that it is locked. */
+  /** True if a table's definition differs from the cached one. The replay's locks now prevent further changes. */
   async tablesChanged(): Promise<boolean> {
     for (const { info, relation } of this.#tables.values()) {
-      const now = await loadTableInfo(this.#context.connection, relation.schema, relation.name);
+      const now = await loadTableInfo(this.#role.catalog, relation.schema, relation.name);
       if (now.text !== info.text) return true;
     }
     return false;

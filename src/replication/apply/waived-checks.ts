@@ -1,5 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
-import type { StatementPipeline } from './pipeline.ts';
+import type { StatementSink } from './pipeline.ts';
 import { tableName } from './statements.ts';
 
 export const CHECK_VIOLATION = '23514';
@@ -7,7 +7,7 @@ const NOT_NULL_VIOLATION = '23502';
 
 /** The tables whose CHECK or NOT NULL constraints one transaction's replay has failed at; see catalog/sql/waived-checks.ts. */
 export class WaivedChecks {
-  readonly #pipeline: StatementPipeline;
+  readonly #sink: StatementSink;
   /** By their names as SQL. */
   readonly #failures = new Map<string, PgError>();
   readonly #open = new Set<string>();
@@ -15,8 +15,8 @@ export class WaivedChecks {
   #domains: 'checked' | 'waived' | 'open' = 'checked';
 
   /** `isNext`: all before the transaction in the log is committed, so nothing that it waits for can wait for it. */
-  constructor(pipeline: StatementPipeline, isNext: boolean) {
-    this.#pipeline = pipeline;
+  constructor(sink: StatementSink, isNext: boolean) {
+    this.#sink = sink;
     this.#isNext = isNext;
   }
 
@@ -47,20 +47,20 @@ export class WaivedChecks {
   openDomains(): void {
     if (this.#domains !== 'waived') return;
     this.#domains = 'open';
-    this.#pipeline.once('SELECT multimaster.waive_domain_checks()');
+    this.#sink.once('SELECT multimaster.waive_domain_checks()');
   }
 
   /** Before a row of the table is written. `always`: a CHECK of it writes rows, which the origin has sent. */
   open(table: string, always: boolean): void {
     if (!(always || this.#failures.has(table)) || this.#open.has(table)) return;
     this.#open.add(table);
-    this.#pipeline.once('SELECT multimaster.waive_checks($1)', [Buffer.from(table)]);
+    this.#sink.once('SELECT multimaster.waive_checks($1)', [Buffer.from(table)]);
   }
 
   /** Before a schema statement, and before PREPARE. */
   close(): void {
-    for (const table of this.#open) this.#pipeline.once('SELECT multimaster.restore_checks($1)', [Buffer.from(table)]);
-    if (this.#domains === 'open') this.#pipeline.once('SELECT multimaster.restore_domain_checks()');
+    for (const table of this.#open) this.#sink.once('SELECT multimaster.restore_checks($1)', [Buffer.from(table)]);
+    if (this.#domains === 'open') this.#sink.once('SELECT multimaster.restore_domain_checks()');
     this.begin();
   }
 }

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { afterAll, describe, expect, it } from 'vitest';
 import { RecordReader } from '../../../src/replication/apply/record-reader.ts';
-import { sessionsOf } from '../../../src/replication/apply/role.ts';
+import { sessionsOf } from '../../../src/replication/apply/session-messages.ts';
 import { SentRows } from '../../../src/replication/apply/sent-rows.ts';
 import { goesAlone } from '../../../src/replication/decode/alone.ts';
 import { FrameSplitter, encodeData, encodeFrame } from '../../../src/reclone/logical-copy/frames.ts';

@@ -1,0 +1,58 @@
+import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
+import { RecordReader } from './record-reader.ts';
+
+/** Describes the session that wrote the rows before the message; see catalog/sql/session-state.ts. */
+export const SESSION_PREFIX = 'pgmm:session';
+
+/** The settings and roles of the client's session on the origin node. */
+export interface OriginSession {
+  readonly settings: Readonly<Record<string, string>>;
+  readonly path: string;
+  readonly role: string | null;
+  readonly sessionRole: string | null;
+}
+
+const isText = (value: unknown): boolean => typeof value === 'string';
+
+/** The origin leaves pg_catalog out of the path: behind another schema it would change what replay's statements mean. */
+const NAMES_CATALOG = /(?:^|[\s",])pg_catalog(?:$|[\s",])/i;
+
+/** Any role can emit a session message. Returns undefined for one that does not have the form that a proxy writes. */
+export function readSession(content: Buffer): OriginSession | undefined {
+  let parsed: Partial<Record<keyof OriginSession, unknown>> | null;
+  try {
+    parsed = JSON.parse(content.toString()) as typeof parsed;
+  } catch {
+    return undefined;
+  }
+  const { settings, path, role = null, sessionRole = null } = parsed ?? {};
+  const isSession =
+    typeof settings === 'object' &&
+    settings !== null &&
+    Object.values(settings).every(isText) &&
+    typeof path === 'string';
+  if (!isSession || NAMES_CATALOG.test(path)) return undefined;
+  if (![role, sessionRole].every((name) => name === null || isText(name))) return undefined;
+  return { settings, path, role, sessionRole } as OriginSession;
+}
+
+/** Returns the contents of the session messages of a transaction that is read in pieces. */
+export async function scanForSessions(pieces: Iterable<Buffer> | AsyncIterable<Buffer>): Promise<Buffer[]> {
+  const messages: Buffer[] = [];
+  const reader = new RecordReader();
+  for await (const piece of pieces) messages.push(...sessionsIn(reader.push(piece)));
+  return messages;
+}
+
+/** The same for a transaction in memory. Most have none, which a search for the prefix shows without parsing. */
+export function sessionsOf(data: Buffer): Buffer[] {
+  return data.includes(SESSION_PREFIX) ? [...sessionsIn(new RecordReader().push(data))] : [];
+}
+
+function* sessionsIn(records: Iterable<Buffer>): Iterable<Buffer> {
+  for (const record of records) {
+    if (record[0] !== Message.message) continue;
+    const { prefix, content } = readLogicalMessage(record);
+    if (prefix === SESSION_PREFIX) yield Buffer.from(content);
+  }
+}
