@@ -1,9 +1,7 @@
 import type { DdlStatement } from '../catalog/ddl-message.ts';
-import { HELD_PREFIX } from '../catalog/held-message.ts';
 import { verified } from '../catalog/signature.ts';
 import { readNames } from '../commit/gid.ts';
-import { DDL_PREFIX } from '../catalog/ddl-message.ts';
-import { GROUP_PREFIX } from '../replication/commit/commit-statements.ts';
+import { DDL_PREFIX, GROUP_PREFIX, HELD_PREFIX } from '../postgres/message-prefixes.ts';
 import { readWalRecord } from '../replication/row-locks/wal-record.ts';
 import { lsn, type Lsn } from '../runtime/ids.ts';
 import type { ArchivedWal } from './archived-wal.ts';

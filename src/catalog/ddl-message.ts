@@ -3,8 +3,6 @@ import { readyForBounds } from '../sql/sequence-bounds.ts';
 import { signed, verified } from './signature.ts';
 import { NEWER_SETTINGS, SEQUENCES } from './statement-settings.ts';
 
-export const DDL_PREFIX = 'pgmm:ddl';
-
 /** What a peer must know to run a DDL statement as its origin did. */
 export interface DdlStatement {
   /** One statement, as the client wrote it. */

@@ -1,9 +1,6 @@
 import type { Gid } from '../runtime/ids.ts';
 import { signed, verified } from './signature.ts';
 
-/** The logical message behind all that a held transaction has written (docs/internals/unprepared.md). */
-export const HELD_PREFIX = 'pgmm:held';
-
 /**
  * Bytes of running transactions that PostgreSQL decodes before it sends what it has of the largest. The message is padded
  * to this size, which drives its transaction out.

@@ -1,5 +1,5 @@
-import { DDL_PREFIX, type DdlMessages } from '../catalog/ddl-message.ts';
-import { GID_PREFIX } from '../replication/apply/transaction-replay.ts';
+import type { DdlMessages } from '../catalog/ddl-message.ts';
+import { DDL_PREFIX, GID_PREFIX } from '../postgres/message-prefixes.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';

@@ -1,5 +1,6 @@
 import { fixGuard, switchGuard } from '../catalog/guard.ts';
 import { forgetTemplate, installCatalog, PUBLICATION } from '../catalog/install.ts';
+import { FLUSH_PREFIX } from '../postgres/message-prefixes.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import { loadParser } from '../sql/parser.ts';
 import { PgError } from '../runtime/errors.ts';
@@ -103,7 +104,7 @@ const OWN_OID = 'SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catal
 const FLUSHED = 'SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS flushed';
 /** A transaction with an id that has written something is flushed at its end, and all before it. */
 const FLUSH = `SELECT pg_catalog.set_config('synchronous_commit', 'local', true), pg_catalog.pg_current_xact_id(),
-  pg_catalog.pg_logical_emit_message(true, 'pgmm:flush', '')`;
+  pg_catalog.pg_logical_emit_message(true, '${FLUSH_PREFIX}', '')`;
 const UNDEFINED_OBJECT = '42704';
 
 const GUARD_WAITS = 'the guard waits for tables that are in use';

@@ -1,7 +1,7 @@
 import pg from 'pg';
 import type { ServerObjects } from '../jobs/server-objects.ts';
-import { GID_PREFIX, SEQUENCES_PREFIX } from '../replication/apply/transaction-replay.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
+import { GID_PREFIX, SEQUENCES_PREFIX } from '../postgres/message-prefixes.ts';
 import { isCreated } from '../replication/databases/known-databases.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';

@@ -1,7 +1,7 @@
 import { prepareAndCommit } from '../jobs/coordinated-writer.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
+import { GID_PREFIX, SEQUENCES_PREFIX, UNCHECKED_PREFIX } from '../postgres/message-prefixes.ts';
 import { APPLY_SETTINGS } from '../replication/apply/apply-session.ts';
-import { GID_PREFIX, SEQUENCES_PREFIX, UNCHECKED_PREFIX } from '../replication/apply/transaction-replay.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import { connectForText } from '../postgres/text-settings.ts';
 import type { PgError } from '../runtime/errors.ts';

@@ -1,7 +1,6 @@
+import { GENERATED_PREFIX } from '../../postgres/message-prefixes.ts';
 import type { CatalogModule } from '../module.ts';
 
-/** The message with the checksums of the rows since the last one. */
-export const GENERATED_PREFIX = 'pgmm:generated';
 export const GENERATED_TRIGGER = 'multimaster_generated';
 /** Of the error by which replay says that it has computed something else: invalid_object_definition. */
 export const GENERATED_DIFFERS = '42P17';

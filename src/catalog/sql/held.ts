@@ -1,4 +1,5 @@
-import { HELD_PREFIX, STREAM_FROM } from '../held-message.ts';
+import { HELD_PREFIX } from '../../postgres/message-prefixes.ts';
+import { STREAM_FROM } from '../held-message.ts';
 import type { CatalogModule } from '../module.ts';
 import { GATE_CURSOR } from './gate.ts';
 

@@ -1,10 +1,5 @@
+import { NOTIFY_PREFIX } from '../../postgres/message-prefixes.ts';
 import type { CatalogModule } from '../module.ts';
-
-/**
- * Under it the WAL has what a transaction notifies: channel and payload in UTF-8, with a zero byte between. The first
- * such message has no channel, and the sender's process ID for a payload.
- */
-export const NOTIFY_PREFIX = 'pgmm:notify';
 
 /**
  * PostgreSQL gives a notification the process ID of the proxy's connection that delivers it. On this channel that one

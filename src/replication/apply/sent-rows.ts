@@ -3,9 +3,6 @@ import { readRelation, type Relation } from '../pgoutput/messages.ts';
 import type { RowChange } from '../pgoutput/tuples.ts';
 import { SENT_ROWS, SENT_STATEMENTS } from '../decode/transaction-records.ts';
 
-/** Says whose rows come next in a table that is there for nothing else; see catalog/sql/rows.ts. */
-export const ROWS_PREFIX = 'pgmm:rows';
-
 /**
  * Whose rows it is that come in the tables by which an origin says "these are now all the rows of this relation". The message is worth nothing
  * without such a table, which only a superuser can make, and which the message about its relation comes right before.

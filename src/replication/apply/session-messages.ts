@@ -1,8 +1,6 @@
+import { SESSION_PREFIX } from '../../postgres/message-prefixes.ts';
 import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
 import { RecordReader } from './record-reader.ts';
-
-/** Describes the session that wrote the rows before the message; see catalog/sql/session-state.ts. */
-export const SESSION_PREFIX = 'pgmm:session';
 
 /** The settings and roles of the client's session on the origin node. */
 export interface OriginSession {

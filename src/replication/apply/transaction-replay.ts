@@ -1,7 +1,6 @@
-import { DDL_PREFIX, statedOrdinal } from '../../catalog/ddl-message.ts';
-import { GENERATED_PREFIX } from '../../catalog/sql/generated-columns.ts';
-import { NOTIFY_PREFIX } from '../../catalog/sql/notifications.ts';
+import { statedOrdinal } from '../../catalog/ddl-message.ts';
 import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/writing-functions.ts';
+import { CHECKED_PREFIX, DDL_PREFIX, END_PREFIX, GENERATED_PREFIX, GID_PREFIX, MAY_SKIP_PREFIX, NAMES_PREFIX, NOTIFY_PREFIX, ROWS_PREFIX, SEQUENCES_PREFIX, SESSION_PREFIX, UNCHECKED_PREFIX } from '../../postgres/message-prefixes.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { Message, readLogicalMessage, readRelationId, readTruncate, type Relation } from '../pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
@@ -23,25 +22,12 @@ import { lockedRelation, lockTable } from './replayed-locks.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
 import type { ReplayRole } from './role.ts';
 import { SchemaNames, type SchemaRename } from './schema-names.ts';
-import { ROWS_PREFIX, SentRows } from './sent-rows.ts';
-import { SESSION_PREFIX } from './session-messages.ts';
+import { SentRows } from './sent-rows.ts';
 import { tableName, TableStatements, type Statement } from './statements.ts';
 import { loadTableInfo } from './table-info.ts';
 import { truncate } from './truncate.ts';
 import type { WaivedChecks } from './waived-checks.ts';
 
-export const GID_PREFIX = 'pgmm:gid';
-/** What the transaction has taken of sequences; see catalog/sequence-message.ts. */
-export const SEQUENCES_PREFIX = 'pgmm:sequences';
-/** Behind a schema statement and all that it did. Needs no signature: it takes nothing but an end. */
-const END_PREFIX = 'pgmm:end';
-/** What a schema statement has made, by the names that PostgreSQL chose; see catalog/sql/names.ts. */
-const NAMES_PREFIX = 'pgmm:names';
-/** The client's session fired no triggers for the rows since the last message of either kind, so nobody has checked their foreign keys either. */
-export const UNCHECKED_PREFIX = 'pgmm:unchecked';
-const CHECKED_PREFIX = 'pgmm:checked';
-/** It may have done so for any of its rows. */
-const MAY_SKIP_PREFIX = 'pgmm:may-skip';
 const CHECK_NAMES = `SELECT multimaster.check_names(pg_catalog.convert_from($1::pg_catalog.bytea, 'UTF8')::pg_catalog.jsonb)`;
 const REFUSE_BESIDE_DETACH = 'SELECT multimaster.refuse_beside_detach()';
 const COMPARE_CHECKSUMS = 'SELECT multimaster.compare_checksums($1)';

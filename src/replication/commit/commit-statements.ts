@@ -1,14 +1,12 @@
 import type { DueCommit } from '../../commit/core/commit-queue.ts';
 import { namesText } from '../../commit/gid.ts';
+import { GROUP_PREFIX } from '../../postgres/message-prefixes.ts';
 import { formatLsn, lsn, type Gid, type LogIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { Backend } from '../../wire/codes.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { SET_POSITION } from './origins.ts';
-
-/** Under it the WAL says which transactions, committed one by one, are one log entry: a group and its members. */
-export const GROUP_PREFIX = 'pgmm:group';
 
 /**
  * A prepared transaction's rows are counted by the backend that commits it. That one would keep its counts for up to ten

@@ -1,4 +1,4 @@
-import { GID_PREFIX } from '../apply/transaction-replay.ts';
+import { GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
 
 /**

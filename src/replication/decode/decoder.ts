@@ -1,5 +1,5 @@
-import { DDL_PREFIX } from '../../catalog/ddl-message.ts';
-import { decodeHeld, HELD_PREFIX, STREAM_FROM } from '../../catalog/held-message.ts';
+import { decodeHeld, STREAM_FROM } from '../../catalog/held-message.ts';
+import { DDL_PREFIX, HELD_PREFIX } from '../../postgres/message-prefixes.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { ConnectionOptions } from '../../postgres/connection.ts';

@@ -1,6 +1,4 @@
-import { DDL_PREFIX } from '../../catalog/ddl-message.ts';
-import { HELD_PREFIX } from '../../catalog/held-message.ts';
-import { NOTIFY_PREFIX } from '../../catalog/sql/notifications.ts';
+import { DDL_PREFIX, HELD_PREFIX, NOTIFY_PREFIX } from '../../postgres/message-prefixes.ts';
 import {
   hasPrefix,
   readLogicalMessage,

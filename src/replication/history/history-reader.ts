@@ -1,11 +1,10 @@
 import { COMMIT_WINDOW } from '../../commit/core/commit-progress.ts';
+import { GID_PREFIX, GROUP_PREFIX } from '../../postgres/message-prefixes.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { logIndex, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { ConnectionOptions } from '../../postgres/connection.ts';
 import { parseCommitOrigin } from '../commit/commit-origins.ts';
-import { GID_PREFIX } from '../apply/transaction-replay.ts';
-import { GROUP_PREFIX } from '../commit/commit-statements.ts';
 import { isApplyOrigin } from '../commit/origins.ts';
 import { Message, readLogicalMessage, readLsn } from '../pgoutput/messages.ts';
 import { ReplicationStream } from '../decode/replication-stream.ts';

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { DDL_PREFIX } from '../../../../src/catalog/ddl-message.ts';
+import { DDL_PREFIX } from '../../../../src/postgres/message-prefixes.ts';
 import { TransactionRecords } from '../../../../src/replication/decode/transaction-records.ts';
 import * as m from '../messages.ts';
 
