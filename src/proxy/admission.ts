@@ -2,6 +2,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Refusal } from '../cluster/identity/identity.ts';
 import { IdentityError, type NodeIdentity } from '../cluster/identity/node-identity.ts';
+import { connect } from '../postgres/connect.ts';
 import { REQUEST_FILE } from '../reclone/recloner.ts';
 import type { Config } from '../config/schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
@@ -11,7 +12,6 @@ import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
 import { isUntouched, markPostgres, readPostgresIdentity } from '../replication/postgres-identity.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
-import { connect } from './operations/adopt.ts';
 
 export interface AdmissionParts {
   readonly identity: NodeIdentity;

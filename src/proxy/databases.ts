@@ -1,6 +1,7 @@
 import { homeDatabase, isPattern } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
+import { connect } from '../postgres/connect.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import {
   chooseDatabases,
@@ -21,7 +22,6 @@ import { dropUnusedOrigins, dropUnusedSlots, removeUnusedNotes } from '../replic
 import { isDiskFull, PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../subscriptions/subscriptions.ts';
-import { connect } from './operations/adopt.ts';
 
 /** Parts of the proxy that are connected to databases, by key. */
 interface Tenant {
@@ -78,12 +78,13 @@ export class Databases implements ServerObjects {
   }
 
   #connect(): Promise<ControlClient> {
-    const client = connect(this.#options.config, undefined, 'pgmm databases');
+    const { config } = this.#options;
+    const client = connect(config, config.databases[0], 'pgmm databases');
     const forget = () => (this.#client = undefined);
     client.then((one) => one.once('end', forget), forget);
     return client.catch((error: unknown) => {
       const isMissing = (error as { code?: string }).code === NO_SUCH_DATABASE;
-      throw isMissing ? new MissingDatabase(this.#options.config.databases[0]) : error;
+      throw isMissing ? new MissingDatabase(config.databases[0]) : error;
     });
   }
 

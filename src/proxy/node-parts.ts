@@ -11,6 +11,7 @@ import { ClusterNode, type ClusterNodeOptions } from '../cluster/node.ts';
 import { Outcomes } from '../cluster/clients/outcomes.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { Replica } from '../cluster/ports.ts';
+import { connect } from '../postgres/connect.ts';
 import type { CloneClient } from '../reclone/clone-client.ts';
 import type { CloneServer } from '../reclone/clone-server.ts';
 import { winnerOf } from '../commit/core/reports.ts';
@@ -20,7 +21,6 @@ import type { Referee } from '../consensus/referee/referee.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
-import { connect } from './operations/adopt.ts';
 import type { Databases } from './databases.ts';
 import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 

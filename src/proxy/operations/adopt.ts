@@ -2,9 +2,8 @@ import { CLIENTS_GIDS } from '../../catalog/sql/two-phase.ts';
 import { parseGid } from '../../commit/gid.ts';
 import { forgetBypasses } from '../../cluster/bypass-record.ts';
 import { IdentityFile, judgePostgres, newIdentity } from '../../cluster/identity/identity.ts';
-import { clientConfig } from '../../postgres/client-config.ts';
 import type { Config } from '../../config/schema.ts';
-import { ControlClient } from '../../postgres/control-client.ts';
+import { connect } from '../../postgres/connect.ts';
 import { forgetSlots } from '../../replication/slots/database-slots.ts';
 import { chooseDatabases, findDatabases, type KnownDatabase } from '../../replication/databases/known-databases.ts';
 import { markPostgres, readPostgresIdentity } from '../../replication/postgres-identity.ts';
@@ -12,6 +11,8 @@ import { lockDirectory } from '../../runtime/directory-lock.ts';
 import { logIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { OwnSequences } from '../../sequences/own-sequences.ts';
+
+const APPLICATION_NAME = 'pgmm adopt';
 
 /**
  * An operator's word that this PostgreSQL, or an empty decision log, is from now on this node's; with the proxy stopped. Gives what was done,
@@ -37,7 +38,7 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
   const fresh = { ...newIdentity(name, config.node), peers: before?.peers ?? {} };
   const identity = lostLog || before === undefined ? fresh : { ...before, postgres: null };
   const sequences = await ownSequences(config);
-  const client = await connect(config);
+  const client = await connect(config, config.databases[0], APPLICATION_NAME);
   try {
     const found = await readPostgresIdentity(client);
     const marked = { ...found, mark: { cluster: name, node: config.node, log: identity.log } };
@@ -74,7 +75,7 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
  */
 async function dropPrepared(config: Config, copied: number): Promise<void> {
   for (const { name: database } of await readDatabases(config)) {
-    const client = await connect(config, database);
+    const client = await connect(config, database, APPLICATION_NAME);
     try {
       const { rows } = await client.ask<{ gid: string }>(
         'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()',
@@ -93,7 +94,7 @@ async function dropPrepared(config: Config, copied: number): Promise<void> {
 
 /** Those of the cluster, as this node's PostgreSQL has them now. */
 export async function readDatabases(config: Config): Promise<readonly KnownDatabase[]> {
-  const client = await connect(config);
+  const client = await connect(config, config.databases[0], APPLICATION_NAME);
   try {
     return chooseDatabases(await findDatabases(client), config.databases);
   } finally {
@@ -103,24 +104,5 @@ export async function readDatabases(config: Config): Promise<readonly KnownDatab
 
 export async function ownSequences(config: Config): Promise<OwnSequences> {
   const { dataDir, node } = config;
-  return new OwnSequences({ dataDir, node, databases: await readDatabases(config) }, (name) => connect(config, name));
-}
-
-export async function connect(
-  config: Config,
-  database = config.databases[0],
-  applicationName = 'pgmm adopt',
-): Promise<ControlClient> {
-  const { host, port, user, password, ssl } = clientConfig(config.postgres);
-  const client = new ControlClient({
-    host: host ?? config.postgres.host,
-    port: port ?? config.postgres.port,
-    user: user ?? config.postgres.user,
-    password: typeof password === 'string' ? password : undefined,
-    ssl,
-    database,
-    applicationName,
-  });
-  await client.connect();
-  return client;
+  return new OwnSequences({ dataDir, node, databases: await readDatabases(config) }, (name) => connect(config, name, APPLICATION_NAME));
 }

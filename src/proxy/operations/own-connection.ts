@@ -1,6 +1,6 @@
 import type { Config } from '../../config/schema.ts';
+import { connect } from '../../postgres/connect.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
-import { connect } from './adopt.ts';
 
 /** Runs an operator's command on a connection of its own to this node's PostgreSQL. */
 export async function inDatabase<Result>(

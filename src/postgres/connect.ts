@@ -1,0 +1,16 @@
+import type { Config } from '../config/schema.ts';
+import { clientConfig } from './client-config.ts';
+import { ControlClient } from './control-client.ts';
+
+/** Connects to a database of this node's PostgreSQL, under the proxy's role. */
+export async function connect(
+  { postgres }: Pick<Config, 'postgres'>,
+  database: string,
+  applicationName: string,
+): Promise<ControlClient> {
+  const { host, port, user, password } = postgres;
+  const { ssl } = clientConfig(postgres);
+  const client = new ControlClient({ host, port, user, password, ssl, database, applicationName });
+  await client.connect();
+  return client;
+}
