@@ -108,7 +108,7 @@ export async function prepareAndCommit(
   database: string,
 ): Promise<PgError | undefined> {
   const prepared = connection.query(`PREPARE TRANSACTION ${literal(gid)}`);
-  const pending = commits.begin(gid, database, 'on');
+  const pending = commits.begin({ gid, database, level: 'on' });
   prepared.then(
     () => pending.prepared(undefined),
     (error: unknown) => pending.prepared(error as PgError),

@@ -3,6 +3,7 @@ import type { Turn } from '../commit/turns.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
 import type { CommitLevel } from './commit-level.ts';
+import type { Lease } from './lease.ts';
 import type { ClusterLocks } from './locks.ts';
 import type { Reads } from './reads.ts';
 import type { TwoPhase } from './two-phase.ts';
@@ -15,24 +16,28 @@ export type CommitOutcome =
   /** The decision could not be learned; the error is 08007 with the gid in DETAIL. */
   | { readonly type: 'unknown'; readonly error: PgError };
 
+/** A transaction that is handed to the coordinator. */
+export interface CommitRequest {
+  readonly gid: Gid;
+  readonly database: string;
+  readonly level: CommitLevel;
+  /** The term that `Lease.admit` returned, if the transaction is SERIALIZABLE. */
+  readonly serializable?: LogIndex | undefined;
+  /** Set if the transaction is not prepared, and its session keeps it open instead. */
+  readonly held?: HeldTransaction | undefined;
+  /** The client's name for a client-prepared transaction. The outcome `committed` then means that it is prepared. */
+  readonly parkAs?: ClientName | undefined;
+}
+
 export interface Commits {
   readonly reads: Reads;
+  readonly lease: Lease;
   /** Undefined where advisory locks are each node's own. */
   readonly advisoryLocks?: ClusterLocks | undefined;
   /** Undefined when writes can be coordinated now; otherwise why not, ready to be sent (57P03-like). */
   refusal(): PgError | undefined;
   /** Undefined when this node may answer reads now; otherwise why not, ready to be sent. Asked before every message: must cost nothing. */
   readRefusal(): PgError | undefined;
-  /**
-   * Why a SERIALIZABLE transaction that has written must not commit on this node; else what `begin` is to be told of it. `after`: it began later than that, in
-   * monotonic milliseconds.
-   */
-  admitSerializable(after: number): LogIndex | PgError;
-  /**
-   * Before a SERIALIZABLE transaction: it may begin when `granted`, as this node takes those that write then, or can't have them. `wake` is called when that comes
-   * later. Undefined where there is nothing to wait for.
-   */
-  serializableHome(wake: () => void): { readonly granted: boolean } | undefined;
   /**
    * Names a transaction that is about to be asked whether it wrote. A name that is not used after all costs nothing.
    * `senior`: the name under which this session lost a conflict and has not committed since. Its priority is kept, so that who retries
@@ -58,17 +63,8 @@ export interface Commits {
    * From then on only the coordinator decides.
    * `prepared` must be called with the server's answer: undefined on success. The promise never rejects.
    * An error of class 08 means that the connection broke before the answer: the transaction may or may not be prepared.
-   * `held`: it is not prepared, but held by its session. `parkAs`: its client has prepared it, and `committed` says
-   * that it is parked.
    */
-  begin(
-    gid: Gid,
-    database: string,
-    level: CommitLevel,
-    serializable?: LogIndex,
-    held?: HeldTransaction,
-    parkAs?: ClientName,
-  ): PendingCommit;
+  begin(request: CommitRequest): PendingCommit;
   /** Before `begin`: the session listens to other channels from this commit on, which counts for what it notifies. */
   holdNotifications?(database: string, gid: Gid): void;
   /** It does now, or never will. Resolves when this node's PostgreSQL has the notifications; never rejects. */

@@ -175,7 +175,7 @@ export class SequenceKeeper implements Sequences {
     const emit = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.text)';
     await client.ask(emit, [SEQUENCES_PREFIX, carry(gid, told)]);
     await client.ask(emit, [GID_PREFIX, gid]);
-    const pending = commits.begin(gid, database, 'on');
+    const pending = commits.begin({ gid, database, level: 'on' });
     pending.prepared(await client.ask(`PREPARE TRANSACTION ${literal(gid)}`).then(() => undefined, toPgError));
     return (await pending.outcome).type === 'committed' ? true : 'again';
   }

@@ -336,7 +336,7 @@ export class Context implements ContextParts {
 
   /** Until this node takes SERIALIZABLE transactions, where the client's next one is. */
   awaitHome(): { readonly granted: boolean } | undefined {
-    return this.isSerializable ? this.commits.serializableHome(this.wake) : undefined;
+    return this.isSerializable ? this.commits.lease.request(this.wake) : undefined;
   }
 
   endTurn(how: TurnEnd): void {

@@ -36,7 +36,7 @@ export class Transaction {
   maySkipChecks = false;
   /** It locks whole tables; see `ConflictVictim.precedence`. */
   stands = false;
-  /** What `Commits.admitSerializable` said of it. */
+  /** What `Lease.admit` said of it. */
   homeTerm: LogIndex | undefined;
   /** Its client has said PREPARE TRANSACTION. */
   parkAs: ClientName | undefined;

@@ -8,7 +8,7 @@ import type { SessionEvent } from '../../src/session/context.ts';
 import { HbaDoorkeeper } from '../../src/session/access/doorkeeper.ts';
 import { createListener } from '../../src/session/frontend/listener.ts';
 import type { Listener, ListenerOptions } from '../../src/session/frontend/listener.ts';
-import type { CommitOutcome, Commits } from '../../src/ports/commits.ts';
+import type { CommitOutcome, CommitRequest, Commits } from '../../src/ports/commits.ts';
 import type { ConflictVictim } from '../../src/ports/conflicts.ts';
 import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../../src/ports/reads.ts';
 import type { AnnouncedDdl } from '../../src/ports/schema.ts';
@@ -16,6 +16,7 @@ import type { SafetyNames } from '../../src/sql/names.ts';
 import { Turns, type Turn } from '../../src/commit/turns.ts';
 import { ServerConnection } from '../../src/postgres/connection.ts';
 import { createCatalog } from '../../src/catalog/install.ts';
+import type { Lease } from '../../src/ports/lease.ts';
 import { startPostgres } from '../support/postgres.ts';
 import type { TestPostgres, TestPostgresOptions } from '../support/postgres.ts';
 
@@ -71,6 +72,7 @@ class LocalCommits implements Commits {
   /** By the name of a transaction, the one whose priority it should have. */
   readonly seniors = new Map<Gid, Gid | undefined>();
   readonly reads = new HeldReads();
+  readonly lease: Lease = { admit: () => this.refusingSerializable ?? logIndex(1), request: () => undefined };
   turns: Pick<Turns, 'enter'> = new Turns(60_000);
   refusing: PgError | undefined;
   refusingReads: PgError | undefined;
@@ -91,14 +93,6 @@ class LocalCommits implements Commits {
 
   readRefusal(): PgError | undefined {
     return this.refusingReads;
-  }
-
-  admitSerializable(): LogIndex | PgError {
-    return this.refusingSerializable ?? logIndex(1);
-  }
-
-  serializableHome(): undefined {
-    return undefined;
   }
 
   turn(senior: Gid, wake: () => void): Turn {
@@ -138,7 +132,7 @@ class LocalCommits implements Commits {
     return Promise.resolve(this.prepared.includes(name as Gid) ? 'committed' : 'in progress');
   }
 
-  begin(gid: Gid): ReturnType<Commits['begin']> {
+  begin({ gid }: CommitRequest): ReturnType<Commits['begin']> {
     let settle: (outcome: CommitOutcome) => void = () => undefined;
     const outcome = new Promise<CommitOutcome>((resolve) => (settle = resolve));
     const prepared = (error: PgError | undefined): void => {

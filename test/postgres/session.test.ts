@@ -474,9 +474,9 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
     it('waits for every member when the session asks for remote_apply', async () => {
       const levels: string[] = [];
       const begin = proxy.commits.begin.bind(proxy.commits);
-      proxy.commits.begin = (gid, ...rest: unknown[]) => {
-        levels.push(String(rest[1]));
-        return begin(gid);
+      proxy.commits.begin = (request) => {
+        levels.push(request.level);
+        return begin(request);
       };
       const client = await proxy.connect();
       await client.query('INSERT INTO t VALUES (1)');

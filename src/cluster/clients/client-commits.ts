@@ -4,13 +4,12 @@ import { formatGid, parseGid } from '../../commit/gid.ts';
 import { seniority } from '../../commit/seniority.ts';
 import { Turns, type Turn } from '../../commit/turns.ts';
 import * as reports from '../../commit/core/reports.ts';
-import type { ClientName } from '../../commit/core/types.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
-import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Epoch, Gid, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
-import type { CommitLevel } from '../../ports/commit-level.ts';
-import type { CommitOutcome, Commits, HeldTransaction, PendingCommit } from '../../ports/commits.ts';
+import type { CommitOutcome, CommitRequest, Commits, PendingCommit } from '../../ports/commits.ts';
+import type { Lease, LeaseWait } from '../../ports/lease.ts';
 import type { ReadLevel } from '../../ports/reads.ts';
 import type { CatchUp } from '../catch-up/catch-up.ts';
 import { ClientTwoPhase } from './client-two-phase.ts';
@@ -93,6 +92,10 @@ export type ClientEffect = Extract<
 
 /** What the sessions of this node ask of the cluster, and what they are answered. */
 export class ClientCommits implements Commits {
+  readonly lease: Lease = {
+    admit: (after) => this.#serializable.admit(after, this.#homeMoves),
+    request: (wake) => this.#requestLease(wake),
+  };
   readonly turns: Turns;
   readonly reads: ReadBarrier;
   readonly twoPhase: ClientTwoPhase;
@@ -171,11 +174,7 @@ export class ClientCommits implements Commits {
     return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
   }
 
-  admitSerializable(after: number): LogIndex | PgError {
-    return this.#serializable.admit(after, this.#homeMoves);
-  }
-
-  serializableHome(wake: () => void): { readonly granted: boolean } | undefined {
+  #requestLease(wake: () => void): LeaseWait | undefined {
     if (this.#serializable.isHere || !this.#homeMoves || this.unwritable !== undefined) return undefined;
     const turn = this.#awaitsHome.enter(performance.now(), wake);
     this.#node.step({ type: 'want-home' });
@@ -256,14 +255,7 @@ export class ClientCommits implements Commits {
     }
   }
 
-  begin(
-    gid: Gid,
-    database: string,
-    level: CommitLevel,
-    serializable?: LogIndex,
-    held?: HeldTransaction,
-    parkAs?: ClientName,
-  ): PendingCommit {
+  begin({ gid, database, level, serializable, held, parkAs }: CommitRequest): PendingCommit {
     const { replica } = this.#options;
     replica.expectWrite(database);
     if (held !== undefined) replica.hold(gid, database, held);

@@ -70,7 +70,7 @@ function refusalOf(context: Context, row: readonly (string | null)[]): PgError |
   if (row[0] === HOLDABLE_CURSOR) return WITH_HOLDABLE_CURSOR;
   // In a procedure it is refused for good, on whichever node: multimaster.ready_to_hold().
   if (!context.isSerializable || context.gate !== undefined || context.transaction.onlyReads) return undefined;
-  const admitted = context.commits.admitSerializable(context.link.idleAt);
+  const admitted = context.commits.lease.admit(context.link.idleAt);
   if (admitted instanceof PgError) return admitted;
   context.transaction.homeTerm = admitted;
   return undefined;
@@ -197,7 +197,14 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
       : `SELECT multimaster.hold(${literal(context.ddl.held?.(held.xid, gid) ?? '')})`;
   const level = written?.endsWith('remote_apply') === true ? 'remote_apply' : 'on';
   if (listening.length > 0) context.commits.holdNotifications?.(context.database, gid);
-  const pending = context.commits.begin(gid, context.database, level, homeTerm, held, parkAs);
+  const pending = context.commits.begin({
+    gid,
+    database: context.database,
+    level,
+    serializable: homeTerm,
+    held,
+    parkAs,
+  });
   let outcome: CommitOutcome | undefined;
   void pending.outcome.then((value) => {
     outcome = value;

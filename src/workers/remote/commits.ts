@@ -1,11 +1,10 @@
-import type { ClientName } from '../../commit/core/types.ts';
 import { formatGid } from '../../commit/gid.ts';
 import { seniority } from '../../commit/seniority.ts';
 import type { Turn } from '../../commit/turns.ts';
 import { PgError } from '../../runtime/errors.ts';
-import type { Gid, LogIndex } from '../../runtime/ids.ts';
-import type { CommitLevel } from '../../ports/commit-level.ts';
-import type { CommitOutcome, Commits, HeldTransaction, PendingCommit } from '../../ports/commits.ts';
+import type { Gid } from '../../runtime/ids.ts';
+import type { CommitOutcome, CommitRequest, Commits, HeldTransaction, PendingCommit } from '../../ports/commits.ts';
+import type { Lease } from '../../ports/lease.ts';
 import type { ClusterLocks } from '../../ports/locks.ts';
 import type { Reads, ReadNeeds, ReadWait } from '../../ports/reads.ts';
 import type { TwoPhase } from '../../ports/two-phase.ts';
@@ -26,6 +25,7 @@ interface Committing {
 /** `Commits` in a worker. Neither a read nor an ordinary write has the whole worker wait for the core. */
 export class RemoteCommits implements Commits {
   readonly reads: Reads;
+  readonly lease: Lease;
   readonly twoPhase: TwoPhase;
   readonly advisoryLocks: ClusterLocks | undefined;
   readonly #core: ToCore;
@@ -47,6 +47,10 @@ export class RemoteCommits implements Commits {
       wait: (needs, wake) => this.#awaitRead(needs, wake),
       token: (index) => core.ask('token', index),
       parseToken: (text) => core.ask('parseToken', text),
+    };
+    this.lease = {
+      admit: (after) => core.ask('admitSerializable', toMachineTime(after)),
+      request: (wake) => grantedBy(core.request('awaitHome'), wake),
     };
     this.twoPhase = {
       refusal: () => core.ask('parkingRefusal'),
@@ -87,14 +91,6 @@ export class RemoteCommits implements Commits {
 
   canHold(): boolean {
     return this.#mirror.standing.canHold;
-  }
-
-  admitSerializable(after: number): LogIndex | PgError {
-    return this.#core.ask('admitSerializable', toMachineTime(after));
-  }
-
-  serializableHome(wake: () => void): { readonly granted: boolean } {
-    return grantedBy(this.#core.request('awaitHome'), wake);
   }
 
   allocate(_database: string, senior?: Gid): Gid {
@@ -139,14 +135,7 @@ export class RemoteCommits implements Commits {
     return this.#core.ask('overview');
   }
 
-  begin(
-    gid: Gid,
-    database: string,
-    level: CommitLevel,
-    serializable?: LogIndex,
-    held?: HeldTransaction,
-    parkAs?: ClientName,
-  ): PendingCommit {
+  begin({ gid, database, level, serializable, held, parkAs }: CommitRequest): PendingCommit {
     const core = this.#core;
     const begun = core.request('begin', { gid, database, level, serializable, xid: held?.xid, parkAs });
     return {

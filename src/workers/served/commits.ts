@@ -33,10 +33,10 @@ export class ServedCommits {
       token: (index) => reads.token(index),
       parseToken: (text) => reads.parseToken(text),
       carry: (gid, since) => locks.carry(gid, since),
-      admitSerializable: (after) => commits.admitSerializable(toOwnTime(after)),
+      admitSerializable: (after) => commits.lease.admit(toOwnTime(after)),
       awaitHome: () =>
         new Promise((granted) => {
-          if (commits.serializableHome(granted)?.granted !== false) granted();
+          if (commits.lease.request(granted)?.granted !== false) granted();
         }),
       awaitTurn: (turn, senior) => this.#awaitTurn(turn, senior),
       endTurn: (turn, how) => this.#turns.get(turn)?.(how),

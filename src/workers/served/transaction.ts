@@ -33,7 +33,7 @@ export class ServedTransaction {
     this.#gid = gid;
     this.#isHeld = xid !== undefined;
     const held = xid === undefined ? undefined : this.#held(xid);
-    this.#pending = commits.begin(gid, database, level, serializable, held, parkAs);
+    this.#pending = commits.begin({ gid, database, level, serializable, held, parkAs });
     void this.#pending.outcome.then((outcome) => {
       worker.tell('decided', gid, outcome);
       this.#isDecided = true;

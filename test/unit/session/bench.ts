@@ -81,10 +81,12 @@ export class Bench {
         },
         refusal: () => this.refusal(),
         readRefusal: () => this.readRefusal(),
-        admitSerializable: () => logIndex(1),
-        serializableHome: (wake) => {
-          this.wake = wake;
-          return this.home;
+        lease: {
+          admit: () => logIndex(1),
+          request: (wake) => {
+            this.wake = wake;
+            return this.home;
+          },
         },
         reveal: () => undefined,
         withdraw: () => undefined,
@@ -99,7 +101,7 @@ export class Bench {
           this.seniors.push(senior);
           return `gid-${++sequence}` as Gid;
         },
-        begin: (gid) => {
+        begin: ({ gid }) => {
           this.begun.push(gid);
           return {
             prepared: () => undefined,
