@@ -17,7 +17,7 @@ import { ReadState } from './features/read-state.ts';
 import { ClientSegment, InjectedSegment } from './backend/segments.ts';
 import type { Skip } from './backend/segments.ts';
 import type { ServerLink } from './backend/server-link.ts';
-import type { Statements } from './backend/statements.ts';
+import type { ClientText, Statements } from './backend/statements.ts';
 import { Transaction } from './transaction.ts';
 import { WrittenCall } from './commit/written-call.ts';
 
@@ -81,12 +81,6 @@ export interface ContextParts {
   readonly dropServer: () => void;
   /** Keeps cancelling what the server runs while `needed`; the answer belongs into `Context.cancel`. */
   readonly interrupt: (needed: () => boolean) => { readonly done: boolean };
-}
-
-/** A text of the client's as it came, and client_encoding at that time. */
-export interface ClientText {
-  readonly bytes: Buffer;
-  readonly encoding: string;
 }
 
 /** A transaction that lost a conflict, and has been rolled back without its client's doing. */

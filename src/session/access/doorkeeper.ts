@@ -2,24 +2,15 @@ import { lookup, lookupService } from 'node:dns/promises';
 import type { AccessRule } from '../../config/schema.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { plainAddress } from './addresses.ts';
+import type { Caller } from './caller.ts';
 import { networksOf } from './networks.ts';
 import { judgeByOwnRules } from './own-rules.ts';
-import type { Applicant, Origin } from './rules.ts';
+import type { Origin } from './rules.ts';
 import { namesHosts } from './rules.ts';
 import { BrokenRules, readFacts, readRules } from './server-rules.ts';
 import type { Facts, Queries, ServerRules } from './server-rules.ts';
 import { judgeClient } from './verdict.ts';
 import type { Unlisted, Verdict } from './verdict.ts';
-
-/** A client before it is let in. */
-export interface Caller extends Pick<Applicant, 'user' | 'database' | 'physical'> {
-  /** Undefined for a Unix-domain socket. */
-  readonly address: string | undefined;
-  /** By TLS, which ends at the proxy. */
-  readonly encrypted: boolean;
-  /** The common name of the client's certificate, if that comes from an authority in `listen.tls.ca_file`. */
-  readonly certifiedName?: string | undefined;
-}
 
 export interface Judgement {
   readonly verdict: Verdict;
@@ -97,7 +88,9 @@ export class HbaDoorkeeper implements Doorkeeper {
     const address = caller.address === undefined ? undefined : plainAddress(caller.address);
     const named = known.rules.some(namesHosts);
     const origin = async (from: string | undefined, encrypted: boolean): Promise<Origin> => ({
-      ...{ address: from, encrypted, networks },
+      address: from,
+      encrypted,
+      networks,
       hostName: named && from !== undefined ? await hostNameOf(from) : undefined,
     });
     const client = await origin(address, caller.encrypted);

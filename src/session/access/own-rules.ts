@@ -4,7 +4,7 @@ import type { PgError } from '../../runtime/errors.ts';
 import { parseNetwork } from '../../runtime/networks.ts';
 import { fatal } from '../frontend/startup.ts';
 import { plainAddress } from './addresses.ts';
-import type { Caller } from './doorkeeper.ts';
+import type { Caller } from './caller.ts';
 
 export type OwnVerdict =
   | { readonly type: 'allowed'; readonly maxConnections: number | undefined }

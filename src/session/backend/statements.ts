@@ -1,8 +1,13 @@
 import { namesCheckSetting } from './check-setting.ts';
-import type { ClientText } from '../context.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
 import { MAYBE } from '../../sql/kinds.ts';
 import type { Words } from '../../sql/reach.ts';
+
+/** A text as the client sent it, and the client_encoding at that time. */
+export interface ClientText {
+  readonly bytes: Buffer;
+  readonly encoding: string;
+}
 
 /** A statement that the client prepared, as far as the session must know it. */
 export interface Prepared {
@@ -30,8 +35,13 @@ export interface Prepared {
 }
 
 export const UNKNOWN: Prepared = {
-  ...{ name: '', kind: MAYBE, text: undefined },
-  ...{ locks: true, asks: false, setsReads: false, repeatable: false },
+  name: '',
+  kind: MAYBE,
+  text: undefined,
+  locks: true,
+  asks: false,
+  setsReads: false,
+  repeatable: false,
 };
 
 /**

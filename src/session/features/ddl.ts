@@ -1,5 +1,5 @@
 import { answered, refused } from '../context.ts';
-import type { ClientText, Context, Procedure } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
 import { ORDINAL_STEP } from '../../catalog/ddl-message.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from '../../catalog/statement-settings.ts';
 import { PgError } from '../../runtime/errors.ts';
@@ -11,6 +11,7 @@ import type { Style } from '../backend/injected.ts';
 import type { AnnouncedDdl } from '../../ports/schema.ts';
 import { sessionValues } from '../../sql/session-values.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
+import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/commit.ts';
 import { tellSharedObjects } from './shared-objects.ts';
 import { concernsTemporary, enterForSequence, leaveAfterSequence } from './temporary-tables.ts';

@@ -4,10 +4,11 @@ import type { JobStatement } from '../../sql/jobs.ts';
 import { noticeResponse } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';
 import { answered, uncancelled } from '../context.ts';
-import type { ClientText, Context, Procedure } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
 import { statement, type Style } from '../backend/injected.ts';
 import type { JobWait } from '../../ports/schema.ts';
 import { InjectedSegment } from '../backend/segments.ts';
+import type { ClientText } from '../backend/statements.ts';
 
 interface Ordered {
   readonly job: JobStatement;

@@ -1,8 +1,9 @@
 import { concernedRelations } from '../../sql/concerned-relations.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { answered } from '../context.ts';
-import type { ClientText, Context, Procedure } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
+import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/commit.ts';
 
 const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 'COMMIT'];

@@ -5,7 +5,7 @@ import { errorResponse, noticeResponse, readSqlState } from '../../wire/backend-
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
 import { answered, atHome, needsHome, refused, settled, uncancelled } from '../context.ts';
-import type { ClientText, Context, Procedure } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
 import { askForKeys, setDenied, settleLocks } from '../features/advisory-locks/taking.ts';
 import { followHidden } from '../features/advisory-locks/unforeseen.ts';
 import { boundStatement } from '../backend/injected.ts';
@@ -14,7 +14,7 @@ import { ClientSegment, PassSegment } from '../backend/segments.ts';
 import type { Segment } from '../backend/segments.ts';
 import { BatchSender } from './batch-sender.ts';
 import type { Repetition } from './batch-sender.ts';
-import type { Prepared } from '../backend/statements.ts';
+import type { ClientText, Prepared } from '../backend/statements.ts';
 import { ALREADY_IN_TRANSACTION, Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import type { Forward } from './block.ts';
 import { examineCall, runCall } from '../features/call.ts';

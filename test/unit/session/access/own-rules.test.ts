@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest';
 import type { AccessRule } from '../../../../src/config/schema.ts';
-import type { Caller } from '../../../../src/session/access/doorkeeper.ts';
+import type { Caller } from '../../../../src/session/access/caller.ts';
 import { judgeByOwnRules } from '../../../../src/session/access/own-rules.ts';
 
 const ANN: Caller = { user: 'ann', database: 'shop', physical: false, address: '10.1.2.3', encrypted: false };
