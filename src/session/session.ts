@@ -2,6 +2,7 @@ import type { Socket } from 'node:net';
 import { DirectSocket } from '../runtime/direct-socket.ts';
 import type { PgError } from '../runtime/errors.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
+import { ProtocolViolation } from '../wire/codes.ts';
 import { Engine, SERVER_GONE } from './engine.ts';
 import type { EngineOptions } from './engine.ts';
 import type { Reader } from './frontend/input-rounds.ts';
@@ -135,8 +136,9 @@ export class Session implements Reader {
     try {
       handle();
     } catch (error) {
-      // A protocol violation on either side: nothing sensible can be said to the other any more.
-      this.#options.hooks.log.error({ err: error }, 'session ended by a protocol violation');
+      // The state of both connections is unknown, so neither side is sent anything more.
+      const cause = error instanceof ProtocolViolation ? 'a protocol violation' : 'an internal error';
+      this.#options.hooks.log.error({ err: error }, `session ended by ${cause}`);
       this.destroy();
       return;
     }

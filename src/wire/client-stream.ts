@@ -1,4 +1,4 @@
-import { Frontend, lengthAt } from './codes.ts';
+import { Frontend, lengthAt, ProtocolViolation } from './codes.ts';
 
 const HEADER = 5;
 
@@ -104,7 +104,7 @@ export class ClientStream {
     this.#rest = 0;
   }
 
-  /** Advances to the next message; false when it has not arrived. Throws RangeError on an impossible length. */
+  /** Advances to the next message; false if it has not arrived. Throws ProtocolViolation on an impossible length. */
   next(): boolean {
     if (this.#rest > 0) return this.#continue();
     if (!this.#have(HEADER)) return false;
@@ -156,7 +156,7 @@ export class ClientStream {
   #lengthAt(at: number): number {
     const length = lengthAt(this.bytes, at + 1);
     const isTooLong = length > this.#limit || (length > SMALL && !LONG.has(this.bytes[at]));
-    if (length < 4 || isTooLong) throw new RangeError('invalid message length');
+    if (length < 4 || isTooLong) throw new ProtocolViolation('invalid message length');
     return length + 1;
   }
 

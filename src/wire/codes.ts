@@ -49,8 +49,13 @@ export function lengthAt(bytes: Uint8Array, at: number): number {
   return ((bytes[at] << 24) | (bytes[at + 1] << 16) | (bytes[at + 2] << 8) | bytes[at + 3]) >>> 0;
 }
 
-/** A server does not speak the protocol, or not any more: nothing that follows on the connection can be made sense of. */
-export class MalformedMessage extends Error {
+/** A client or server broke the protocol. Nothing that follows on the connection can be interpreted. */
+export class ProtocolViolation extends Error {
+  override readonly name: string = 'ProtocolViolation';
+}
+
+/** A message from the server does not have the format of its type. */
+export class MalformedMessage extends ProtocolViolation {
   override readonly name = 'MalformedMessage';
 
   constructor(type: number) {

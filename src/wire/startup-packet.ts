@@ -1,3 +1,5 @@
+import { ProtocolViolation } from './codes.ts';
+
 /** Codes in place of a protocol version ("Message Formats": SSLRequest, GSSENCRequest, CancelRequest). */
 const SSL_REQUEST = 80877103;
 const GSSENC_REQUEST = 80877104;
@@ -12,13 +14,13 @@ export type StartupPacket =
   | { readonly type: 'startup'; readonly version: number; readonly parameters: ReadonlyMap<string, string> };
 
 /**
- * Reads the untyped packet that opens a connection. Undefined while it is incomplete; throws RangeError on anything that
- * is no startup packet. `used` is how many bytes it took.
+ * Reads the untyped packet that opens a connection. Undefined while it is incomplete; throws ProtocolViolation on
+ * anything that is no startup packet. `used` is how many bytes it took.
  */
 export function readStartupPacket(bytes: Buffer): { packet: StartupPacket; used: number } | undefined {
   if (bytes.length < 4) return undefined;
   const length = bytes.readUInt32BE(0);
-  if (length < 8 || length > MAX_LENGTH) throw new RangeError('invalid length of startup packet');
+  if (length < 8 || length > MAX_LENGTH) throw new ProtocolViolation('invalid length of startup packet');
   if (bytes.length < length) return undefined;
   const code = bytes.readUInt32BE(4);
   return { packet: readBody(code, bytes.subarray(8, length)), used: length };
@@ -32,7 +34,7 @@ function readBody(code: number, body: Buffer): StartupPacket {
       return { type: 'gssenc' };
     case CANCEL_REQUEST:
       // 4 bytes of key in protocol 3.0, up to 256 in 3.2.
-      if (body.length < 8) throw new RangeError('invalid length of cancel request');
+      if (body.length < 8) throw new ProtocolViolation('invalid length of cancel request');
       return { type: 'cancel', pid: body.readInt32BE(0), key: Buffer.from(body.subarray(4)) };
     default:
       return { type: 'startup', version: code, parameters: readParameters(body) };

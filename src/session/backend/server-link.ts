@@ -9,7 +9,7 @@ import {
   readReady,
   textRow,
 } from '../../wire/backend-messages.ts';
-import { Backend } from '../../wire/codes.ts';
+import { Backend, ProtocolViolation } from '../../wire/codes.ts';
 import type { TransactionStatus } from '../../wire/codes.ts';
 import { ServerStream } from '../../wire/server-stream.ts';
 import type { ServerSink } from '../../wire/server-stream.ts';
@@ -211,7 +211,7 @@ export class ServerLink implements ServerSink {
     this.status = readReady(message);
     const segment = this.queue.shift();
     // PostgreSQL sends no ReadyForQuery unasked.
-    if (segment?.closed !== true) throw new Error('unexpected ReadyForQuery from the server');
+    if (segment?.closed !== true) throw new ProtocolViolation('unexpected ReadyForQuery from the server');
     if (segment.control) this.controlInFlight--;
     segment.done = true;
     segment.status = this.status;

@@ -5,6 +5,7 @@ import type { PgError } from '../../../src/runtime/errors.ts';
 import type { Turn } from '../../../src/commit/turns.ts';
 import { Authentication } from '../../../src/session/access/authentication.ts';
 import { Engine } from '../../../src/session/engine.ts';
+import type { EngineOptions } from '../../../src/session/engine.ts';
 import type { SessionEvent } from '../../../src/session/context.ts';
 import type { CommitOutcome } from '../../../src/ports/commits.ts';
 import { Classifier } from '../../../src/sql/classifier.ts';
@@ -36,6 +37,7 @@ interface BenchOptions {
 export class Bench {
   readonly server = new FakeServer();
   readonly engine: Engine;
+  readonly options: EngineOptions;
   readonly begun: string[] = [];
   readonly carried: string[] = [];
   readonly events: SessionEvent[] = [];
@@ -68,7 +70,7 @@ export class Bench {
   constructor({ cut = (length) => length, statementRetries = 0, greets = true }: BenchOptions = {}) {
     this.#cut = cut;
     let sequence = 0;
-    this.engine = new Engine({
+    this.options = {
       database: 'app',
       readOnly: false,
       authentication: new Authentication('nothing'),
@@ -142,7 +144,8 @@ export class Bench {
       dropServer: () => undefined,
       retryBytes: 65536,
       statementRetries,
-    });
+    };
+    this.engine = new Engine(this.options);
     if (greets) this.#feed(this.server.greet(), (part) => this.engine.fromServer(part));
     this.#exchange();
     this.#client = Buffer.alloc(0);

@@ -24,6 +24,7 @@ import { ServerStream } from '../../../src/wire/server-stream.ts';
 import { cancelRequest, readStartupPacket, startupMessage } from '../../../src/wire/startup-packet.ts';
 import { withoutChannelBinding } from '../../../src/session/frontend/startup.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
+import { ProtocolViolation } from '../../../src/wire/codes.ts';
 import { cut, cuts, damaged, holds, refusedProperly } from '../../support/fuzz.ts';
 
 const name = fc.string({ unit: fc.constantFrom('a', 'b', '"', "'", 'é', '€', ' ', '\\', '=', '-'), maxLength: 9 });
@@ -58,7 +59,7 @@ function exposed(pieces: readonly Buffer[]): string[] {
       }
     }
   } catch (error) {
-    expect(error).toEqual(new RangeError('invalid message length'));
+    expect(error).toEqual(new ProtocolViolation('invalid message length'));
     found.push('invalid');
   }
   return found;

@@ -2,6 +2,7 @@ import { Readable } from 'node:stream';
 import { parse } from 'pg-protocol';
 import { describe, expect, it } from 'vitest';
 import { PgError } from '../../../src/runtime/errors.ts';
+import { ProtocolViolation } from '../../../src/wire/codes.ts';
 import * as backend from '../../../src/wire/backend-messages.ts';
 import { cancelRequest, readStartupPacket, startupMessage, takeSetting } from '../../../src/wire/startup-packet.ts';
 
@@ -110,7 +111,7 @@ describe('the packet that opens a connection', () => {
     };
     expect(readStartupPacket(request(80877103))?.packet).toEqual({ type: 'ssl' });
     expect(readStartupPacket(request(80877104))?.packet).toEqual({ type: 'gssenc' });
-    expect(() => readStartupPacket(Buffer.from('GET / HTTP/1.1'))).toThrow(RangeError);
+    expect(() => readStartupPacket(Buffer.from('GET / HTTP/1.1'))).toThrow(ProtocolViolation);
   });
 
   it('gives up a setting from its options', () => {

@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { ClientStream } from '../../../src/wire/client-stream.ts';
+import { ProtocolViolation } from '../../../src/wire/codes.ts';
 import { ServerStream } from '../../../src/wire/server-stream.ts';
 
 function message(type: string, body: string | Buffer): Buffer {
@@ -112,7 +113,7 @@ describe('the stream from a client', () => {
       const bytes = message('Q', '');
       bytes.writeUInt32BE(length, 1);
       stream.push(bytes);
-      expect(() => stream.next()).toThrow(RangeError);
+      expect(() => stream.next()).toThrow(ProtocolViolation);
     }
   });
 });

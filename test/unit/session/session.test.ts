@@ -1,0 +1,87 @@
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
+import pino from 'pino';
+import { describe, expect, it, onTestFinished } from 'vitest';
+import { createListener } from '../../../src/session/frontend/listener.ts';
+import { readyForQuery } from '../../../src/wire/backend-messages.ts';
+import { startupMessage } from '../../../src/wire/startup-packet.ts';
+import { send } from '../../postgres/session-raw.ts';
+import { Bench } from './bench.ts';
+import { FakeServer } from './fake-server.ts';
+
+const HOST = '127.0.0.1';
+const PROTOCOL_3_0 = 196_608;
+
+/** An idle session between a client socket and a fake server. `logged` resolves when the client is disconnected. */
+async function openSession(): Promise<{ bench: Bench; client: Socket; backend: Socket; logged: Promise<unknown[]> }> {
+  const bench = new Bench();
+  const lines: unknown[] = [];
+  const server = createServer().listen(0, HOST);
+  await once(server, 'listening');
+  const { commits, ddl, locks } = bench.options;
+  const listener = createListener({
+    listen: { host: HOST, port: 0 },
+    server: { host: HOST, port: (server.address() as AddressInfo).port },
+    databases: { find: async (name) => name },
+    doorkeeper: { judge: async () => ({ verdict: { type: 'admitted', proof: 'nothing' }, readOnly: false }) },
+    commits,
+    ddl,
+    locks,
+    registry: { add: () => undefined, remove: () => undefined },
+    safety: () => bench.names,
+    log: pino({}, { write: (line) => void lines.push(JSON.parse(line)) }),
+  });
+  const client = connect(await listener.start(), HOST);
+  onTestFinished(async () => {
+    client.destroy();
+    await listener.stop(0);
+    server.close();
+  });
+  client.write(startupMessage(PROTOCOL_3_0, new Map([['user', 'app']])));
+  const [backend] = (await once(server, 'connection')) as [Socket];
+  await once(backend, 'data');
+  const fake = new FakeServer();
+  backend.on('data', (chunk: Buffer) => backend.write(fake.receive(chunk)));
+  backend.write(fake.greet());
+  const answered = new Promise<void>((resolve) => {
+    let received = '';
+    client.on('data', (chunk: Buffer) => {
+      received += chunk.toString('latin1');
+      if (received.includes('SELECT 1\0Z')) resolve();
+    });
+  });
+  client.write(send.query('SELECT 1'));
+  await answered;
+  return { bench, client, backend, logged: once(client, 'close').then(() => lines) };
+}
+
+describe('an exception in a session', () => {
+  it('is logged as a protocol violation if the client sends an impossible length', async () => {
+    const { client, logged } = await openSession();
+    client.write(Buffer.from('Q\0\0\0\x01', 'latin1'));
+    expect(await logged).toMatchObject([
+      { msg: 'session ended by a protocol violation', err: { message: 'invalid message length' } },
+    ]);
+  });
+
+  it.each([
+    ['a malformed message', Buffer.from('D\0\0\0\x01', 'latin1')],
+    ['a ReadyForQuery that answers nothing', readyForQuery('I')],
+  ])('is logged as a protocol violation if the server sends %s', async (_name, bytes) => {
+    const { backend, logged } = await openSession();
+    backend.write(bytes);
+    expect(await logged).toMatchObject([{ msg: 'session ended by a protocol violation' }]);
+  });
+
+  it("is logged as an internal error if the proxy's own code throws", async () => {
+    const { bench, client, logged } = await openSession();
+    bench.readRefusal = () => {
+      throw new RangeError('offset is out of range');
+    };
+    client.write(send.query('SELECT 1'));
+    expect(await logged).toMatchObject([
+      { msg: 'session ended by an internal error', err: { message: 'offset is out of range' } },
+    ]);
+  });
+});
