@@ -31,14 +31,24 @@ describe('confined transactions', () => {
     await cluster.stop();
   });
 
+  async function counted(node: number, kind: string): Promise<number> {
+    const page = await (await fetch(cluster.node(node).metrics)).text();
+    return Number(new RegExp(`intercepted_statements_total\\{kind="${kind}"\\} (\\d+)`).exec(page)?.[1] ?? 0);
+  }
+
+  /** A worker reports its counts periodically: when a refusal is counted, all earlier statements of the session are. */
+  async function confinedSoFar(node: number): Promise<number> {
+    const refused = await counted(node, 'refused');
+    const refusal = nodes[node - 1].query(`ALTER DATABASE ${cluster.database} ALLOW_CONNECTIONS false`);
+    await expect(refusal).rejects.toMatchObject({ code: '0A000' });
+    await waitFor('the worker reports the refusal', async () => (await counted(node, 'refused')) > refused);
+    return await counted(node, 'confined');
+  }
+
   async function confinedBy(node: number, work: () => Promise<unknown>): Promise<number> {
-    const count = async (): Promise<number> => {
-      const page = await (await fetch(cluster.node(node).metrics)).text();
-      return Number(/intercepted_statements_total\{kind="confined"\} (\d+)/.exec(page)?.[1] ?? 0);
-    };
-    const before = await count();
+    const before = await confinedSoFar(node);
     await work();
-    return (await count()) - before;
+    return (await confinedSoFar(node)) - before;
   }
 
   const areConfined = (node: number) =>

@@ -154,7 +154,7 @@ export function settings(cluster: TestCluster): Duty {
       await client.query(`ALTER SYSTEM SET idle_in_transaction_session_timeout = '${60 + rng.below(8)}s'`);
       await client.query(`ALTER SYSTEM SET default_statistics_target = ${100 + rng.below(8)}`);
       await client.query('SELECT pg_reload_conf()');
-      // As test/support/proxy-with.ts names it.
+      // As test/support/proxy-with.mjs names it.
       const file = `${new PlaygroundDirectory(cluster.dir).node(node).config}.changed.yaml`;
       const config = parse(readFileSync(file, 'utf8')) as { session?: object };
       const session = { ...config.session, max_connections: 500 + rng.below(100) };
