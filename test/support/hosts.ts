@@ -71,8 +71,8 @@ export class Host {
 
 /** Hosts in a network 10.0.0.0/24 of their own, which has no link to any other. */
 export class Site {
-  /** All hosts see it, and run their commands there. */
-  readonly dir: string = makeTempDir('site');
+  /** All hosts run their commands there. It is not under TMPDIR, which may be /dev/shm: each host has its own. */
+  readonly dir: string = makeTempDir('site', '/tmp');
   /** Where applications run. It has the bridge that joins the others. */
   readonly client: Host;
   readonly #hosts: Host[] = [];

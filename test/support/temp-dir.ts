@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
 /** A new directory that PostgreSQL's user can pass through as well. */
-export function makeTempDir(prefix: string): string {
-  const dir = mkdtempSync(join(tmpdir(), `pgmm-test-${prefix}-`));
+export function makeTempDir(prefix: string, parent = tmpdir()): string {
+  const dir = mkdtempSync(join(parent, `pgmm-test-${prefix}-`));
   chmodSync(dir, 0o755);
   return dir;
 }
