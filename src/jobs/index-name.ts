@@ -1,9 +1,9 @@
 import type { ControlClient } from '../postgres/control-client.ts';
+import { asPgError } from '../postgres/errors.ts';
 import { PgError } from '../runtime/errors.ts';
 import { quote } from '../runtime/sql-text.ts';
 import type { AnnouncedDdl } from '../ports/schema.ts';
 import { onOtherTable, withIndexName, type JobStatement } from '../sql/jobs.ts';
-import { asPgError } from './work-session.ts';
 
 /** PostgreSQL's limit for names, in bytes. */
 const LONGEST = 63;

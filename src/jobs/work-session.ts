@@ -1,6 +1,7 @@
-import pg from 'pg';
+import type pg from 'pg';
 import { SHOW_WORK_SQL } from '../catalog/sql/jobs.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
+import { asPgError } from '../postgres/errors.ts';
 import { PgError } from '../runtime/errors.ts';
 import { literal, quote } from '../runtime/sql-text.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
@@ -77,11 +78,7 @@ export class WorkSession implements ConflictVictim {
 
   /** As the proxy. */
   async run<Row extends pg.QueryResultRow>(sql: string, values?: unknown[]): Promise<Row[]> {
-    try {
-      return (await this.#client.ask<Row>(sql, values)).rows;
-    } catch (error) {
-      throw asPgError(error);
-    }
+    return (await this.#client.ask<Row>(sql, values)).rows;
   }
 
   /** Whether there is a relation of this name. */
@@ -140,15 +137,4 @@ export class WorkSession implements ConflictVictim {
 
 async function end(client: ControlClient): Promise<void> {
   await client.end().catch(() => undefined); // it is gone already
-}
-
-export function asPgError(error: unknown): PgError {
-  if (error instanceof PgError) return error;
-  if (!(error instanceof pg.DatabaseError)) return new PgError('08006', (error as Error).message);
-  const { code = 'XX000', message, detail, hint, position, schema, table, column, dataType, constraint } = error;
-  const fields = Object.entries({ s: schema, t: table, c: column, d: dataType, n: constraint, W: error.where });
-  return new PgError(code, message, {
-    ...{ detail, hint, position: position === undefined ? undefined : Number(position) },
-    fields: Object.fromEntries(fields.filter((field): field is [string, string] => field[1] !== undefined)),
-  });
 }

@@ -1,4 +1,5 @@
 import type { ControlClient } from '../postgres/control-client.ts';
+import { asPgError } from '../postgres/errors.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { VictimRegistry } from '../ports/conflicts.ts';
@@ -8,7 +9,7 @@ import { invalidate, leaveInvalid } from './invalid-indexes.ts';
 import { toFailure, type Job, type JobNote } from './job.ts';
 import type { JobTable } from './job-table.ts';
 import type { ServerObjects } from './server-objects.ts';
-import { asPgError, WorkSession } from './work-session.ts';
+import { WorkSession } from './work-session.ts';
 
 export interface WorkOptions {
   readonly connect: () => ControlClient;

@@ -2,6 +2,7 @@ import type { Socket } from 'node:net';
 import pg from 'pg';
 import { DirectSocket } from '../runtime/direct-socket.ts';
 import { PgError } from '../runtime/errors.ts';
+import { asPgError } from './errors.ts';
 import { beginOwnSession, startupOptions } from './own-session.ts';
 import { drained, tuneSocket, waitForSlowReader, type KeepaliveSettings } from '../runtime/sockets.ts';
 import { Backend, lengthAt, MalformedMessage } from '../wire/codes.ts';
@@ -104,7 +105,7 @@ export class ServerConnection {
       await beginOwnSession(client);
       if (lost.length > 0) throw lost[0];
     } catch (error) {
-      throw asPgError(lost.at(0) ?? error);
+      throw asPgError(lost.at(0) ?? error, '08001');
     }
     const { stream } = internals.connection;
     if (options.keepalive !== undefined) {
@@ -290,11 +291,4 @@ export class ServerConnection {
 function versionNumber(text: string): number {
   const [major = '0', minor = '0'] = text.split(/[^0-9]/);
   return Number(major) * 10_000 + Number(minor);
-}
-
-function asPgError(error: unknown): PgError {
-  if (error instanceof pg.DatabaseError) {
-    return new PgError(error.code ?? '08001', error.message, { detail: error.detail, hint: error.hint });
-  }
-  return new PgError('08001', error instanceof Error ? error.message : String(error));
 }

@@ -2,15 +2,18 @@ import type { Socket } from 'node:net';
 import pg from 'pg';
 import { tuneSocket } from '../runtime/sockets.ts';
 import type { ConnectionOptions } from './connection.ts';
+import { asPgError } from './errors.ts';
 import { beginOwnSession, startupOptions } from './own-session.ts';
 
 /**
- * A node-postgres client that may be asked from several places at once: questions are put one after the other. Rows come as
- * objects of text, numbers and null, as node-postgres parses them.
+ * A node-postgres client that several callers may use at once: `ask` runs their queries in turn. Rows are objects, as
+ * node-postgres parses them. `connect`, `query` and `ask` reject with a PgError, as ServerConnection does.
  */
 export class ControlClient extends pg.Client {
   #last: Promise<unknown> = Promise.resolve();
   #isDeferred = false;
+  override connect = withPgErrors(super.connect.bind(this));
+  override query = withPgErrors(super.query.bind(this));
 
   constructor({ host, port, user, password, ssl, database, applicationName, keepalive }: ConnectionOptions) {
     super({
@@ -59,4 +62,16 @@ export class ControlClient extends pg.Client {
     this.#last = answer.catch(() => undefined);
     return answer;
   }
+}
+
+/** Converts the rejections of a method of node-postgres, and keeps its overloads. */
+function withPgErrors<Method extends (...parameters: never[]) => unknown>(method: Method): Method {
+  return ((...parameters) => {
+    const result = method(...parameters);
+    return result instanceof Promise ? result.catch(rethrow) : result;
+  }) as Method;
+}
+
+function rethrow(error: unknown): never {
+  throw asPgError(error);
 }

@@ -3,6 +3,7 @@ import type { Config } from '../config/schema.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import { connect } from '../postgres/connect.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
+import { errorCode } from '../postgres/errors.ts';
 import {
   chooseDatabases,
   findDatabases,
@@ -83,7 +84,7 @@ export class Databases implements ServerObjects {
     const forget = () => (this.#client = undefined);
     client.then((one) => one.once('end', forget), forget);
     return client.catch((error: unknown) => {
-      const isMissing = (error as { code?: string }).code === NO_SUCH_DATABASE;
+      const isMissing = errorCode(error) === NO_SUCH_DATABASE;
       throw isMissing ? new MissingDatabase(config.databases[0]) : error;
     });
   }
@@ -332,9 +333,9 @@ export class Databases implements ServerObjects {
 
 /** Each database takes slots, origins and connections, which PostgreSQL has only so many of. */
 function noRoom(error: unknown): unknown {
-  const { sqlstate, code, message } = error as { sqlstate?: string; code?: string; message: string };
+  const { message } = error as Error;
   if (isDiskFull(error)) return new PgError('53100', `there is no room for another database: ${message}`);
-  const state = sqlstate ?? code ?? '';
+  const state = errorCode(error);
   if (!state.startsWith('53')) return error;
   return new PgError(state, `there is no room for another database: ${message}`, {
     hint: 'Raise max_replication_slots, max_wal_senders and max_connections (and max_active_replication_origins from PostgreSQL 18 on) to what "pgmm check" says, or drop databases that nobody needs.',

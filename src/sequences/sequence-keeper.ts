@@ -1,9 +1,8 @@
-import pg from 'pg';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
+import { asPgError } from '../postgres/errors.ts';
 import { GID_PREFIX, SEQUENCES_PREFIX } from '../postgres/message-prefixes.ts';
 import { isCreated } from '../replication/databases/known-databases.ts';
-import { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { periodically } from '../runtime/periodic.ts';
@@ -176,7 +175,7 @@ export class SequenceKeeper implements Sequences {
     await client.ask(emit, [SEQUENCES_PREFIX, carry(gid, told)]);
     await client.ask(emit, [GID_PREFIX, gid]);
     const pending = commits.begin({ gid, database, level: 'on' });
-    pending.prepared(await client.ask(`PREPARE TRANSACTION ${literal(gid)}`).then(() => undefined, toPgError));
+    pending.prepared(await client.ask(`PREPARE TRANSACTION ${literal(gid)}`).then(() => undefined, asPgError));
     return (await pending.outcome).type === 'committed' ? true : 'again';
   }
 
@@ -189,11 +188,4 @@ export class SequenceKeeper implements Sequences {
     client.then((one) => one.once('end', forget), forget);
     return client;
   }
-}
-
-/** A connection that breaks leaves open whether the transaction is prepared: class 08. */
-function toPgError(error: Error): PgError {
-  return error instanceof pg.DatabaseError
-    ? new PgError(error.code ?? 'XX000', error.message)
-    : new PgError('08006', error.message);
 }

@@ -1,5 +1,6 @@
 import { randomUUID } from 'node:crypto';
-import { asPgError, type WorkSession } from '../jobs/work-session.ts';
+import type { WorkSession } from '../jobs/work-session.ts';
+import { asPgError } from '../postgres/errors.ts';
 import { PgError } from '../runtime/errors.ts';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
 import type { SubscriptionStatement } from '../sql/jobs.ts';

@@ -1,4 +1,4 @@
-import { asPgError } from '../jobs/work-session.ts';
+import { asPgError } from '../postgres/errors.ts';
 import { formatLsn, ZERO_LSN, type Lsn } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { quote } from '../runtime/sql-text.ts';

@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest';
 import { ControlClient } from '../../src/postgres/control-client.ts';
 import { ServerConnection } from '../../src/postgres/connection.ts';
+import { errorCode } from '../../src/postgres/errors.ts';
 import { startPostgres } from '../support/postgres.ts';
 
 it('nothing that a server is set to ends a connection of the proxy for its age', async () => {
@@ -38,4 +39,33 @@ it('nothing that a server is set to ends a connection of the proxy for its age',
   } finally {
     await server.stop();
   }
+});
+
+it('both kinds of connection reject with a PgError', async () => {
+  const server = await startPostgres();
+  const { host, port } = server;
+  const options = { host, port, user: 'postgres', database: 'postgres', applicationName: 'pgmm test' };
+  const failure = (work: Promise<unknown>): Promise<unknown> => work.catch((error: unknown) => error);
+  const connectFailures = (database: string): Promise<unknown[]> =>
+    Promise.all([
+      failure(new ControlClient({ ...options, database }).connect()),
+      failure(ServerConnection.connect({ ...options, database })),
+    ]);
+  const control = new ControlClient(options);
+  try {
+    for (const error of await connectFailures('missing')) expect(error).toMatchObject({ sqlstate: '3D000' });
+    await control.connect();
+    await control.ask('CREATE TABLE once (id int PRIMARY KEY)');
+    const insert = 'INSERT INTO once VALUES (1), (1)';
+    const duplicate = { sqlstate: '23505', detail: 'Key (id)=(1) already exists.', fields: { t: 'once' } };
+    await expect(control.ask(insert)).rejects.toMatchObject(duplicate);
+    await expect(control.query(insert)).rejects.toMatchObject(duplicate);
+  } finally {
+    await control.end();
+    await server.stop();
+  }
+  await expect(control.ask('SELECT')).rejects.toMatchObject({ sqlstate: '08006' });
+  const refused = await connectFailures('postgres');
+  expect(refused).toMatchObject([{ sqlstate: '08006' }, { sqlstate: '08001' }]);
+  expect(refused.map(errorCode)).toEqual(['ECONNREFUSED', 'ECONNREFUSED']);
 });

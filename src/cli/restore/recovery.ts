@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { dataOf, tablespaceOf, type BackupDescription } from '../../backup/description.ts';
 import type { RecoveryPlan } from '../../backup/recovery-plan.ts';
+import { errorCode } from '../../postgres/errors.ts';
 import { DataDirectory, type Commands } from '../../reclone/data-directory.ts';
 import { checkRoom } from '../../reclone/room.ts';
 import type { Config } from '../../config/schema.ts';
@@ -136,7 +137,7 @@ async function stateOf(config: Config, dataDirectory: string): Promise<ServerSta
   try {
     [state] = (await inDatabase(config, database, (client) => client.ask<ServerState>(STATE))).rows;
   } catch (error) {
-    if ([...NOT_READY, ...ENDING].includes((error as { code?: string }).code ?? '')) return undefined;
+    if ([...NOT_READY, ...ENDING].includes(errorCode(error))) return undefined;
     throw error;
   }
   const [served, meant] = [state.directory, dataDirectory].map((path) => statSync(path, { throwIfNoEntry: false }));

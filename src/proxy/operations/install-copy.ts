@@ -2,13 +2,14 @@ import { existsSync } from 'node:fs';
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { ConnectionError, errorCode } from '../../postgres/errors.ts';
 import { DataDirectory } from '../../reclone/data-directory.ts';
-import pg from 'pg';
 import { LOGICAL_COPY_NOTE } from '../../reclone/logical-target.ts';
 import { REQUEST_FILE } from '../../reclone/recloner.ts';
 import { isWitness, type Config } from '../../config/schema.ts';
 import { oldName } from '../../reclone/logical-copy/names.ts';
 import { dropFormer, putInPlace } from '../../reclone/logical-copy/swap.ts';
+import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { ownSequences, takeIn } from './adopt.ts';
@@ -60,7 +61,7 @@ async function installDatabases(config: Config, log: Logger): Promise<void> {
     for (const line of await dropFormer(target.server, header, time, config.reclone.keepOld)) log.warn(line);
   } catch (error) {
     // What PostgreSQL refuses it will refuse again; where it has gone, it is asked again later.
-    if (!(error instanceof pg.DatabaseError) || error.code?.startsWith('57P') === true) throw error;
+    if (!(error instanceof PgError) || error instanceof ConnectionError || error.sqlstate.startsWith('57P')) throw error;
     log.error({ err: error }, `the former databases are still there (${oldName('…', time)}): ${error.message}`);
   }
   await target.settle();
@@ -97,8 +98,7 @@ async function whenReady(work: () => Promise<void>, retried = NOT_READY): Promis
       await work();
       return;
     } catch (error) {
-      const { code = '' } = error as { code?: string };
-      if (!retried.includes(code) || performance.now() > deadline) throw error;
+      if (!retried.includes(errorCode(error)) || performance.now() > deadline) throw error;
       await sleep(ATTEMPT_EVERY);
     }
   }

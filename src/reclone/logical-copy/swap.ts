@@ -1,4 +1,5 @@
 import { parseGid } from '../../commit/gid.ts';
+import { errorCode } from '../../postgres/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
@@ -210,7 +211,7 @@ async function dropRole(client: ControlClient, role: string, suffix: string): Pr
     await client.ask(`DROP ROLE ${quote(role)}`);
     return [];
   } catch (error) {
-    if ((error as { code?: string }).code !== DEPENDENT_OBJECTS) throw error;
+    if (errorCode(error) !== DEPENDENT_OBJECTS) throw error;
   }
   const name = `${role.slice(0, 63 - suffix.length)}${suffix}`;
   await client.ask(`ALTER ROLE ${quote(role)} NOLOGIN`);

@@ -1,6 +1,5 @@
-import pg from 'pg';
 import type { ControlClient } from '../../postgres/control-client.ts';
-import { PgError } from '../../runtime/errors.ts';
+import { errorCode } from '../../postgres/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 
@@ -62,17 +61,11 @@ export async function takeOver<T>(control: ControlClient, attempt: () => Promise
     try {
       return await attempt();
     } catch (error) {
-      if (sqlstateOf(error) !== OBJECT_IN_USE || left === 0) throw error;
+      if (errorCode(error) !== OBJECT_IN_USE || left === 0) throw error;
       await endLeftover(control, error as Error);
       await new Promise((resolve) => setTimeout(resolve, PAUSE));
     }
   }
-}
-
-/** Of an error from either kind of connection. */
-function sqlstateOf(error: unknown): string | undefined {
-  if (error instanceof PgError) return error.sqlstate;
-  return error instanceof pg.DatabaseError ? error.code : undefined;
 }
 
 /** Creates the origin if it's missing and makes it this session's. */
@@ -84,7 +77,7 @@ export async function holdOrigin(connection: ServerConnection, control: ControlC
     );
   } catch (error) {
     // Another session may have created it meanwhile.
-    if (sqlstateOf(error) !== UNIQUE_VIOLATION) throw error;
+    if (errorCode(error) !== UNIQUE_VIOLATION) throw error;
   }
   await takeOver(control, () => connection.query(`SELECT pg_catalog.pg_replication_origin_session_setup(${name})`));
 }

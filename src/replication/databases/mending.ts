@@ -1,7 +1,8 @@
+import { errorCode } from '../../postgres/errors.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 
 /** PostgreSQL is not there, or ends: as a socket says it, and as PostgreSQL does while it starts or shuts down. */
-const AWAY: readonly unknown[] = ['ECONNREFUSED', 'ENOENT', '57P03'];
+const AWAY = ['ECONNREFUSED', 'ENOENT', '57P03'];
 
 /**
  * The time between connections that were lost, to an administrator's pg_terminate_backend for one, and others in their place. The cluster node is told nothing of it unless
@@ -27,7 +28,6 @@ export class Mending {
 
   /** Whether this failure to connect says that PostgreSQL itself is gone, and not just connections. */
   static isHopeless(error: unknown): boolean {
-    const { code, sqlstate } = error as { readonly code?: unknown; readonly sqlstate?: unknown };
-    return AWAY.includes(code) || AWAY.includes(sqlstate);
+    return AWAY.includes(errorCode(error));
   }
 }

@@ -1,5 +1,6 @@
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { errorCode } from '../../postgres/errors.ts';
 import { formatLsn, type LogIndex } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
@@ -118,7 +119,7 @@ export class DatabaseSlots {
         ]);
         return;
       } catch (error) {
-        if ((error as { code?: string }).code !== LOCK_NOT_AVAILABLE || this.#closed || isUnwanted()) throw error;
+        if (errorCode(error) !== LOCK_NOT_AVAILABLE || this.#closed || isUnwanted()) throw error;
         if (!isWaiting) log.warn({ database }, 'a new database waits for the end of transactions that write');
       }
     }
