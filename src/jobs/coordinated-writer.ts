@@ -1,5 +1,6 @@
 import type { DdlMessages } from '../catalog/ddl-message.ts';
 import { DDL_PREFIX, GID_PREFIX } from '../postgres/message-prefixes.ts';
+import { prepareAndCommit } from '../postgres/own-commit.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
@@ -98,23 +99,6 @@ export class CoordinatedWriter {
     );
     this.#connection = undefined;
   }
-}
-
-/** Ends a transaction of the proxy's own as a client's is ended. Answers the error, if any. */
-export async function prepareAndCommit(
-  connection: ServerConnection,
-  commits: Pick<Commits, 'begin'>,
-  gid: Gid,
-  database: string,
-): Promise<PgError | undefined> {
-  const prepared = connection.query(`PREPARE TRANSACTION ${literal(gid)}`);
-  const pending = commits.begin({ gid, database, level: 'on' });
-  prepared.then(
-    () => pending.prepared(undefined),
-    (error: unknown) => pending.prepared(error as PgError),
-  );
-  const outcome = await pending.outcome;
-  return outcome.type === 'committed' ? undefined : outcome.error;
 }
 
 /** What a role, a database or the server may have set, and what must not end the work of the proxy. */

@@ -1,7 +1,7 @@
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
-import { asPgError } from '../postgres/errors.ts';
 import { GID_PREFIX, SEQUENCES_PREFIX } from '../postgres/message-prefixes.ts';
+import { prepareAndCommit } from '../postgres/own-commit.ts';
 import { isCreated } from '../replication/databases/known-databases.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
@@ -10,7 +10,10 @@ import { literal } from '../runtime/sql-text.ts';
 import type { Commits } from '../ports/commits.ts';
 import type { Sequences } from '../ports/schema.ts';
 
-/** Milliseconds between two looks for sequences that count in steps, and between those that expect none: only sessions from before the upgrade make more. */
+/**
+ * Milliseconds between two scans for sequences that count in steps, and after a scan that found none. Only sessions
+ * from before the upgrade create more.
+ */
 const INTERVAL = 1000;
 const IDLE_INTERVAL = 60_000;
 /** Another node may share out values of the same sequence at the same moment. */
@@ -31,9 +34,9 @@ export interface SequenceKeeperOptions {
 }
 
 /**
- * Gets new values for the sequences of this node (catalog/sql/sequence-blocks.ts) before they run out, in transactions like those of clients. It also gives
- * sequences that count in steps (sequences.ts) back what their owners declared, once all nodes are upgraded: each node writes down how far it
- * goes with its own steps, and then one of them begins the sequence anew behind all that.
+ * Allocates new values for this node's sequences (catalog/sql/sequence-blocks.ts) before they run out, in transactions
+ * like those of clients. Once all nodes are upgraded, it also restores the declared increment of sequences that count
+ * in steps (sequences.ts): each node records how far its steps go, and one of them restarts the sequence beyond that.
  */
 export class SequenceKeeper implements Sequences {
   readonly #options: SequenceKeeperOptions;
@@ -41,19 +44,19 @@ export class SequenceKeeper implements Sequences {
   /** By database: one transaction after the other. */
   readonly #last = new Map<string, Promise<unknown>>();
   readonly #extending = new Map<string, Promise<boolean>>();
-  readonly #nextLook = new Map<string, number>();
-  #stopLooking: (() => void) | undefined;
+  readonly #nextScan = new Map<string, number>();
+  #stopScanning: (() => void) | undefined;
 
   constructor(options: SequenceKeeperOptions) {
     this.#options = options;
   }
 
   start(): void {
-    this.#stopLooking = periodically(INTERVAL, () => this.#look());
+    this.#stopScanning = periodically(INTERVAL, () => this.#scan());
   }
 
   async stop(): Promise<void> {
-    this.#stopLooking?.();
+    this.#stopScanning?.();
     await Promise.all(this.#last.values());
     for (const client of this.#clients.values()) await (await client).end();
   }
@@ -61,10 +64,10 @@ export class SequenceKeeper implements Sequences {
   /** Nothing of this is connected to the database any more, until somebody uses a sequence there. */
   async leave(database: string): Promise<void> {
     await this.#disconnect(database);
-    for (const known of [this.#last, this.#nextLook]) known.delete(database);
+    for (const known of [this.#last, this.#nextScan]) known.delete(database);
   }
 
-  /** After what is under way. */
+  /** Waits for the transaction in progress. */
   async #disconnect(database: string): Promise<void> {
     const last = this.#last.get(database);
     await last;
@@ -91,7 +94,7 @@ export class SequenceKeeper implements Sequences {
     return this.#once(database, `multimaster.extend_values(${relation}::pg_catalog.oid, $1::pg_catalog.int4[])`);
   }
 
-  /** Not shared with a claim that is under way, which may have looked before the caller took its values. */
+  /** Not shared with a claim in progress, which may have read the sequence before the caller took its values. */
   claim(database: string, relation: number): Promise<boolean> {
     return this.#repeat(database, `multimaster.claim_apart(${relation}::pg_catalog.oid, $1::pg_catalog.int4[])`);
   }
@@ -119,19 +122,19 @@ export class SequenceKeeper implements Sequences {
     return false;
   }
 
-  #look(): void {
+  #scan(): void {
     const now = performance.now();
     for (const database of this.#options.databases()) {
       // What is created now has sequences in blocks, unless its template has not.
       const first = isCreated(database) ? now + IDLE_INTERVAL : 0;
-      if (!this.#nextLook.has(database)) this.#nextLook.set(database, first);
-      if (!this.#options.isDue() || now < (this.#nextLook.get(database) ?? 0)) continue;
-      this.#nextLook.set(database, Infinity);
+      if (!this.#nextScan.has(database)) this.#nextScan.set(database, first);
+      if (!this.#options.isDue() || now < (this.#nextScan.get(database) ?? 0)) continue;
+      this.#nextScan.set(database, Infinity);
       void this.#run(database, 'multimaster.take_over_steps($1::pg_catalog.int4[])').then((done) => {
         if (done === true) this.#options.log.info({ database }, 'sequences that counted in steps are being taken over');
         // No session from before the upgrade is in a database that was created since.
         const idle = isCreated(database) ? Infinity : IDLE_INTERVAL;
-        this.#nextLook.set(database, performance.now() + (done === false ? idle : INTERVAL));
+        this.#nextScan.set(database, performance.now() + (done === false ? idle : INTERVAL));
         // Most databases need nothing of this for long.
         if (done === false) void this.#disconnect(database);
       });
@@ -151,7 +154,7 @@ export class SequenceKeeper implements Sequences {
     try {
       return await objects.ownWrite(database, () => this.#write(database, call));
     } catch (error) {
-      log.debug({ err: error, database }, 'values of a sequence could not be shared out; trying again');
+      log.debug({ err: error, database }, 'could not allocate values of a sequence; retrying');
       return 'again';
     }
   }
@@ -160,23 +163,23 @@ export class SequenceKeeper implements Sequences {
     const client = await this.#client(database);
     try {
       await client.ask('BEGIN');
-      const { rows } = await client.ask<{ told: string | null }>(`SELECT ${call} AS told`, [this.nodes]);
-      if (rows[0].told === null) return false;
-      return await this.#commit(client, database, rows[0].told);
+      const { rows } = await client.ask<{ claims: string | null }>(`SELECT ${call} AS claims`, [this.nodes]);
+      if (rows[0].claims === null) return false;
+      return await this.#commit(client, database, rows[0].claims);
     } finally {
       await client.ask('ROLLBACK');
     }
   }
 
-  async #commit(client: ControlClient, database: string, told: string): Promise<boolean | 'again'> {
+  async #commit(client: ControlClient, database: string, claims: string): Promise<boolean | 'again'> {
     const { commits, carry } = this.#options;
     const gid = commits.allocate(database);
     const emit = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.text)';
-    await client.ask(emit, [SEQUENCES_PREFIX, carry(gid, told)]);
+    await client.ask(emit, [SEQUENCES_PREFIX, carry(gid, claims)]);
     await client.ask(emit, [GID_PREFIX, gid]);
-    const pending = commits.begin({ gid, database, level: 'on' });
-    pending.prepared(await client.ask(`PREPARE TRANSACTION ${literal(gid)}`).then(() => undefined, asPgError));
-    return (await pending.outcome).type === 'committed' ? true : 'again';
+    // The outcome can precede the answer to PREPARE, and `ask` keeps the next statement behind that answer.
+    const error = await prepareAndCommit({ query: (sql) => client.ask(sql) }, commits, gid, database);
+    return error === undefined ? true : 'again';
   }
 
   #client(database: string): Promise<ControlClient> {

@@ -1,6 +1,6 @@
-import { prepareAndCommit } from '../jobs/coordinated-writer.ts';
 import type { ServerObjects } from '../jobs/server-objects.ts';
 import { GID_PREFIX, SEQUENCES_PREFIX, UNCHECKED_PREFIX } from '../postgres/message-prefixes.ts';
+import { prepareAndCommit } from '../postgres/own-commit.ts';
 import { APPLY_SETTINGS } from '../replication/apply/apply-session.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import { connectForText } from '../postgres/text-settings.ts';

@@ -1,0 +1,21 @@
+import type { Commits } from '../ports/commits.ts';
+import type { PgError } from '../runtime/errors.ts';
+import type { Gid } from '../runtime/ids.ts';
+import { literal } from '../runtime/sql-text.ts';
+
+/** Commits a transaction of the proxy's own on all nodes, as a client's is committed. Returns the error, if any. */
+export async function prepareAndCommit(
+  connection: { query(sql: string): Promise<unknown> },
+  commits: Pick<Commits, 'begin'>,
+  gid: Gid,
+  database: string,
+): Promise<PgError | undefined> {
+  const prepared = connection.query(`PREPARE TRANSACTION ${literal(gid)}`);
+  const pending = commits.begin({ gid, database, level: 'on' });
+  prepared.then(
+    () => pending.prepared(undefined),
+    (error: unknown) => pending.prepared(error as PgError),
+  );
+  const outcome = await pending.outcome;
+  return outcome.type === 'committed' ? undefined : outcome.error;
+}
