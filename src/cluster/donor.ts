@@ -1,15 +1,14 @@
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { BulkMessage, PeerMessage } from './messages.ts';
-import type { Replica } from './ports.ts';
-import type { CloneServer } from '../reclone/clone-server.ts';
+import type { CloneSender, Replica } from './ports.ts';
 
 type Request = Extract<PeerMessage, { t: 'fetch' | 'history' | 'clone' }>;
 
 export interface DonorOptions {
   readonly self: NodeId;
   readonly replica: Pick<Replica, 'readChanges' | 'readHistory' | 'forgetHistory'>;
-  readonly cloneServer: CloneServer;
+  readonly cloneServer: CloneSender;
   readonly sendBulk: (to: NodeId, message: BulkMessage) => Promise<boolean>;
 }
 

@@ -11,19 +11,17 @@ import type { ClientCommits, CommitObserver } from './clients/client-commits.ts'
 import type { NodeEffect } from './core/types.ts';
 import type { HistoryClient } from './catch-up/history-client.ts';
 import type { BulkMessage, PeerMessage } from './messages.ts';
-import type { ClusterNode, PeerSender } from './node.ts';
-import type { Replica } from './ports.ts';
-import type { CloneClient } from '../reclone/clone-client.ts';
+import type { CloneReceiver, LocalNode, PeerSender, Replica } from './ports.ts';
 import { RemoteChanges } from './remote-changes.ts';
 
 export interface LocalDataOptions {
   /** Asked for later: the two know each other. */
-  readonly node: () => ClusterNode;
+  readonly node: () => LocalNode;
   readonly self: NodeId;
   readonly replica: Replica;
   readonly catchUp: CatchUp;
   readonly history: HistoryClient;
-  readonly cloneClient: CloneClient;
+  readonly cloneClient: CloneReceiver;
   readonly commits: Pick<ClientCommits, 'mark'>;
   readonly links: Pick<PeerSender, 'send'>;
   /** How long one piece of a large transaction may take, in milliseconds. */

@@ -1,3 +1,4 @@
+import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
 import type { StandingMessage } from '../consensus/core/standing.ts';
@@ -113,20 +114,6 @@ export interface CloneMessage {
   readonly error?: string;
   /** The donor's server is too different for a copy of this kind. */
   readonly unlike?: boolean;
-}
-
-/** A part of one committed transaction; the last one bears its name and the time of its decision. */
-export interface HistoryPiece {
-  readonly index: LogIndex;
-  readonly offset: number;
-  readonly bytes: Uint8Array;
-  readonly last: boolean;
-  readonly gid?: string;
-  /** Of a group. */
-  readonly members?: readonly string[];
-  readonly time?: number;
-  /** Of a donor that commits in the order "relaxed", on the last part: everything up to here has been read. Otherwise that is `index`. */
-  readonly after?: LogIndex;
 }
 
 /** The answer to `history`: pieces in the order of the donor's commits, or the reason why this donor can't help. */

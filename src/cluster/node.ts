@@ -20,6 +20,7 @@ import { nodeNames, type Beat, type BulkMessage, type PeerMessage } from './mess
 import type { Donor } from './donor.ts';
 import { roleIn, type LocalData } from './local-data.ts';
 import type { Outcomes } from './clients/outcomes.ts';
+import type { LocalNode, PeerSender } from './ports.ts';
 
 /** The Raft driver, as the cluster node uses it. */
 export interface DecisionLog {
@@ -30,12 +31,6 @@ export interface DecisionLog {
   readonly decided: LogIndex;
   /** This node's voice in elections counts from now on. */
   counts(): void;
-}
-
-export interface PeerSender {
-  send(to: NodeId, message: PeerMessage): boolean;
-  broadcast(message: PeerMessage): void;
-  sendBulk(to: NodeId, message: BulkMessage): Promise<boolean>;
 }
 
 export interface ClusterNodeOptions {
@@ -71,7 +66,7 @@ export interface ClusterObserver {
  * Drives the node core in production: turns what sockets, PostgreSQL and the Raft driver report into its events, and carries
  * out its effects. All decisions are the core's.
  */
-export class ClusterNode {
+export class ClusterNode implements LocalNode {
   readonly core: NodeCore;
   readonly clock: HybridClock;
   /** May come true with every step of the core. */

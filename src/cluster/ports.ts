@@ -2,9 +2,12 @@ import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { RecordSource } from '../replication/apply/apply-session.ts';
 import type { Notifications } from '../replication/notifications.ts';
+import type { HybridClock } from '../runtime/hybrid-clock.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../ports/commits.ts';
-import type { Chunk, HistoryMessage, PeerMessage } from './messages.ts';
+import type { NodeCore } from './core/node-core.ts';
+import type { NodeEvent } from './core/types.ts';
+import type { BulkMessage, Chunk, CloneMessage, CopyRequest, HistoryMessage, PeerMessage } from './messages.ts';
 
 /** This node's PostgreSQL, as the cluster node uses it. Results come back as events of the node core. */
 export interface Replica {
@@ -17,8 +20,7 @@ export interface Replica {
   rollbackPrepared(gid: Gid, database: string): void;
   /** Wait until nothing of this proxy runs there any more, then report what PostgreSQL has. */
   recover(): void;
-  /** The transaction in progress of this backend must end. */
-  /** Answers whether that has ended a transaction. */
+  /** Aborts the transaction in progress of this backend. Resolves to true if there was one. */
   overruleBackend(pid: number, error: ErrorReport): Promise<boolean>;
   /** Backends that wait for a lock now, and for whom (0: a prepared transaction). Empty while PostgreSQL can't be asked. */
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
@@ -44,4 +46,42 @@ export interface Replica {
   ): Promise<Pick<HistoryMessage, 'pieces' | 'end' | 'after' | 'databases'>>;
   /** That node did not get an answer: what it was not told is read again. */
   forgetHistory(reader: NodeId, database: string): void;
+}
+
+/** The cluster node, as its own parts use it. */
+export interface LocalNode {
+  readonly core: NodeCore;
+  readonly clock: HybridClock;
+  /** Why there may be no leader although enough nodes are reachable. */
+  readonly voiceProblem: string | undefined;
+  step(event: NodeEvent): void;
+  onPostgres(event: Extract<NodeEvent, { type: 'postgres-up' | 'postgres-down' }>): void;
+}
+
+export interface PeerSender {
+  send(to: NodeId, message: PeerMessage): boolean;
+  broadcast(message: PeerMessage): void;
+  sendBulk(to: NodeId, message: BulkMessage): Promise<boolean>;
+}
+
+/** The part of a node that receives a copy of another node's data; see reclone/clone-client.ts. */
+export interface CloneReceiver {
+  onAnswer(from: NodeId, answer: CloneMessage): void;
+  /** The link to a node is down, so no answer will come from it. */
+  onDown(node: NodeId): void;
+}
+
+export interface CloneRequest {
+  /** The offset in the copy at which the piece starts; 0 starts a new copy. */
+  readonly from: number;
+  /** The approximate size of the piece, in bytes. */
+  readonly limit: number;
+  /** The kind of copy. Versions that know only physical copies leave it empty. */
+  readonly copy: Partial<CopyRequest>;
+}
+
+/** The part of a node that sends a copy of its data to another node; see reclone/clone-server.ts. */
+export interface CloneSender {
+  /** Rejects if this node cannot send a copy, or not from that offset. */
+  read(reader: NodeId, request: CloneRequest): Promise<Pick<CloneMessage, 'end' | 'total'> & { bytes: Uint8Array }>;
 }

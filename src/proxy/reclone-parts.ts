@@ -3,6 +3,7 @@ import { CloneServer } from '../reclone/clone-server.ts';
 import type { CopyTarget } from '../reclone/copy-target.ts';
 import { DataDirectory } from '../reclone/data-directory.ts';
 import { donorsAmong } from '../reclone/donors.ts';
+import type { TargetServer } from '../reclone/logical-copy/target-server.ts';
 import { LogicalTarget } from '../reclone/logical-target.ts';
 import { PhysicalTarget } from '../reclone/physical-target.ts';
 import { Recloner } from '../reclone/recloner.ts';
@@ -19,7 +20,6 @@ import { readTablespaces, TABLESPACES, type Tablespace } from '../reclone/base-b
 import { UnlikeServer } from '../reclone/copy-source.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
 import { READER } from '../reclone/logical-copy/cut.ts';
-import type { TargetServer } from '../reclone/logical-copy/loader.ts';
 import { LogicalCopy } from '../reclone/logical-copy/logical-copy.ts';
 import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
 import type { LibpqEnvironment } from '../reclone/logical-copy/schema-dump.ts';

@@ -1,3 +1,4 @@
+import type { CloneReceiver } from '../cluster/ports.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { CloneMessage, CopyRequest, PeerMessage } from '../cluster/messages.ts';
 
@@ -27,7 +28,7 @@ const PIECE = 1024 * 1024;
 const TIMEOUT = 120_000;
 
 /** Asks a donor for a copy of its PostgreSQL, one piece at a time. */
-export class CloneClient {
+export class CloneClient implements CloneReceiver {
   readonly #send: (to: NodeId, message: PeerMessage) => boolean;
   #pending: Pending | undefined;
   #id = 0;

@@ -1,15 +1,7 @@
+import type { CloneRequest, CloneSender } from '../cluster/ports.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { CopyPiece, CopySource } from './copy-source.ts';
 import type { CopyRequest } from '../cluster/messages.ts';
-
-export interface CloneRequest {
-  /** The byte of the copy at which the piece is to begin; 0 begins a new copy. */
-  readonly from: number;
-  /** Bytes, roughly. */
-  readonly limit: number;
-  /** What is wanted; nothing is said by versions that know physical copies only. */
-  readonly copy: Partial<CopyRequest>;
-}
 
 /** Milliseconds that a reader may be silent before its copy is given up. */
 const IDLE = 60_000;
@@ -21,7 +13,7 @@ interface Reading {
 }
 
 /** The donor's side: one copy of its PostgreSQL for each node that asks, given out as it is asked for. */
-export class CloneServer {
+export class CloneServer implements CloneSender {
   readonly #begin: (request: Partial<CopyRequest>) => Promise<CopySource>;
   readonly #readings = new Map<NodeId, Reading>();
 

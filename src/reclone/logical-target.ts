@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { z } from 'zod';
 import { ControlClient } from '../postgres/control-client.ts';
-import { CopyLoader, type TargetServer } from './logical-copy/loader.ts';
+import { CopyLoader } from './logical-copy/loader.ts';
 import type { CopyHeader } from './logical-copy/frames.ts';
 import { timeOf } from './logical-copy/names.ts';
 import { dropCopies } from './logical-copy/swap.ts';
@@ -10,6 +10,7 @@ import { count, readNoted } from '../runtime/noted.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { CopyRequest } from '../cluster/messages.ts';
 import type { CopyReceiver, CopyTarget } from './copy-target.ts';
+import type { TargetServer } from './logical-copy/target-server.ts';
 
 /**
  * What is known of a logical copy, in `data_dir`. While it says that the copy is loading, there may be databases that are to be dropped; from when it says

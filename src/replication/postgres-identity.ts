@@ -1,6 +1,20 @@
-import type { FoundPostgres } from '../cluster/identity/identity.ts';
-import { logIndex, parseLsn } from '../runtime/ids.ts';
+import { logIndex, parseLsn, type LogIndex, type Lsn } from '../runtime/ids.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
+
+export interface PostgresIdentity {
+  readonly systemIdentifier: string;
+  readonly timeline: number;
+  /** Log index and WAL position that it was seen to have made durable. */
+  readonly committed: LogIndex;
+  readonly flushed: Lsn;
+}
+
+/** What a PostgreSQL says of itself. */
+export interface FoundPostgres extends PostgresIdentity {
+  readonly inRecovery: boolean;
+  /** Its mark, if it was ever part of a cluster. */
+  readonly mark: { readonly cluster: string; readonly node: number; readonly log: string } | undefined;
+}
 
 interface Row {
   readonly in_recovery: boolean;

@@ -1,8 +1,7 @@
-import type { FoundPostgres } from '../../cluster/identity/identity.ts';
 import { homeDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
-import { readPostgresIdentity } from '../../replication/postgres-identity.ts';
+import { readPostgresIdentity, type FoundPostgres } from '../../replication/postgres-identity.ts';
 
 interface Extent {
   readonly archives: boolean;

@@ -2,9 +2,9 @@ import type { DecidedCommit } from '../../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../../commit/core/types.ts';
 import type { RecordSource } from '../../replication/apply/apply-session.ts';
 import { CHECK_VIOLATION } from '../../replication/apply/waived-checks.ts';
+import type { HistoryPiece } from '../../replication/history/history-server.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
-import type { HistoryPiece } from '../messages.ts';
 import { DroppedDatabase, NoDonor, type HistoryClient } from './history-client.ts';
 import { CatchUpTroubles, type Hopeless } from './catch-up-troubles.ts';
 

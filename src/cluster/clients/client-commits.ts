@@ -18,9 +18,8 @@ import type { NodeEffect } from '../core/types.ts';
 import { toPgError, toReport } from '../error-reports.ts';
 import { InDoubtList, type InDoubt } from '../in-doubt.ts';
 import type { LockConnection } from '../advisory-locks/lock-stand-in.ts';
-import type { ClusterNode } from '../node.ts';
 import { OutcomeUnavailable, type Outcomes } from './outcomes.ts';
-import type { Replica } from '../ports.ts';
+import type { LocalNode, Replica } from '../ports.ts';
 import { ReadBarrier } from './read-barrier.ts';
 import { HomeQueue, SerializableHome } from './serializable-home.ts';
 import { NodeLocks } from '../advisory-locks/node-locks.ts';
@@ -28,7 +27,7 @@ import { NodeLocks } from '../advisory-locks/node-locks.ts';
 /** What concerns reads may change at any time. */
 export interface ClientCommitsOptions {
   /** Asked for later: the two know each other. */
-  readonly node: () => ClusterNode;
+  readonly node: () => LocalNode;
   readonly self: NodeId;
   /** All that hold data. */
   readonly nodes: readonly NodeId[];
@@ -149,7 +148,7 @@ export class ClientCommits implements Commits {
     });
   }
 
-  get #node(): ClusterNode {
+  get #node(): LocalNode {
     return this.#options.node();
   }
 

@@ -6,11 +6,11 @@ import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Finish, PreparedXact, TwoPhase } from '../../ports/two-phase.ts';
 import type { Finished } from '../core/finisher.ts';
 import { toPgError } from '../error-reports.ts';
-import type { ClusterNode } from '../node.ts';
+import type { LocalNode } from '../ports.ts';
 import { OutcomeUnavailable, type Outcomes } from './outcomes.ts';
 
 export interface ClientTwoPhaseOptions {
-  readonly node: () => Pick<ClusterNode, 'core' | 'step'>;
+  readonly node: () => Pick<LocalNode, 'core' | 'step'>;
   readonly self: NodeId;
   readonly outcomes: Pick<Outcomes, 'readUpToNow'>;
   /** The name that a database has now, by what the log calls it. */

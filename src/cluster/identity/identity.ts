@@ -3,7 +3,8 @@ import { join } from 'node:path';
 import { z } from 'zod';
 import type { Founders, Memory } from '../../consensus/core/standing.ts';
 import type { Restored } from '../../consensus/core/types.ts';
-import type { LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';
+import type { FoundPostgres, PostgresIdentity } from '../../replication/postgres-identity.ts';
+import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, parseLsn } from '../../runtime/ids.ts';
 import { count, readNoted } from '../../runtime/noted.ts';
@@ -29,21 +30,6 @@ export interface Identity {
   readonly judgesClients?: true;
   /** What was heard of the other nodes' logs. */
   readonly peers?: PeerLogNotes;
-}
-
-export interface PostgresIdentity {
-  readonly systemIdentifier: string;
-  readonly timeline: number;
-  /** Log index and WAL position that it was seen to have made durable. */
-  readonly committed: LogIndex;
-  readonly flushed: Lsn;
-}
-
-/** What a PostgreSQL says of itself. */
-export interface FoundPostgres extends PostgresIdentity {
-  readonly inRecovery: boolean;
-  /** Its mark, if it was ever part of a cluster. */
-  readonly mark: { readonly cluster: string; readonly node: number; readonly log: string } | undefined;
 }
 
 /** Why this node must not take part with what it has; `code` names the paragraph in docs/reference/identity.md. */

@@ -2,9 +2,10 @@ import type { ErrorReport, LogCommand, Rejection } from '../../commit/core/types
 import type { Message } from '../../consensus/core/messages.ts';
 import type { Memory } from '../../consensus/core/standing.ts';
 import type { Entry, Snapshot } from '../../consensus/core/entries.ts';
+import type { HistoryPiece } from '../../replication/history/history-server.ts';
 import { Unreadable } from './frames.ts';
 import type { LinkKind } from './handshake.ts';
-import type { BulkMessage, Chunk, CloneMessage, HistoryMessage, HistoryPiece, PeerMessage } from '../messages.ts';
+import type { BulkMessage, Chunk, CloneMessage, HistoryMessage, PeerMessage } from '../messages.ts';
 
 /**
  * Whether what a peer has sent has the form of a message. Its parts rely on that, and what they throw ends the process; here it ends the connection.

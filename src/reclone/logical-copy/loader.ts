@@ -1,7 +1,6 @@
 import { createCatalog, installCatalog } from '../../catalog/install.ts';
-import type { NodeId } from '../../runtime/ids.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
-import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
 import { markPostgres } from '../../replication/postgres-identity.ts';
@@ -14,18 +13,7 @@ import { copyName } from './names.ts';
 import { findRoles } from './found-roles.ts';
 import { refuseForeignPrepared } from './swap.ts';
 import { grantStatements, missingRoles } from './roles.ts';
-
-/** The server that is copied to. */
-export interface TargetServer {
-  /** Without database and application name. */
-  readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
-  readonly databases: readonly string[];
-  /** Not one of them. */
-  readonly maintenance: string;
-  readonly node: NodeId;
-  readonly cluster: string;
-  readonly stride: number;
-}
+import type { TargetServer } from './target-server.ts';
 
 const PURPOSE = `${APPLICATION_NAME} copy`;
 

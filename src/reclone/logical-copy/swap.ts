@@ -10,9 +10,9 @@ import { findDatabases, forgetKey, noteFormer, noteKey } from '../../replication
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
 import { findRoles } from './found-roles.ts';
 import type { CopyHeader } from './frames.ts';
-import type { TargetServer } from './loader.ts';
 import { copyName, oldName } from './names.ts';
 import { alignRoles, surplusRoles, UNFINISHED } from './roles.ts';
+import type { TargetServer } from './target-server.ts';
 
 /** Milliseconds for sessions of a database to end, and between looks. */
 const END_TIMEOUT = 30_000;

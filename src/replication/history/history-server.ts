@@ -1,5 +1,4 @@
 import type { LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';
-import type { HistoryPiece } from '../../cluster/messages.ts';
 import { HistoryReader, type HistoryReaderOptions } from './history-reader.ts';
 
 export interface HistoryRequest {
@@ -10,6 +9,20 @@ export interface HistoryRequest {
   readonly headersOnly: boolean;
   /** The reader does not have what was given out before: an answer may be lost, or it is a new process. Not said by earlier versions. */
   readonly fresh?: boolean;
+}
+
+/** A part of one committed transaction; the last one bears its name and the time of its decision. */
+export interface HistoryPiece {
+  readonly index: LogIndex;
+  readonly offset: number;
+  readonly bytes: Uint8Array;
+  readonly last: boolean;
+  readonly gid?: string;
+  /** Of a group. */
+  readonly members?: readonly string[];
+  readonly time?: number;
+  /** On the last part, from a donor with commit order "relaxed": all up to here has been read. Default: `index`. */
+  readonly after?: LogIndex;
 }
 
 export interface HistoryAnswer {

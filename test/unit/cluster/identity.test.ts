@@ -1,13 +1,7 @@
 import { describe, expect, it } from 'vitest';
-import {
-  judgeLog,
-  judgePostgres,
-  memoryOf,
-  newIdentity,
-  type FoundPostgres,
-  type Identity,
-} from '../../../src/cluster/identity/identity.ts';
+import { judgeLog, judgePostgres, memoryOf, newIdentity, type Identity } from '../../../src/cluster/identity/identity.ts';
 import { EMPTY } from '../../../src/consensus/core/types.ts';
+import type { FoundPostgres } from '../../../src/replication/postgres-identity.ts';
 import { logIndex, lsn, nodeId } from '../../../src/runtime/ids.ts';
 
 const postgres = { systemIdentifier: '7', timeline: 1, committed: logIndex(100), flushed: lsn(5000n) };

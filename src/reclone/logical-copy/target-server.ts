@@ -1,0 +1,14 @@
+import type { ConnectionOptions } from '../../postgres/connection.ts';
+import type { NodeId } from '../../runtime/ids.ts';
+
+/** The server that is copied to. */
+export interface TargetServer {
+  /** Without database and application name. */
+  readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
+  readonly databases: readonly string[];
+  /** A database that is not one of `databases`. */
+  readonly maintenance: string;
+  readonly node: NodeId;
+  readonly cluster: string;
+  readonly stride: number;
+}
