@@ -1,5 +1,5 @@
 import { fixGuard, switchGuard } from '../catalog/guard.ts';
-import { forgetTemplate, installCatalog, PUBLICATION } from '../catalog/install.ts';
+import { forgetTemplate, installCatalog } from '../catalog/install.ts';
 import { FLUSH_PREFIX } from '../postgres/message-prefixes.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import { loadParser } from '../sql/parser.ts';
@@ -10,10 +10,9 @@ import { literal } from '../runtime/sql-text.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import { ApplyPool } from './apply/apply-pool.ts';
 import type { ApplyResult } from './apply/apply-session.ts';
-import { BackendsAtWork } from './apply/at-work.ts';
-import { findBlockers, readAllWaits, type Blocked } from './apply/blockers.ts';
+import { LockQueries } from './apply/lock-queries.ts';
 import { SignedStatements } from './apply/signed-statements.ts';
-import { CommitProgress, type LanePositions } from '../commit/core/commit-progress.ts';
+import type { LanePositions } from '../commit/core/commit-progress.ts';
 import { OriginCommitConnection, type CommitHelpers } from './commit/commit-connection.ts';
 import {
   commitOrigin,
@@ -24,10 +23,10 @@ import {
 } from './commit/commit-origins.ts';
 import { ControlClient } from '../postgres/control-client.ts';
 import { countChangedRows, isWritten } from './databases/database-activity.ts';
+import { DatabaseHistory } from './history/database-history.ts';
 import { DatabaseSlots, type SlotEvents } from './slots/database-slots.ts';
 import type { Retention } from './history/history-slot.ts';
 import type { HeldTransactions } from './commit/held-transactions.ts';
-import type { HistorySource } from './history/history-server.ts';
 import { APPLICATION_NAME, applyOrigins, endWriters, holdOrigin } from './commit/origins.ts';
 import { KnownSchema } from './databases/known-schema.ts';
 import { settleLentOrigins } from './commit/lent-origins.ts';
@@ -128,9 +127,8 @@ export class DatabaseReplica {
   #pool!: ApplyPool;
   readonly #reader: LiveReader;
   #slots!: DatabaseSlots;
-  readonly #atWork = new BackendsAtWork();
-  /** What was prepared when this began, as far as it may be so still. */
-  #found: ReadonlySet<string> = new Set();
+  #lockQueries!: LockQueries;
+  #history!: DatabaseHistory;
   #closed = false;
   readonly #connections: ServerConnection[] = [];
 
@@ -202,16 +200,35 @@ export class DatabaseReplica {
     if (!this.#isFrugal) await this.#rollbackConnection();
     await this.readJobs();
     await this.#openPool(oid);
-    // What these do is not known any more.
-    this.#found = new Set(await this.preparedGids());
-    for (const gid of this.#found as ReadonlySet<Gid>) {
+    this.#lockQueries = new LockQueries(this.#watch, this.#pool);
+    // Any of these may change the schema or a job.
+    const prepared = await this.preparedGids();
+    for (const gid of prepared as Gid[]) {
       this.#schema.add(gid);
       this.#jobs.add(gid);
     }
     // Behind that: what was committed before is seen, and what is committed later is looked at then.
     await this.#schema.read();
+    this.#history = this.#createHistory(prepared);
     this.#slots = this.#createSlots();
     await this.#slots.open();
+  }
+
+  #createHistory(preparedAtStart: readonly string[]): DatabaseHistory {
+    const { server, database, handedOut, committed, retention, log } = this.#options;
+    return new DatabaseHistory({
+      connection: { ...server, database, applicationName: `${APPLICATION_NAME} history` },
+      control: this.#control,
+      keeper: this.#keeper,
+      slot: () => this.#slots.history,
+      preparedAtStart,
+      preparedNow: () => this.preparedGids(),
+      flushedNow: () => this.#flushedNow(),
+      handedOut,
+      committed,
+      retention,
+      log,
+    });
   }
 
   #createSlots(): DatabaseSlots {
@@ -221,7 +238,7 @@ export class DatabaseReplica {
       ...{ oid: this.#oid, database, directory, log, events: slots },
       ...{ control: this.#control, keeper: this.#keeper, watch: this.#watch },
       connect: () => this.#connect('slots'),
-      committed: () => this.#committedOrSent(),
+      committed: () => this.#history.committedOrSent(),
       read: (slot) => this.#reader.begin(slot),
     });
   }
@@ -402,23 +419,12 @@ export class DatabaseReplica {
     return this.#schema.safety;
   }
 
-  /** For readers of what was committed here. Undefined until it is kept. */
-  get history(): HistorySource | undefined {
-    const { server, database } = this.#options;
-    const { history } = this.#slots;
-    if (history === undefined) return undefined;
-    return {
-      from: history.from,
-      committed: async () => {
-        const index = this.#options.committed();
-        return { index, position: await this.#flushedNow() };
-      },
-      readerOptions: () => ({
-        connection: { ...server, database, applicationName: `${APPLICATION_NAME} history` },
-        slot: history.name,
-        publication: PUBLICATION,
-      }),
-    };
+  get history(): DatabaseHistory {
+    return this.#history;
+  }
+
+  get lockQueries(): LockQueries {
+    return this.#lockQueries;
   }
 
   /** All that was written before this began has been looked at, for writes past the proxy too. */
@@ -430,60 +436,6 @@ export class DatabaseReplica {
   async fixGuard(): Promise<void> {
     const left = await fixGuard((sql, values) => this.#keeper.ask(sql, values));
     if (left > 0) this.#options.log.info({ database: this.#options.database, tables: left }, GUARD_WAITS);
-  }
-
-  /** How much WAL was durable when the history slot was last looked at; undefined before that. */
-  get flushed(): Lsn | undefined {
-    return this.#slots.history?.flushed;
-  }
-
-  /** Lets go of WAL that no node needs: all have committed up to `needed`. */
-  async advanceHistory(needed: LogIndex): Promise<void> {
-    const { handedOut, retention, log, database } = this.#options;
-    const { history } = this.#slots;
-    if (history === undefined || (await this.#mayBeWithinGroup())) return;
-    const surrender = await history.advance(handedOut, () => this.#committedOrSent(), needed, retention);
-    if (surrender === undefined) return;
-    const { from, reason } = surrender;
-    const what =
-      reason === 'retention'
-        ? 'retention is exceeded'
-        : `slot ${history.name} had lost its WAL (max_slot_wal_keep_size?), or was dropped, and begins anew`;
-    log.warn(
-      { database, needed, from },
-      `${what}: a node that is away can no longer catch up from here and has to be copied anew`,
-    );
-  }
-
-  /**
-   * Some members of a group may have been committed before this began, and the others not yet: then nobody knows here to which log entry they belong, and the
-   * history would begin behind them.
-   */
-  async #mayBeWithinGroup(): Promise<boolean> {
-    if (this.#found.size === 0) return false;
-    const found = this.#found;
-    this.#found = new Set((await this.preparedGids()).filter((gid) => found.has(gid)));
-    return this.#found.size > 0;
-  }
-
-  /** After a start nothing has been sent yet, and much may be committed. */
-  async #committedOrSent(): Promise<LogIndex> {
-    const { highest } = new CommitProgress([...(await this.commitPositions()).values()]);
-    return Math.max(highest, this.#options.handedOut()) as LogIndex;
-  }
-
-  walSince(index: LogIndex): number {
-    return this.#slots.history?.walSince(index) ?? 0;
-  }
-
-  /** Bytes of WAL that this database's slots hold back, by slot. */
-  async retainedWal(): Promise<[slot: string, bytes: number][]> {
-    const { rows } = await this.#keeper.ask<{ slot: string; bytes: string }>(
-      `SELECT slot_name AS slot, (pg_catalog.pg_current_wal_lsn() - restart_lsn)::pg_catalog.int8 AS bytes
-       FROM pg_catalog.pg_replication_slots
-       WHERE database = pg_catalog.current_database() AND slot_name LIKE 'pgmm%' AND restart_lsn IS NOT NULL`,
-    );
-    return rows.map(({ slot, bytes }) => [slot, Number(bytes)]);
   }
 
   committer(lane: number): OriginCommitConnection {
@@ -528,41 +480,6 @@ export class DatabaseReplica {
   /** The transaction's changes are not needed any more. */
   release(gid: Gid): void {
     this.#reader.finished(gid);
-  }
-
-  /** What replays wait for that have been running for at least `age` milliseconds; of those only that are due. */
-  async blocked(age: number, isDue: (gid: Gid) => boolean): Promise<{ gid: Gid; blocked: Blocked }[]> {
-    const running = new Map([...this.#pool.runningSince(performance.now() - age)].filter(([, gid]) => isDue(gid)));
-    if (running.size === 0) return [];
-    const found = await findBlockers(this.#watch, [...running.keys()]);
-    return found.flatMap((blocked) => {
-      // The session may have gone on to another transaction since.
-      const gid = this.#pool.gidOf(blocked.pid);
-      return gid !== undefined && gid === running.get(blocked.pid) ? [{ gid, blocked }] : [];
-    });
-  }
-
-  /** Replays that have been running for at least `age` milliseconds, and have got on since this was last asked. */
-  async atWork(age: number): Promise<Gid[]> {
-    const running = this.#pool.runningSince(performance.now() - age);
-    if (running.size === 0) return [];
-    const working = await this.#atWork.look(this.#watch, [...running.keys()]);
-    return [...running].filter(([pid]) => working.has(pid)).map(([, gid]) => gid);
-  }
-
-  /** Backends of the whole server that wait for a lock, and for whom. */
-  lockWaits(): Promise<ReadonlyMap<number, readonly number[]>> {
-    return readAllWaits(this.#watch);
-  }
-
-  /** Ends a stranger's backend that stands in the way of a replay. None of this program's own, whatever it holds. */
-  async terminateBackend(pid: number): Promise<boolean> {
-    const { rowCount } = await this.#watch.ask(
-      `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity
-       WHERE pid = $1 AND backend_type = 'client backend' AND application_name NOT LIKE '${APPLICATION_NAME} %'`,
-      [pid],
-    );
-    return rowCount === 1;
   }
 
   /** COMMIT PREPARED is about to be sent. */

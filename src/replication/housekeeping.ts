@@ -80,8 +80,8 @@ export class Housekeeping {
     const needed = this.#options.neededHistory();
     for (const [name, database] of this.#due(databases)) {
       try {
-        await database.advanceHistory(needed);
-        this.#retainedWal.set(name, await database.retainedWal());
+        await database.history.advance(needed);
+        this.#retainedWal.set(name, await database.history.retainedWal());
       } catch (error) {
         this.#options.log.warn({ err: error, database: name }, 'the history slot could not be advanced');
       }

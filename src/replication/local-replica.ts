@@ -52,7 +52,7 @@ export class LocalReplica {
   #recovering: Promise<void> | undefined;
   #recoverAgain = false;
   readonly #holds: CommitHolds;
-  readonly #history = new HistoryServer((database) => this.#databases.get(database)?.history);
+  readonly #history = new HistoryServer((database) => this.#databases.get(database)?.history.source);
   readonly #replays: Replays;
   readonly #rollbacks: Rollbacks;
   /** By the key of their database. */
@@ -156,7 +156,7 @@ export class LocalReplica {
 
   /** WAL that is known to be durable. */
   get flushed(): Lsn | undefined {
-    return this.#databases.home?.flushed;
+    return this.#databases.home?.history.flushed;
   }
 
   get isUp(): boolean {
@@ -180,7 +180,7 @@ export class LocalReplica {
 
   /** Every database's history begins here, or before; 0 where that is not known. */
   get historyFrom(): LogIndex {
-    return Math.min(...this.#databases.allKnown.map(({ history }) => history?.from ?? 0)) as LogIndex;
+    return Math.min(...this.#databases.allKnown.map(({ history }) => history.source?.from ?? 0)) as LogIndex;
   }
 
   get databases(): readonly string[] {
@@ -434,7 +434,7 @@ export class LocalReplica {
   async lockWaits(): Promise<ReadonlyMap<number, readonly number[]>> {
     const [database] = this.#databases.values();
     try {
-      return (await (database as DatabaseReplica | undefined)?.lockWaits()) ?? new Map<number, never>();
+      return (await (database as DatabaseReplica | undefined)?.lockQueries.allWaits()) ?? new Map<number, never>();
     } catch (error) {
       // Whoever waits asks again.
       this.#options.log.warn({ err: error }, 'PostgreSQL could not be asked who waits for a lock');
@@ -517,7 +517,7 @@ export class LocalReplica {
 
   /** Bytes of this server's WAL since about what a node has committed that stands at this index. */
   walSince(index: LogIndex): number {
-    return Math.max(0, ...[...this.#databases.values()].map((database) => database.walSince(index)));
+    return Math.max(0, ...[...this.#databases.values()].map((database) => database.history.walSince(index)));
   }
 
   /** PostgreSQL is sure to say after a restart that everything up to here is committed; Infinity: of all that is. */

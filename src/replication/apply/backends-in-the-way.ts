@@ -32,7 +32,7 @@ export class BackendsInTheWay {
   async #terminate(pid: number, error: ErrorReport): Promise<boolean> {
     const { databases, log } = this.#options;
     for (const database of databases()) {
-      const ended = await database.terminateBackend(pid).catch((failure: unknown) => {
+      const ended = await database.lockQueries.terminateBackend(pid).catch((failure: unknown) => {
         log.warn({ err: failure, pid }, 'a backend in the way of a replay could not be ended');
         return false;
       });

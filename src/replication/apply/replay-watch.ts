@@ -86,7 +86,7 @@ export class ReplayWatch {
         const isDue = (gid: Gid) => (this.#patience.get(gid)?.until ?? 0) <= performance.now();
         const due = [...database.pool.runningSince(performance.now() - age).values()].filter(isDue);
         if (due.length === 0) continue;
-        const blocked = database.blocked(age, isDue);
+        const blocked = database.lockQueries.blocked(age, isDue);
         this.#inVain += 1;
         const before = new Map(due.map((gid) => [gid, this.#patience.get(gid)]));
         for (const gid of due) this.#wait(gid, '', before.get(gid), PATIENCE_AT_WORK);
@@ -121,7 +121,7 @@ export class ReplayWatch {
     if (now - this.#lookedAtWork < LONG) return;
     this.#lookedAtWork = now;
     for (const database of this.#options.databases())
-      for (const gid of await database.atWork(LONG)) this.#options.waits(gid);
+      for (const gid of await database.lockQueries.atWork(LONG)) this.#options.waits(gid);
   }
 
   #report(gid: Gid, { holder, between, table }: Blocked, database: DatabaseReplica): void {

@@ -73,8 +73,10 @@ it('a replay that is known to lose is not begun, once PostgreSQL has shown a con
       runningSince: () => new Map([[1, begun[0]]]),
       gidOf: () => undefined,
     },
-    blocked: () => Promise.resolve([{ gid: begun[0], blocked }]),
-    atWork: () => Promise.resolve([]),
+    lockQueries: {
+      blocked: () => Promise.resolve([{ gid: begun[0], blocked }]),
+      atWork: () => Promise.resolve([]),
+    },
   };
   const replays = new Replays({
     ...{ open, conflictCheckAfter: 1, isUp: () => true, generation: () => 1, victim: () => undefined },

@@ -1,0 +1,56 @@
+import type { ControlClient } from '../../postgres/control-client.ts';
+import type { Gid } from '../../runtime/ids.ts';
+import { APPLICATION_NAME } from '../commit/origins.ts';
+import type { ApplyPool } from './apply-pool.ts';
+import { BackendsAtWork } from './at-work.ts';
+import { findBlockers, readAllWaits, type Blocked } from './blockers.ts';
+
+type Replaying = Pick<ApplyPool, 'runningSince' | 'gidOf'>;
+
+/** Queries PostgreSQL for the lock waits and the progress of one database's replays. */
+export class LockQueries {
+  readonly #client: ControlClient;
+  readonly #pool: Replaying;
+  readonly #atWork = new BackendsAtWork();
+
+  /** `client` must not be used for anything slow: conflicts are resolved only as fast as it answers. */
+  constructor(client: ControlClient, pool: Replaying) {
+    this.#client = client;
+    this.#pool = pool;
+  }
+
+  /** Returns the blockers of the replays that are due and have run for at least `age` milliseconds. */
+  async blocked(age: number, isDue: (gid: Gid) => boolean): Promise<{ gid: Gid; blocked: Blocked }[]> {
+    const running = new Map([...this.#pool.runningSince(performance.now() - age)].filter(([, gid]) => isDue(gid)));
+    if (running.size === 0) return [];
+    const found = await findBlockers(this.#client, [...running.keys()]);
+    return found.flatMap((blocked) => {
+      // The session may have gone on to another transaction since.
+      const gid = this.#pool.gidOf(blocked.pid);
+      return gid !== undefined && gid === running.get(blocked.pid) ? [{ gid, blocked }] : [];
+    });
+  }
+
+  /** Returns the replays that have run for at least `age` milliseconds and made progress since the previous call. */
+  async atWork(age: number): Promise<Gid[]> {
+    const running = this.#pool.runningSince(performance.now() - age);
+    if (running.size === 0) return [];
+    const working = await this.#atWork.look(this.#client, [...running.keys()]);
+    return [...running].filter(([pid]) => working.has(pid)).map(([, gid]) => gid);
+  }
+
+  /** Returns the backends of the whole server that wait for a lock, each with its blockers. */
+  allWaits(): Promise<ReadonlyMap<number, readonly number[]>> {
+    return readAllWaits(this.#client);
+  }
+
+  /** Terminates a backend that blocks a replay, unless it is one of the proxy's own connections. */
+  async terminateBackend(pid: number): Promise<boolean> {
+    const { rowCount } = await this.#client.ask(
+      `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity
+       WHERE pid = $1 AND backend_type = 'client backend' AND application_name NOT LIKE '${APPLICATION_NAME} %'`,
+      [pid],
+    );
+    return rowCount === 1;
+  }
+}
