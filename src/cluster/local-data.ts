@@ -1,11 +1,15 @@
 import { performance } from 'node:perf_hooks';
+import type { CommitProgress } from '../commit/core/commit-progress.ts';
 import { parseGid } from '../commit/gid.ts';
 import { tableOf } from '../commit/core/reports.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
+import type { Blocker, ReplicaEvents } from '../replication/events.ts';
+import type { UnseenWal } from '../replication/slots/slots.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { RecordSource } from '../replication/apply/apply-session.ts';
-import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
+import { formatLsn, type Gid, type LogIndex, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
+import type { BypassRecord } from './bypass-record.ts';
 import type { CatchUp } from './catch-up/catch-up.ts';
 import type { ClientCommits, CommitObserver } from './clients/client-commits.ts';
 import type { NodeEffect } from './core/types.ts';
@@ -14,24 +18,31 @@ import type { BulkMessage, PeerMessage } from './messages.ts';
 import type { CloneReceiver, LocalNode, PeerSender, Replica } from './ports.ts';
 import { RemoteChanges } from './remote-changes.ts';
 
+/** Hooks for metrics. */
+export interface DataObserver extends Pick<CommitObserver, 'conflict'> {
+  replayed(rows: number, seconds: number): void;
+  bypassed(database: string): void;
+}
+
+/** The parts that are given as functions are created later, because they need the LocalData. */
 export interface LocalDataOptions {
-  /** Asked for later: the two know each other. */
-  readonly node: () => LocalNode;
   readonly self: NodeId;
-  readonly replica: Replica;
+  readonly node: () => LocalNode;
+  readonly replica: () => Replica;
+  readonly commits: () => Pick<ClientCommits, 'mark'>;
+  /** Makes the job runner of a database check for work. */
+  readonly checkJobs: (database: string) => void;
   readonly catchUp: CatchUp;
   readonly history: HistoryClient;
   readonly cloneClient: CloneReceiver;
-  readonly commits: Pick<ClientCommits, 'mark'>;
   readonly links: Pick<PeerSender, 'send'>;
   /** How long one piece of a large transaction may take, in milliseconds. */
   readonly fetchTimeout: number;
-  /** Whether this node's data have writes that no other node's have. */
-  readonly bypassed: () => boolean;
+  readonly bypasses: Pick<BypassRecord, 'isEmpty' | 'add' | 'addUnseen'>;
   /** Behind which log entry this node may yet ask for history, where that is below what it has committed. */
   readonly needed: () => LogIndex | undefined;
   readonly log: Logger;
-  readonly observer: Pick<CommitObserver, 'conflict'>;
+  readonly observer: DataObserver;
 }
 
 /** What the core wants of this node's PostgreSQL. */
@@ -55,24 +66,25 @@ export type DataEffect = Extract<
 const PROGRESS_INTERVAL = 1000;
 
 /**
- * What this node's PostgreSQL does for the cluster, and reports of it. The changes that it replays come from the peers: with an announcement, piece by
- * piece, or out of their histories.
+ * Connects the node core and the local PostgreSQL: it performs the core's effects there, and turns PostgreSQL's reports
+ * into events. The changes to replay come from peers: in an announcement, piece by piece, or from their histories.
  */
-export class LocalData {
+export class LocalData implements ReplicaEvents {
   readonly #options: LocalDataOptions;
   readonly #sources = new Map<Gid, RecordSource>();
   readonly #remote: RemoteChanges;
   readonly #progressSent = new Map<Gid, number>();
-  /** When the decoder of a database was last said to get on. */
-  readonly #decodingSaid = new Map<string, number>();
+  /** When the progress of each database's decoder was last reported. */
+  readonly #decodingReported = new Map<string, number>();
 
   constructor(options: LocalDataOptions) {
     this.#options = options;
     this.#remote = new RemoteChanges((to, message) => options.links.send(to, message), options.fetchTimeout);
   }
 
+  /** True if this node's data have writes that no other node has. */
   get bypassed(): boolean {
-    return this.#options.bypassed();
+    return !this.#options.bypasses.isEmpty;
   }
 
   get needed(): LogIndex | undefined {
@@ -80,10 +92,11 @@ export class LocalData {
   }
 
   perform(effect: DataEffect): void {
-    const { self, replica, catchUp, commits, log, observer } = this.#options;
+    const { self, catchUp, commits, log, observer } = this.#options;
+    const replica = this.#options.replica();
     switch (effect.type) {
       case 'commit':
-        commits.mark(effect.entry, 'decided');
+        commits().mark(effect.entry, 'decided');
         faultPoint(`${roleIn(effect.entry.gid, self)}.commit.before-send`);
         return replica.commit(effect.entry);
       case 'apply':
@@ -124,19 +137,22 @@ export class LocalData {
         error: { sqlstate: 'XX000', message: `the changes of "${gid}" are not here` },
       });
     } else {
-      this.#options.replica.apply(gid, database, source);
+      this.#options.replica().apply(gid, database, source);
     }
   }
 
   // ---- what peers send
 
-  /** To be called before the core is told of the announcement: it may ask for the replay at once. */
+  /** To be called before the core gets the announcement: it may ask for the replay at once. */
   keepSource(from: NodeId, { gid, members, data }: Extract<PeerMessage, { t: 'announce' }>): void {
     if (this.#sources.has(gid)) return;
     this.#sources.set(gid, data === undefined ? this.#remote.source(gid, from) : { type: 'inline', members, data });
   }
 
-  /** The changes of what is not to be replayed here, nor again: no release follows. A node that is no member takes no announcements; at its admission they come again. */
+  /**
+   * Drops the changes of a transaction that will not be replayed here, because no release follows. A node that is no
+   * member ignores announcements, and gets them again at its admission.
+   */
   dropUnused(gid: Gid): void {
     const state = this.#options.node().core.participant.state(gid);
     if (state !== 'waiting' && state !== 'applying') this.#sources.delete(gid);
@@ -153,21 +169,48 @@ export class LocalData {
     else this.#remote.onChunk(from, message);
   }
 
-  // ---- what PostgreSQL reports
+  // ---- what PostgreSQL reports; see ReplicaEvents
 
-  /** What it was asked for is not under way there any more. */
-  lost(): void {
-    this.#options.catchUp.reset();
+  up(committed: LogIndex, progress: CommitProgress, prepared: ReadonlyMap<Gid, string>): void {
+    this.#options.node().onPostgres({ type: 'postgres-up', committed, progress, prepared });
+    for (const database of this.#options.replica().databases) this.jobsChanged(database);
   }
 
-  /** PostgreSQL has committed everything up to an entry; `gid` is that entry's transaction. */
-  onCommitted(index: LogIndex, gid: Gid | undefined): void {
+  down(): void {
+    this.#options.catchUp.reset();
+    this.#options.node().onPostgres({ type: 'postgres-down' });
+  }
+
+  readiness(problem: string | undefined): void {
+    this.#options.node().step({ type: 'readiness', problem });
+  }
+
+  jobsChanged(database: string): void {
+    this.#options.checkJobs(database);
+  }
+
+  memberCommitted(gid: Gid): void {
+    this.#options.node().step({ type: 'member-committed', gid });
+  }
+
+  committed(index: LogIndex, gid: Gid | undefined): void {
     if (gid !== undefined) faultPoint(`${roleIn(gid, this.#options.self)}.commit.answered`);
     this.#options.node().step({ type: 'committed', index });
   }
 
-  /** The local PostgreSQL has finished a replay, or given it up. */
-  onApplied(gid: Gid, error: ErrorReport | undefined): void {
+  rolledBack(gid: Gid): void {
+    this.#options.node().step({ type: 'rolled-back', gid });
+  }
+
+  blocked(gid: Gid, holder: Blocker, table: string | undefined): void {
+    this.#options.node().step({ type: 'blocked', gid, holder, table });
+  }
+
+  replayed(rows: number, seconds: number): void {
+    this.#options.observer.replayed(rows, seconds);
+  }
+
+  applied(gid: Gid, error: ErrorReport | undefined): void {
     const { catchUp, node, observer } = this.#options;
     if (error === undefined) faultPoint('participant.replay.prepared');
     if (error?.sqlstate === '40P01') observer.conflict('replay_deadlock');
@@ -175,8 +218,8 @@ export class LocalData {
     if (!catchUp.onApplied(gid, error)) node().step({ type: 'applied', gid, error });
   }
 
-  /** The replay of a peer's large transaction gets on: its origin need not give up on the vote. */
-  onProgress(gid: Gid): void {
+  /** Makes the origin of the transaction wait longer for this node's vote. */
+  progress(gid: Gid): void {
     const origin = parseGid(gid)?.node;
     const now = performance.now();
     if (origin === undefined || now - (this.#progressSent.get(gid) ?? 0) < PROGRESS_INTERVAL) return;
@@ -184,25 +227,38 @@ export class LocalData {
     this.#options.links.send(origin, { t: 'progress', gid });
   }
 
-  /** The decoder gets on with a large transaction: what waits in or behind it is late, not lost. */
-  onDecoding(database: string): void {
+  /** Keeps the transactions that wait for this decoder from timing out. */
+  decoding(database: string): void {
     const now = performance.now();
-    if (now - (this.#decodingSaid.get(database) ?? -Infinity) < PROGRESS_INTERVAL) return;
-    this.#decodingSaid.set(database, now);
+    if (now - (this.#decodingReported.get(database) ?? -Infinity) < PROGRESS_INTERVAL) return;
+    this.#decodingReported.set(database, now);
     this.#options.node().step({ type: 'decoding', database });
   }
 
-  /** The decoder has enough of a large transaction for the members to begin with. */
-  onPartlyDecoded(gid: Gid, database: string): void {
+  partlyDecoded(gid: Gid, database: string): void {
     faultPoint('coordinator.changes.partly-decoded');
     this.#options.node().step({ type: 'partly-decoded', gid, database });
   }
 
-  /** The decoder has all changes of an own transaction. */
-  onDecoded(gid: Gid, database: string, data: Uint8Array | undefined, alone: boolean): void {
-    this.#options.commits.mark({ gid }, 'decoded');
+  decoded(gid: Gid, database: string, data: Uint8Array | undefined, alone: boolean): void {
+    this.#options.commits().mark({ gid }, 'decoded');
     faultPoint('coordinator.changes.decoded');
     this.#options.node().step({ type: 'decoded', gid, database, data, alone });
+  }
+
+  bypass(database: string, xid: number, relations: readonly string[]): void {
+    const { bypasses, observer, log } = this.#options;
+    bypasses.add({ database, xid, tables: relations, at: new Date().toISOString() });
+    observer.bypassed(database);
+    log.error(
+      { database, xid, relations },
+      'a write went to PostgreSQL without the proxy: this node now differs from the others',
+    );
+  }
+
+  unseen(database: string, { from }: UnseenWal): void {
+    const at = new Date().toISOString();
+    this.#options.bypasses.addUnseen({ database, from: from === undefined ? null : formatLsn(from), at });
   }
 }
 

@@ -337,7 +337,6 @@ export class ClusterNode implements LocalNode {
 
   onPostgres(event: Extract<NodeEvent, { type: 'postgres-up' | 'postgres-down' }>): void {
     this.#postgresUp = event.type === 'postgres-up';
-    if (!this.#postgresUp) this.#options.data?.lost();
     this.step(event);
   }
 

@@ -13,6 +13,8 @@ import type { BulkMessage, Chunk, CloneMessage, CopyRequest, HistoryMessage, Pee
 export interface Replica {
   /** Why PostgreSQL can't be used now, for operators; undefined while it can. */
   readonly problem: string | undefined;
+  /** The keys of the coordinated databases. */
+  readonly databases: readonly string[];
   /** COMMIT PREPARED, strictly in the order of the calls. */
   commit(entry: DueCommit): void;
   apply(gid: Gid, database: string, source: RecordSource): void;

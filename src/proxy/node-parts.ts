@@ -5,15 +5,12 @@ import type { Metrics } from '../admin/metrics.ts';
 import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import { ClientCommits, type CommitObserver } from '../cluster/clients/client-commits.ts';
 import { Donor } from '../cluster/donor.ts';
-import type { HistoryClient } from '../cluster/catch-up/history-client.ts';
-import { LocalData, type LocalDataOptions } from '../cluster/local-data.ts';
+import type { DataObserver, LocalData } from '../cluster/local-data.ts';
 import { ClusterNode, type ClusterNodeOptions } from '../cluster/node.ts';
 import { Outcomes } from '../cluster/clients/outcomes.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
-import type { Replica } from '../cluster/ports.ts';
+import type { CloneSender, Replica } from '../cluster/ports.ts';
 import { connect } from '../postgres/connect.ts';
-import type { CloneClient } from '../reclone/clone-client.ts';
-import type { CloneServer } from '../reclone/clone-server.ts';
 import { winnerOf } from '../commit/core/reports.ts';
 import type { Config } from '../config/schema.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
@@ -24,10 +21,7 @@ import type { Logger } from '../runtime/log.ts';
 import type { Databases } from './databases.ts';
 import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 
-export interface NodeParts
-  extends
-    Pick<ClusterNodeOptions, 'keepVoice' | 'mayLetIn' | 'countedVoters'>,
-    Pick<LocalDataOptions, 'bypassed' | 'needed'> {
+export interface NodeParts extends Pick<ClusterNodeOptions, 'keepVoice' | 'mayLetIn' | 'countedVoters'> {
   /** The last entry of the log on this node's own disk. */
   readonly lastIndex: LogIndex;
   readonly raft: RaftNode;
@@ -36,12 +30,10 @@ export interface NodeParts
   readonly replica: Replica;
   readonly databases: Databases;
   readonly catchUp: CatchUp;
-  readonly history: HistoryClient;
-  readonly cloneClient: CloneClient;
-  readonly cloneServer: CloneServer;
-  readonly metrics: Metrics;
+  readonly data: LocalData;
+  readonly cloneServer: CloneSender;
+  readonly observer: CommitObserver;
   readonly events: EventLog;
-  readonly conflicts: ConflictLog;
   readonly overview: () => object;
   readonly log: Logger;
 }
@@ -49,29 +41,13 @@ export interface NodeParts
 interface DataNode {
   readonly node: ClusterNode;
   readonly commits: ClientCommits;
-  readonly data: LocalData;
-  readonly reporter: CommitReporter;
 }
 
 /** A node of the cluster that holds data and has clients. */
 export function createNode(config: Config, parts: NodeParts): DataNode {
-  const { raft, links, replica, catchUp, history, cloneClient, cloneServer, events, log } = parts;
-  const reporter = new CommitReporter({
-    ...{ config, log, winnerOf },
-    leader: () => raft.status.leader,
-    nameOf: (database) => parts.databases.nameOf(database),
-  });
-  const observer = commitObserver(parts.metrics, parts.conflicts, reporter);
+  const { raft, links, replica, data, cloneServer, observer, events, log } = parts;
   const outcomes = createOutcomes(config, parts, () => created);
   const commits = createCommits(config, parts, { node: () => created.node, outcomes, observer });
-  const data = new LocalData({
-    node: () => created.node,
-    self: config.node,
-    ...{ replica, catchUp, history, cloneClient, commits, links, log, observer },
-    fetchTimeout: config.member.voteTimeout,
-    bypassed: parts.bypassed,
-    needed: parts.needed,
-  });
   const node = new ClusterNode({
     settings: nodeSettings(config, (id) => created.node.core.logState.lastEpoch(id) > 0),
     mayLetIn: parts.mayLetIn,
@@ -85,13 +61,13 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
       leader: (leader) => events.leader(leader),
     },
     raft: decisionLog(raft, parts.referee),
-    ...{ links, outcomes, data, commits },
+    links, outcomes, data, commits,
     donor: new Donor({
-      ...{ self: config.node, replica, cloneServer },
+      self: config.node, replica, cloneServer,
       sendBulk: (to, message) => links.sendBulk(to, message),
     }),
   });
-  const created: DataNode = { node, commits, data, reporter };
+  const created: DataNode = { node, commits };
   return created;
 }
 
@@ -123,7 +99,7 @@ function createCommits(
         ? (database) => connect(config, databases.nameOf(database), `${APPLICATION_NAME} advisory locks`)
         : undefined,
     nameOf: (database) => databases.nameOf(database),
-    ...{ replica, catchUp, overview, log },
+    replica, catchUp, overview, log,
   });
 }
 
@@ -150,7 +126,18 @@ function createOutcomes(config: Config, { raft, links }: NodeParts, created: () 
   });
 }
 
-function commitObserver(metrics: Metrics, conflicts: ConflictLog, reporter: CommitReporter): CommitObserver {
+export function createReporter(config: Config, log: Logger, raft: RaftNode, databases: Databases): CommitReporter {
+  return new CommitReporter({
+    config,
+    log,
+    winnerOf,
+    leader: () => raft.status.leader,
+    nameOf: (database) => databases.nameOf(database),
+  });
+}
+
+/** Feeds metrics, the conflict log and traces. */
+export function createObserver(metrics: Metrics, conflicts: ConflictLog, reporter: CommitReporter): CommitObserver & DataObserver {
   return {
     ended: (course, outcome) => reporter.ended(course, outcome),
     finished: (outcome, sqlstate, phases) => {
@@ -169,5 +156,10 @@ function commitObserver(metrics: Metrics, conflicts: ConflictLog, reporter: Comm
       if (table !== undefined) conflicts.add(table);
     },
     decided: (transactions) => metrics.groupSize.observe(transactions),
+    replayed: (rows, seconds) => {
+      metrics.replayRows.inc(rows);
+      metrics.phases.replay.observe(seconds);
+    },
+    bypassed: (database) => metrics.bypassed.inc({ database }),
   };
 }

@@ -14,7 +14,7 @@ import type { CloneServer } from '../reclone/clone-server.ts';
 import type { Recloner } from '../reclone/recloner.ts';
 import { HistoryClient } from '../cluster/catch-up/history-client.ts';
 import type { Refusal } from '../cluster/identity/identity.ts';
-import type { LocalData } from '../cluster/local-data.ts';
+import { LocalData, type LocalDataOptions } from '../cluster/local-data.ts';
 import { LogCompaction } from '../cluster/log-compaction.ts';
 import { NodeIdentity } from '../cluster/identity/node-identity.ts';
 import type { NodeList } from '../cluster/node-list.ts';
@@ -28,11 +28,12 @@ import { parseGid } from '../commit/gid.ts';
 import type { Memory } from '../consensus/core/standing.ts';
 import { LogStore } from '../consensus/log-store.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
+import type { ReplicaEvents } from '../replication/events.ts';
 import { LocalReplica } from '../replication/local-replica.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
 import { TransactionSpool } from '../replication/decode/spool.ts';
 import { armFaultPoints } from '../runtime/fault-points.ts';
-import { formatLsn, ZERO_LSN, type LogIndex, type NodeId } from '../runtime/ids.ts';
+import { ZERO_LSN, type LogIndex, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { HbaDoorkeeper } from '../session/access/doorkeeper.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
@@ -60,7 +61,7 @@ import {
 import { createJobs, createSubscriptions, localServer, victimRegistry } from './job-parts.ts';
 import { Mailboxes } from './mailboxes.ts';
 import { Maintenance } from './operations/maintenance.ts';
-import { createNode } from './node-parts.ts';
+import { createNode, createObserver, createReporter } from './node-parts.ts';
 import { createCloneServer, createRecloner } from './reclone-parts.ts';
 import { adminSettings } from './admin-settings.ts';
 import { ServerAdmission } from './admission.ts';
@@ -80,7 +81,6 @@ export class Proxy {
   readonly #node: ClusterNode;
   readonly #nodes: NodeList;
   readonly #commits: ClientCommits;
-  readonly #data: LocalData;
   readonly #raft: RaftNode;
   readonly #referee: Referee | undefined;
   readonly #links: PeerLinks;
@@ -147,7 +147,7 @@ export class Proxy {
     this.#memory = this.#identity.memory(restored);
     this.#peerLogs = new PeerLogs(this.#identity.peers);
     this.#links = createLinks(config, log, {
-      ...{ peerLogs: this.#peerLogs, node: () => this.#node, raft: () => this.#raft, ownLog: this.#memory.name },
+      peerLogs: this.#peerLogs, node: () => this.#node, raft: () => this.#raft, ownLog: this.#memory.name,
       wentBack: (had, reason) => void this.#onWentBack(had, reason, over),
     });
     this.#referee = createReferee(config, log, this.#metrics, () => this.#raft);
@@ -155,7 +155,7 @@ export class Proxy {
     this.#raft = createRaft(config, {
       voters,
       referee: this.#referee,
-      ...{ restored, memory: this.#memory, storage: store, links: this.#links, node: () => this.#node, failed },
+      restored, memory: this.#memory, storage: store, links: this.#links, node: () => this.#node, failed,
       installed: (snapshot) => this.#compaction.installed(snapshot),
       durable: (seconds) => this.#metrics.raftFsync.observe(seconds),
       late: (milliseconds) => this.#metrics.observeLag(milliseconds),
@@ -167,42 +167,42 @@ export class Proxy {
     );
     const history = this.#createHistoryClient();
     this.#databases = new Databases({
-      ...{ config, log },
+      config, log,
       isDroppedElsewhere: (database) => history.isDropped(database, this.#node.core.committed),
       replica: () => this.#replica,
       parked: () => this.#node.core.logState.parked.list(),
       tenants: () => [this.#subscriptions, this.#jobs, this.#sequences],
     });
     this.#admission = new ServerAdmission(config, {
-      ...{ identity: this.#identity, logRefusal: this.#logRefusal },
+      identity: this.#identity, logRefusal: this.#logRefusal,
       lastIndex: () => this.#raft.status.durableIndex,
       judged: () => this.#startVoting(),
     });
-    this.#replica = this.#createReplica(log, spool, victims);
     this.#catchUp = this.#createCatchUp(log, history, spool);
     const cloneClient = new CloneClient((to, message) => this.#links.send(to, message));
-    this.#cloneServer = createCloneServer(config, this.#replica, this.#databases);
     const conflicts = new ConflictLog();
-    const { node, commits, data, reporter } = createNode(config, {
+    const reporter = createReporter(config, log, this.#raft, this.#databases);
+    const observer = createObserver(this.#metrics, conflicts, reporter);
+    const data = this.#createLocalData({ history, cloneClient, observer });
+    this.#replica = this.#createReplica(spool, victims, data);
+    this.#cloneServer = createCloneServer(config, this.#replica, this.#databases);
+    const { node, commits } = createNode(config, {
       lastIndex: lastIndexOf(restored),
-      ...{ raft: this.#raft, referee: this.#referee, links: this.#links, replica: this.#replica },
-      ...{ databases: this.#databases, catchUp: this.#catchUp, history, cloneClient, cloneServer: this.#cloneServer },
-      ...{ metrics: this.#metrics, events: this.#events, conflicts, log },
+      raft: this.#raft, referee: this.#referee, links: this.#links, replica: this.#replica,
+      databases: this.#databases, catchUp: this.#catchUp, data, cloneServer: this.#cloneServer,
+      observer, events: this.#events, log,
       overview: () => this.#status.overview(),
       keepVoice: (founders) => this.#identity.counts(founders),
       mayLetIn: (id) => this.#nodes.mayLetIn(id),
       countedVoters: () => this.#nodes.voters,
-      bypassed: () => !this.#bypasses.isEmpty,
-      needed: () => this.#recloner.standsAt,
     });
     this.#services.add(reporter);
     this.#node = node;
     this.#nodes = createNodeList(config, log, { voters, node, raft: this.#raft, links: this.#links });
     this.#commits = commits;
-    this.#data = data;
     this.#recloner = createRecloner(config, {
-      ...{ node: this.#node, raft: this.#raft, links: this.#links, catchUp: this.#catchUp, log },
-      ...{ replica: this.#replica, bypasses: this.#bypasses, client: cloneClient },
+      node: this.#node, raft: this.#raft, links: this.#links, catchUp: this.#catchUp, log,
+      replica: this.#replica, bypasses: this.#bypasses, client: cloneClient,
       complete: () => over("a copy of another node's data takes the place of this node's"),
     });
     const registry = victimRegistry(victims);
@@ -210,7 +210,7 @@ export class Proxy {
     this.#jobs = createJobs(config, jobParts);
     this.#sequences = new SequenceKeeper({
       nodes: () => dataNodes(config).map(({ id }) => id),
-      ...{ commits: this.#commits, objects: this.#databases, log },
+      commits: this.#commits, objects: this.#databases, log,
       databases: () => this.#replica.databases,
       isDue: () => this.#node.core.logState.version >= SEQUENCE_BLOCKS_VERSION,
       carry: (gid, claims) => new SequenceMessages(config.cluster.secret).encode(gid, claims),
@@ -239,10 +239,10 @@ export class Proxy {
       bypasses: this.#bypasses,
       jobs: this.#jobs,
       events: this.#events,
-      ...{ conflicts, log },
+      conflicts, log,
     });
     this.#admin = new AdminServer({
-      ...{ ...adminSettings(config, log), metrics: this.#metrics, source: this.#status },
+      ...adminSettings(config, log), metrics: this.#metrics, source: this.#status,
       events: this.#events,
       invitations,
     });
@@ -300,7 +300,24 @@ export class Proxy {
     });
   }
 
-  #createReplica(log: Logger, spool: TransactionSpool, victims: ReadonlyMap<number, ConflictVictim>): LocalReplica {
+  #createLocalData(parts: Pick<LocalDataOptions, 'history' | 'cloneClient' | 'observer'>): LocalData {
+    return new LocalData({
+      ...parts,
+      self: this.#config.node,
+      node: () => this.#node,
+      replica: () => this.#replica,
+      commits: () => this.#commits,
+      checkJobs: (database) => this.#jobs.look(database),
+      catchUp: this.#catchUp,
+      links: this.#links,
+      fetchTimeout: this.#config.member.voteTimeout,
+      bypasses: this.#bypasses,
+      needed: () => this.#recloner.standsAt,
+      log: this.#log,
+    });
+  }
+
+  #createReplica(spool: TransactionSpool, victims: ReadonlyMap<number, ConflictVictim>, events: ReplicaEvents): LocalReplica {
     const { node, cluster, sequences, apply, commit, member } = this.#config;
     return new LocalReplica({
       cluster: cluster.name,
@@ -326,48 +343,14 @@ export class Proxy {
       spool,
       conflictCheckAfter: apply.conflictCheckAfter,
       mendingLimit: member.voteTimeout / 2,
-      log,
+      log: this.#log,
       isOwn: (gid) => {
         const parts = parseGid(gid);
         return parts?.cluster === cluster.name && parts.node === node && parts.epoch === this.#node.core.epoch;
       },
       isAbandoned: (gid) => parseGid(gid)?.cluster === cluster.name && this.#node.core.isAbandoned(gid),
       victim: (pid) => victims.get(pid),
-      events: {
-        up: (committed, progress, prepared) => {
-          this.#node.onPostgres({ type: 'postgres-up', committed, progress, prepared });
-          for (const database of this.#replica.databases) this.#jobs.look(database);
-        },
-        ordered: (database) => this.#jobs.look(database),
-        down: () => this.#node.onPostgres({ type: 'postgres-down' }),
-        committed: (index, gid) => this.#data.onCommitted(index, gid),
-        memberCommitted: (gid) => this.#node.step({ type: 'member-committed', gid }),
-        applied: (gid, error) => this.#data.onApplied(gid, error),
-        rolledBack: (gid) => this.#node.step({ type: 'rolled-back', gid }),
-        blocked: (gid, holder, table) => this.#node.step({ type: 'blocked', gid, holder, table }),
-        partlyDecoded: (gid, database) => this.#data.onPartlyDecoded(gid, database),
-        decoded: (gid, database, data, alone) => this.#data.onDecoded(gid, database, data, alone),
-        progress: (gid) => this.#data.onProgress(gid),
-        decoding: (database) => this.#data.onDecoding(database),
-        bypass: (database, xid, relations) => {
-          this.#status.bypassed(database, xid, relations);
-          log.error(
-            { database, xid, relations },
-            'a write went to PostgreSQL without the proxy: this node now differs from the others',
-          );
-        },
-        unseen: (database, { from }) =>
-          this.#bypasses.addUnseen({
-            database,
-            from: from === undefined ? null : formatLsn(from),
-            at: new Date().toISOString(),
-          }),
-        readiness: (problem) => this.#node.step({ type: 'readiness', problem }),
-        replayed: (rows, seconds) => {
-          this.#metrics.replayRows.inc(rows);
-          this.#metrics.phases.replay.observe(seconds);
-        },
-      },
+      events,
     });
   }
 

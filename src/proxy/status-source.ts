@@ -189,12 +189,6 @@ export class NodeStatusSource implements StatusSource {
     this.#counted = now;
   }
 
-  /** A write was found in the WAL that did not come through this program. */
-  bypassed(database: string, xid: number, tables: readonly string[]): void {
-    this.#parts.bypasses.add({ database, xid, tables, at: new Date().toISOString() });
-    this.#parts.metrics.bypassed.inc({ database });
-  }
-
   /** To be called often: notes what changes without an event of its own. */
   sample(): void {
     this.#parts.events.writable(this.readiness().reasons);

@@ -23,8 +23,10 @@ import {
 } from './commit/commit-origins.ts';
 import { ControlClient } from '../postgres/control-client.ts';
 import { countChangedRows, isWritten } from './databases/database-activity.ts';
+import type { OwnTransactions } from './decode/own-transactions.ts';
+import type { ReplicaEvents } from './events.ts';
 import { DatabaseHistory } from './history/database-history.ts';
-import { DatabaseSlots, type SlotEvents } from './slots/database-slots.ts';
+import { DatabaseSlots, type SlotUser } from './slots/database-slots.ts';
 import type { Retention } from './history/history-slot.ts';
 import type { HeldTransactions } from './commit/held-transactions.ts';
 import { APPLICATION_NAME, applyOrigins, endWriters, holdOrigin } from './commit/origins.ts';
@@ -39,7 +41,7 @@ import { spoolingDecoder } from './decode/spooling-decoder.ts';
 import type { TransactionSpool } from './decode/spool.ts';
 import { refuseOwnStandby } from './slots/standby-names.ts';
 
-/** Asked before anything is changed in a server, and told when it is this node's. */
+/** `examine` runs before anything in the server is changed; `adopt` marks the server as this node's. */
 export interface ServerCheck {
   examine(client: ControlClient): Promise<void>;
   adopt(client: ControlClient): Promise<void>;
@@ -70,32 +72,21 @@ export interface DatabaseReplicaOptions {
   /** See KnownSchemaOptions. */
   readonly safetyChanged?: (() => void) | undefined;
   readonly retention: Retention;
-  /** Where clients are sent that write past the proxy; undefined: they may. */
+  /** The address that the guard names to clients that bypass the proxy; undefined if the guard is off. */
   readonly guard: string | undefined;
   readonly log: Logger;
-  /** Whether a decoded transaction belongs to this run and is under way. */
-  readonly wants: (gid: Gid) => boolean;
-  /** Since when in the WAL a transaction may have locked rows or tables; undefined if it has not. */
-  readonly locksSince: (gid: Gid) => Lsn | undefined;
-  readonly decoded: (gid: Gid, data: Buffer | undefined) => void;
-  /** The beginning of a large one can be read from the spool. */
-  readonly partlyDecoded: (gid: Gid) => void;
+  readonly own: OwnTransactions;
+  readonly events: ReplicaEvents;
   readonly applied: (gid: Gid, result: ApplyResult) => void;
-  readonly progress: (gid: Gid) => void;
   /** Up to where an earlier connection to this database had read the WAL. */
   readonly receivedBefore?: Lsn | undefined;
-  /** The decoder, or the search for locks, gets on with a large transaction. */
-  readonly decoding: () => void;
-  readonly bypass: (xid: number, relations: readonly string[]) => void;
-  /** A statement of a proxy's own about this database's jobs was committed. */
-  readonly ordered: () => void;
-  readonly slots: SlotEvents;
+  readonly slots: SlotUser;
   /** Nobody has ever written to it. */
   readonly isNew?: boolean;
   readonly isUnwanted?: (() => boolean) | undefined;
   /** For the first database: whether this server is the one that belongs to this node. Rejects if not. */
   readonly admission?: ServerCheck | undefined;
-  /** A connection is lost: everything has to be set up anew. */
+  /** A connection is lost: everything has to be set up again. */
   readonly closed: (error: Error) => void;
 }
 
@@ -112,7 +103,7 @@ const GUARD_WAITS = 'the guard waits for tables that are in use';
 export class DatabaseReplica {
   readonly #options: DatabaseReplicaOptions;
   readonly #control: ControlClient;
-  /** Looks into locks, and must not wait behind anything else for that. */
+  /** For LockQueries, which must not wait behind other queries. */
   readonly #watch: ControlClient;
   /** Moves the history slot, which takes as long as the WAL is large. */
   readonly #keeper: ControlClient;
@@ -134,7 +125,7 @@ export class DatabaseReplica {
 
   private constructor(options: DatabaseReplicaOptions) {
     this.#options = options;
-    const { server, database, spool, decoding, decoded, log } = options;
+    const { server, database, key, spool, own, events, log } = options;
     const client = (purpose: string) =>
       new ControlClient({ ...server, database, applicationName: `${APPLICATION_NAME} ${purpose}` });
     this.#control = client('control');
@@ -153,18 +144,18 @@ export class DatabaseReplica {
     });
     this.#locks = new LockCompletion({
       connection: {
-        ...{ ...server, database, applicationName: `${APPLICATION_NAME} lock survey` },
+        ...server, database, applicationName: `${APPLICATION_NAME} lock survey`,
         settings: { default_transaction_read_only: 'off' },
       },
       slot: () => this.#slots.live,
       connected: (connection) => this.#keep(connection),
-      ...{ spool, decoding, decoded, isClosed, log },
+      key, spool, own, events, isClosed, log,
     });
   }
 
   /**
-   * Connects, installs what is missing, and starts decoding, unless slots have to be made for that: then it goes on with that by itself
-   * (`unready`). Leaves nothing open when it rejects.
+   * Connects, installs what is missing, and starts decoding. Missing slots are created in the background, and
+   * `unready` says so meanwhile. Leaves nothing open when it rejects.
    */
   static async open(options: DatabaseReplicaOptions): Promise<DatabaseReplica> {
     const replica = new DatabaseReplica(options);
@@ -207,7 +198,7 @@ export class DatabaseReplica {
       this.#schema.add(gid);
       this.#jobs.add(gid);
     }
-    // Behind that: what was committed before is seen, and what is committed later is looked at then.
+    // In this order no schema change is missed: an earlier commit is visible, and a later one causes another read.
     await this.#schema.read();
     this.#history = this.#createHistory(prepared);
     this.#slots = this.#createSlots();
@@ -232,11 +223,11 @@ export class DatabaseReplica {
   }
 
   #createSlots(): DatabaseSlots {
-    const { database, directory, log, slots, isNew = false, isUnwanted } = this.#options;
+    const { database, directory, log, slots, events, isNew = false, isUnwanted } = this.#options;
     return new DatabaseSlots({
-      ...{ isNew, isUnwanted },
-      ...{ oid: this.#oid, database, directory, log, events: slots },
-      ...{ control: this.#control, keeper: this.#keeper, watch: this.#watch },
+      isNew, isUnwanted,
+      oid: this.#oid, database, directory, log, user: slots, events,
+      control: this.#control, keeper: this.#keeper, watch: this.#watch,
       connect: () => this.#connect('slots'),
       committed: () => this.#history.committedOrSent(),
       read: (slot) => this.#reader.begin(slot),
@@ -253,7 +244,7 @@ export class DatabaseReplica {
     return this.#slots.unready;
   }
 
-  /** There may be dozens of databases, most of which nobody uses just now: connections that one may never need are opened when it does. */
+  /** True for all databases but the first. There may be dozens of idle ones, so they open connections on demand. */
   get #isFrugal(): boolean {
     return this.#options.admission === undefined;
   }
@@ -296,7 +287,7 @@ export class DatabaseReplica {
     this.#connections.push(connection);
   }
 
-  /** Whether as many committers as there are to be can be used yet; see prepareLanes. They are prepared in any case, for the next start. */
+  /** True if all configured committers can be used yet. Either way, prepareLanes prepares them for the next start. */
   lanesAreReady(): Promise<boolean> {
     return prepareLanes(this.#control, this.#oid, this.#options.committers);
   }
@@ -325,7 +316,7 @@ export class DatabaseReplica {
   }
 
   async #openPool(oid: string): Promise<void> {
-    const { server, database, secret, apply, applied, progress, notifications, log } = this.#options;
+    const { server, database, secret, apply, applied, events, notifications, log } = this.#options;
     const statements = new SignedStatements(secret, (gid, statement) => this.#jobs.onStatement(gid, statement));
     await loadParser();
     this.#pool = await ApplyPool.connect({
@@ -335,15 +326,13 @@ export class DatabaseReplica {
       statementCache: apply.statementCache,
       originPrefix: applyOrigins(oid),
       holdOrigin: (connection, origin) => holdOrigin(connection, this.#control, origin),
-      ddl: (gid, content, ordinal) => statements.ddl(gid, content, ordinal),
-      nestedDdl: (gid, body, ordinal) => statements.nestedDdl(gid, body, ordinal),
-      sequences: (gid, content) => statements.sequences(gid, content),
-      notifies: (gid, content) => notifications.addReplayed(gid, content),
+      statements,
+      notifications,
+      events,
       // What is said of jobs changes no schema.
       onDdl: (gid) => {
         if (!this.#jobs.has(gid)) this.#schema.add(gid);
       },
-      onProgress: progress,
       cancelBackend: async (pid) => {
         await this.#watch.ask('SELECT pg_catalog.pg_cancel_backend($1)', [pid]);
       },
@@ -369,17 +358,17 @@ export class DatabaseReplica {
 
   #createReader(): LiveReader {
     const { server, database, spool, notifications, protocolVersion, log } = this.#options;
-    const { wants, locksSince, decoding, partlyDecoded, decoded, bypass, receivedBefore = ZERO_LSN } = this.#options;
+    const { key, own, events, receivedBefore = ZERO_LSN } = this.#options;
     const connection = { ...server, database, applicationName: `${APPLICATION_NAME} decoder` };
     return new LiveReader({
-      ...{ database, receivedBefore, decoding, log, mayRest: this.#isFrugal, control: this.#control },
+      database, receivedBefore, decoding: () => events.decoding(key), log, mayRest: this.#isFrugal, control: this.#control,
       flushed: () => this.#flushedNow(),
       isWritten: () => isWritten(this.#control),
       changedRows: () => countChangedRows(this.#control, this.#oid),
       decoder: (slot, closed) =>
         spoolingDecoder({
-          ...{ connection, slot, spool, notifications, protocolVersion, log },
-          ...{ wants, locksSince, decoding, partlyDecoded, decoded, bypass, closed },
+          connection, slot, spool, notifications, protocolVersion, log,
+          key, own, events, closed,
           secret: this.#options.secret,
           readWriters: (messages) => readWriters(this.#control, messages),
           control: this.#control,
@@ -406,7 +395,7 @@ export class DatabaseReplica {
     this.#options.closed(error);
   }
 
-  /** Everything that is written from now on stands behind this in the WAL. */
+  /** Everything that is written from now on comes after this position in the WAL. */
   get received(): Lsn {
     return this.#reader.received;
   }
@@ -427,7 +416,7 @@ export class DatabaseReplica {
     return this.#lockQueries;
   }
 
-  /** All that was written before this began has been looked at, for writes past the proxy too. */
+  /** True once the decoder has read all WAL from before the connection, and found the writes that bypassed the proxy. */
   get hasReadWal(): boolean {
     return this.#reader.hasReadWal;
   }
@@ -446,7 +435,7 @@ export class DatabaseReplica {
     return this.#pool;
   }
 
-  /** What the positions of all committers' origins say, by the number of lanes: also of databases that are not the cluster's any more. */
+  /** The positions of all committers' origins, by the number of lanes. Includes databases that left the cluster. */
   commitPositions(): Promise<ReadonlyMap<number, LanePositions>> {
     return readCommitPositions(this.#control);
   }
@@ -489,13 +478,13 @@ export class DatabaseReplica {
 
   /** Everything up to a transaction is committed here. */
   async onCommitted(gid: Gid): Promise<void> {
-    if (this.#jobs.committed(gid)) this.#options.ordered();
+    if (this.#jobs.committed(gid)) this.#options.events.jobsChanged(this.key);
     this.#options.notifications.committed(gid);
     this.#notify();
     await this.#schema.committed(gid);
   }
 
-  /** Tells this server's listeners what was committed. */
+  /** Delivers the notifications of committed transactions to this server's listeners. */
   #notify(): void {
     const { notifications, log, database } = this.#options;
     if (!notifications.areDue) return;

@@ -7,7 +7,6 @@ import type { Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
 import type { RecordSource } from './apply/apply-session.ts';
-import { goesAlone } from './decode/alone.ts';
 import { BackendsInTheWay } from './apply/backends-in-the-way.ts';
 import { CommitHolds, type HeldLook } from './commit/commit-holds.ts';
 import { furthest } from './commit/commit-origins.ts';
@@ -26,17 +25,17 @@ import { Replays } from './apply/replays.ts';
 import { Rollbacks } from './commit/rollbacks.ts';
 import type { LocalReplicaOptions } from './replica-options.ts';
 
-/** What PostgreSQL has: everything up to `committed` and what `progress` says, and prepared transactions with their databases. */
-interface Look extends Found {
+/** The commit state of PostgreSQL. Everything up to `committed` is committed, and what `progress` lists. */
+interface Recovered extends Found {
   readonly committed: LogIndex;
 }
 
-/** Milliseconds that commits under way have when this ends: a server that hangs may never answer. */
+/** Milliseconds that commits in progress get at shutdown: a server that hangs may never answer. */
 const STOP_LIMIT = 5000;
 
 /**
  * The local PostgreSQL as the cluster node sees it: all coordinated databases together, up or down as a whole. Whenever
- * the Connector has set it up anew, PostgreSQL itself is asked how far it is.
+ * the Connector has reconnected, the commit state is recovered from PostgreSQL.
  */
 export class LocalReplica {
   readonly #options: LocalReplicaOptions;
@@ -47,7 +46,7 @@ export class LocalReplica {
     connect: (database) => this.#connector.connectAnew(database),
   });
   readonly #requests = new OpenRequests();
-  readonly #own = new OwnTransactions();
+  readonly #own: OwnTransactions;
   readonly #held = new HeldTransactions();
   #recovering: Promise<void> | undefined;
   #recoverAgain = false;
@@ -77,7 +76,7 @@ export class LocalReplica {
         void this.#housekeeping.fixGuards();
       },
       readinessChanged: () => this.#onReadiness(),
-      down: () => this.#tellDown(),
+      down: () => this.#reportDown(),
     });
     this.#committer = new Committer({
       connection: (database, lane) => this.#databases.committer(database, lane),
@@ -110,13 +109,14 @@ export class LocalReplica {
       isUp: () => this.#connector.isUp,
       generation: () => this.#connector.generation,
     });
+    this.#own = new OwnTransactions({ isOwn: options.isOwn, replays: this.#replays, events: options.events });
     this.#rollbacks = new Rollbacks({
       rollBack: (gid, database) => this.#rollBack(gid, database),
       over: () => {
         const { generation } = this.#connector;
-        // What the core gives up as it is told what was found is still within that look.
-        const look = this.#recovering;
-        return () => generation !== this.#connector.generation || ![undefined, look].includes(this.#recovering);
+        // A rollback that the core requests from within `up` belongs to that recovery.
+        const recovery = this.#recovering;
+        return () => generation !== this.#connector.generation || ![undefined, recovery].includes(this.#recovering);
       },
       done: (gid) => {
         this.#requests.rollbacks.delete(gid);
@@ -163,7 +163,7 @@ export class LocalReplica {
     return this.#connector.isUp;
   }
 
-  /** Every write past the proxy that was made before PostgreSQL was connected to is known. */
+  /** True once every write that bypassed the proxy before it connected is known. */
   get hasReadWal(): boolean {
     const { all, lost } = this.#databases;
     return this.#connector.isUp && lost.all.size === 0 && [...all.values()].every((database) => database.hasReadWal);
@@ -173,7 +173,7 @@ export class LocalReplica {
     return this.#databases.get(key);
   }
 
-  /** Also while it is being connected to anew. */
+  /** Also answers during a reconnect. */
   lastKnown(key: string): Pick<DatabaseReplica, 'received' | 'safety'> | undefined {
     return this.#databases.lastKnown(key);
   }
@@ -208,7 +208,7 @@ export class LocalReplica {
 
   #databaseOptions(known: KnownDatabase, generation: number): DatabaseReplicaOptions {
     const { key, name } = known;
-    const { database, spool, log, events, isOwn } = this.#options;
+    const { database, spool, log, events } = this.#options;
     return {
       ...database,
       key,
@@ -218,28 +218,13 @@ export class LocalReplica {
       held: this.#held,
       log,
       committed: () => this.#commits.last,
-      wants: (gid) => {
-        if (!isOwn(gid) || this.#own.isDecoded(gid)) return false;
-        this.#own.onDecoding(gid, key);
-        return true;
-      },
-      locksSince: (gid) => this.#own.locksSince(gid),
-      partlyDecoded: (gid) => events.partlyDecoded(gid, key),
-      decoded: (gid, data) => {
-        this.#own.onDecoded(gid);
-        if (data !== undefined) this.#replays.ownDecoded(gid, key, data);
-        events.decoded(gid, key, data, data === undefined || goesAlone(data));
-      },
+      own: this.#own,
+      events,
       receivedBefore: this.#databases.lastKnown(key)?.received,
       applied: (gid, result) => {
         if (generation === this.#connector.generation) this.#replays.onApplied(gid, result);
       },
-      progress: (gid) => events.progress(gid),
-      decoding: () => events.decoding(key),
-      ordered: () => events.ordered(key),
-      bypass: (xid, relations) => events.bypass(name, xid, relations),
       slots: {
-        unseen: (wal) => events.unseen(name, wal),
         inTheWay: (pid) => this.#inTheWay.endForSlot(pid),
         readiness: () => {
           if (generation === this.#connector.generation && this.#connector.isUp) this.#onReadiness();
@@ -274,9 +259,9 @@ export class LocalReplica {
   }
 
   async #recover(generation: number): Promise<void> {
-    let found: Look;
+    let found: Recovered;
     try {
-      found = await this.#look(generation);
+      found = await this.#readState(generation);
     } catch (error) {
       this.#connector.onClosed(error as Error, generation);
       return;
@@ -286,12 +271,12 @@ export class LocalReplica {
     this.#commits.goOnFrom(progress);
     this.#requests.clear();
     this.#committer.reset(this.#connector.lanes);
-    this.#options.log.info({ committed, prepared: prepared.size }, 'PostgreSQL looked at');
+    this.#options.log.info({ committed, prepared: prepared.size }, 'recovered commit state from PostgreSQL');
     // What the core throws is no trouble with PostgreSQL, and must stop the process.
     this.#options.events.up(committed, progress, prepared);
   }
 
-  async #look(generation: number): Promise<Look> {
+  async #readState(generation: number): Promise<Recovered> {
     await this.#becomesQuiet();
     await this.#databases.lost.needAll(OPENED_AT_ONCE);
     this.#connector.mustBeCurrent(generation);
@@ -314,7 +299,7 @@ export class LocalReplica {
     return { progress: new CommitProgress(furthest(positions)), prepared };
   }
 
-  /** Nothing that was begun is under way any more; lost connections do nothing any more. */
+  /** Resolves when nothing is in progress any more; lost connections do nothing any more. */
   async #becomesQuiet(): Promise<void> {
     await this.#committer.stop();
     await Promise.all([...this.#databases.values()].map(({ pool }) => pool.quiesce()));
@@ -323,7 +308,7 @@ export class LocalReplica {
 
   // ---- lost connections that the cluster node need not know of
 
-  /** What became of all that was under way; undefined where the cluster node has to begin anew with what PostgreSQL has. */
+  /** Returns the outcome of all requests in progress; undefined if the cluster node has to recover instead. */
   async #findOut(opening: ReadonlyMap<string, DatabaseReplica>): Promise<Found | undefined> {
     const { mending } = this.#connector;
     const opened = [...opening.values()];
@@ -352,17 +337,17 @@ export class LocalReplica {
     const { commits, replays, rollbacks } = this.#requests;
     this.#options.log.info(
       { commits: commits.size, replays: replays.size, rollbacks: rollbacks.size },
-      'going on with what was under way when connections were lost',
+      'resuming the requests that were in progress when connections were lost',
     );
     this.#committer.reset(this.#connector.lanes);
     for (const index of [...commits.keys()].sort((a, b) => a - b)) this.#commit(commits.get(index)!);
     for (const [gid, database] of [...rollbacks]) this.#rollbacks.begin(gid, database);
     for (const gid of [...replays.keys()]) this.#replays.begin(gid);
     // What was said of jobs may have been committed without having been heard of.
-    for (const database of this.#databases.all.keys()) this.#options.events.ordered(database);
+    for (const database of this.#databases.all.keys()) this.#options.events.jobsChanged(database);
   }
 
-  #tellDown(): void {
+  #reportDown(): void {
     this.#databases.replace(new Map());
     this.#requests.clear();
     this.#own.forgetDecoded();
@@ -473,7 +458,7 @@ export class LocalReplica {
       .catch((error: unknown) => {
         this.#options.log.warn(
           { err: error, gid },
-          'what a transaction has written is decoded later, as PostgreSQL was not told to flush it',
+          'could not flush the WAL, so the transaction is decoded later',
         );
       });
   }
@@ -515,7 +500,7 @@ export class LocalReplica {
     return this.#housekeeping.retainedWal;
   }
 
-  /** Bytes of this server's WAL since about what a node has committed that stands at this index. */
+  /** Bytes of this server's WAL since about what a node has committed that is at this index. */
   walSince(index: LogIndex): number {
     return Math.max(0, ...[...this.#databases.values()].map((database) => database.history.walSince(index)));
   }
@@ -540,7 +525,7 @@ export class LocalReplica {
       const { gid } = entry;
       const database = this.#databases.get(entry.database);
       database?.onCommitted(gid).catch((error: unknown) => {
-        this.#options.log.error({ err: error, gid }, 'the schema could not be looked at anew');
+        this.#options.log.error({ err: error, gid }, 'could not read the changed schema');
       });
     }
     this.#options.events.committed(index, entry?.gid);
@@ -560,8 +545,8 @@ export class LocalReplica {
     try {
       await Promise.race([this.#committer.stop(), late.passed]);
     } catch (error) {
-      // What it was told to commit is looked up at the next start.
-      this.#options.log.warn(`stopping while commits are under way: ${(error as Error).message}`);
+      // The next start recovers the outcome of these commits.
+      this.#options.log.warn(`stopping while commits are in progress: ${(error as Error).message}`);
     } finally {
       late.clear();
     }

@@ -1,40 +1,10 @@
-import type { CommitProgress } from '../commit/core/commit-progress.ts';
-import type { ErrorReport } from '../commit/core/types.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim } from '../ports/conflicts.ts';
 import type { ServerCheck, DatabaseReplicaOptions } from './database-replica.ts';
 import type { KnownDatabase } from './databases/known-databases.ts';
-import type { Blocker } from './apply/replay-watch.ts';
-import type { UnseenWal } from './slots/slots.ts';
 import type { TransactionSpool } from './decode/spool.ts';
-
-/** What the local PostgreSQL reports to the cluster node. */
-export interface ReplicaEvents {
-  up(committed: LogIndex, progress: CommitProgress, prepared: ReadonlyMap<Gid, string>): void;
-  down(): void;
-  committed(index: LogIndex, gid: Gid | undefined): void;
-  /** An own transaction of a group is committed, and the group as a whole not yet. */
-  memberCommitted(gid: Gid): void;
-  applied(gid: Gid, error: ErrorReport | undefined): void;
-  rolledBack(gid: Gid): void;
-  blocked(gid: Gid, holder: Blocker, table: string | undefined): void;
-  /** `alone`: it must not go in a group with others. */
-  decoded(gid: Gid, database: string, data: Uint8Array | undefined, alone: boolean): void;
-  /** The beginning of a large one can be fetched. */
-  partlyDecoded(gid: Gid, database: string): void;
-  progress(gid: Gid): void;
-  /** Something about this database's jobs was committed, by any node. */
-  ordered(database: string): void;
-  /** The decoder of this database gets on with a large transaction. */
-  decoding(database: string): void;
-  bypass(database: string, xid: number, relations: readonly string[]): void;
-  /** WAL of the database is gone that was not looked at for such writes. Throws if that can't be noted down. */
-  unseen(database: string, wal: UnseenWal): void;
-  /** Why what is written here would reach no other node; undefined: it would. Told before `up`, and when it changes. */
-  readiness(problem: string | undefined): void;
-  replayed(rows: number, seconds: number): void;
-}
+import type { ReplicaEvents } from './events.ts';
 
 export interface LocalReplicaOptions {
   readonly cluster: string;
@@ -62,9 +32,9 @@ export interface LocalReplicaOptions {
   /** The lowest log index from which some node may ask to go on; 0 while that is not known. */
   readonly neededHistory: () => LogIndex;
   readonly spool: TransactionSpool;
-  /** Milliseconds after which a replay that isn't done is looked at for what it waits for. */
+  /** Milliseconds after which a replay that isn't done is checked for lock waits. */
   readonly conflictCheckAfter: number;
-  /** Milliseconds that lost connections may take to be made anew before the cluster node is told. The others wait for its votes meanwhile. */
+  /** Milliseconds to reconnect before PostgreSQL is reported as down. Other nodes wait for votes meanwhile. */
   readonly mendingLimit: number;
   readonly log: Logger;
   readonly events: ReplicaEvents;

@@ -79,15 +79,11 @@ it('its members are committed by idle apply sessions, all at the time of the dec
     connection: options,
     ...{ sessions: 2, statementCache: 1, originPrefix: 'pgmm_apply_1_' },
     holdOrigin: (session, origin) => holdOrigin(session, control, origin),
-    ...{
-      ddl: unused,
-      nestedDdl: unused,
-      sequences: unused,
-      notifies: unused,
-      onDdl: unused,
-      onProgress: unused,
-      applied: unused,
-    },
+    statements: { ddl: unused, nestedDdl: unused, sequences: unused },
+    notifications: { addReplayed: unused },
+    events: { progress: unused },
+    onDdl: unused,
+    applied: unused,
     ...{ cancelBackend: unused, notGrown: unused, closed: () => undefined },
   });
   helpers = () => pool.helpers();

@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import { formatGid, parseGid } from '../../src/commit/gid.ts';
 import { LocalReplica } from '../../src/replication/local-replica.ts';
-import type { ReplicaEvents } from '../../src/replication/replica-options.ts';
+import type { ReplicaEvents } from '../../src/replication/events.ts';
 import { TransactionSpool } from '../../src/replication/decode/spool.ts';
 import { epoch, logIndex, nodeId } from '../../src/runtime/ids.ts';
 import { createLogger } from '../../src/runtime/log.ts';
@@ -71,7 +71,7 @@ describe('the local PostgreSQL', () => {
           unseen: nothing,
           readiness: nothing,
           replayed: nothing,
-          ordered: nothing,
+          jobsChanged: nothing,
         },
         ...events,
       },

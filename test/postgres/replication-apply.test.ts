@@ -362,12 +362,14 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         statementCache: 50,
         originPrefix: 'pgmm_pool_',
         holdOrigin: (connection, name) => holdOrigin(connection, pair.control, name),
-        ddl: () => ({ statements: [], renamed: undefined, runsScript: false }),
+        statements: {
+ddl: () => ({ statements: [], renamed: undefined, runsScript: false }),
         nestedDdl: () => ({ statements: [], renamed: undefined, runsScript: false, message: Buffer.alloc(0) }),
         sequences: () => [],
-        notifies: () => undefined,
-        onDdl: () => undefined,
-        onProgress: () => undefined,
+        },
+notifications: { addReplayed: () => undefined },
+onDdl: () => undefined,
+        events: { progress: () => undefined },
         cancelBackend: async (pid) => {
           await pair.control.ask('SELECT pg_cancel_backend($1)', [pid]);
         },

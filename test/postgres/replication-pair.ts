@@ -112,7 +112,8 @@ export class ReplicationPair {
       origin,
       holdOrigin: (connection, name) => holdOrigin(connection, this.control, name),
       statementCache: 100,
-      // The tests' schema changes are not signed: the message is the statement.
+      statements: {
+// The tests' schema changes are not signed: the message is the statement.
       sequences: () => [],
       ddl: (_gid, content) => ({
         statements: ['SET LOCAL search_path = public', ...content.toString('utf8').split(';;')],
@@ -122,9 +123,10 @@ export class ReplicationPair {
       nestedDdl: () => {
         throw new Error('no catalog is installed here');
       },
-      notifies: () => undefined,
-      onDdl: () => undefined,
-      onProgress: () => undefined,
+      },
+notifications: { addReplayed: () => undefined },
+onDdl: () => undefined,
+      events: { progress: () => undefined },
       ...more,
     });
   }

@@ -5,13 +5,16 @@ import { literal } from '../../runtime/sql-text.ts';
 import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
 import { CommitStatements, type Members } from '../commit/commit-statements.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
+import type { ReplicaEvents } from '../events.ts';
+import type { Notifications } from '../notifications.ts';
 import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
 import { bufferOf, pieces, type RemoteSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
 import { RecordReader } from './record-reader.ts';
 import { ReplayRole } from './role.ts';
 import { scanForSessions, sessionsOf } from './session-messages.ts';
-import { divergence, TransactionReplay, type ReplayedDdl, type TableCache } from './transaction-replay.ts';
+import type { SignedStatements } from './signed-statements.ts';
+import { divergence, TransactionReplay, type TableCache } from './transaction-replay.ts';
 import { WaivedChecks } from './waived-checks.ts';
 
 /** Where a transaction's records come from; `read` may be called again from the start. */
@@ -45,15 +48,12 @@ export interface ApplySessionOptions {
   readonly holdOrigin: (connection: ServerConnection, origin: string) => Promise<void>;
   /** Statements that stay prepared. */
   readonly statementCache: number;
-  readonly ddl: (gid: Gid, content: Buffer, ordinal: number) => ReplayedDdl;
-  readonly nestedDdl: (gid: Gid, body: Buffer, ordinal: number) => ReplayedDdl & { readonly message: Buffer };
-  readonly sequences: (gid: Gid, content: Buffer) => readonly string[];
-  /** Reports a notification to deliver when the transaction commits. Every attempt reports it again. */
-  readonly notifies: (gid: Gid, content: Buffer) => void;
+  readonly statements: Pick<SignedStatements, 'ddl' | 'nestedDdl' | 'sequences'>;
+  /** Takes what a transaction notifies, in every attempt again. */
+  readonly notifications: Pick<Notifications, 'addReplayed'>;
   /** A replayed transaction changed the schema. */
   readonly onDdl: (gid: Gid) => void;
-  /** The replay of a large transaction has made progress. */
-  readonly onProgress: (gid: Gid) => void;
+  readonly events: Pick<ReplicaEvents, 'progress'>;
 }
 
 /** Another connection monitors lock waits. No setting of a database or role may change what is written. */
@@ -183,10 +183,10 @@ export class ApplySession {
         pipeline: this.#pipeline,
         waived,
         cache: this.#cache,
-        ddl: (content, ordinal) => this.#options.ddl(gid, content, ordinal),
-        nestedDdl: (body, ordinal) => this.#options.nestedDdl(gid, body, ordinal),
-        sequences: (content) => this.#options.sequences(gid, content),
-        notifies: (content) => this.#options.notifies(gid, content),
+        ddl: (content, ordinal) => this.#options.statements.ddl(gid, content, ordinal),
+        nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
+        sequences: (content) => this.#options.statements.sequences(gid, content),
+        notifies: (content) => this.#options.notifications.addReplayed(gid, content),
         schemaChanged: () => this.#options.onDdl(gid),
       },
       { careful, large, together, isDecided: source.isDecided === true },
@@ -281,7 +281,7 @@ export class ApplySession {
         if (this.#cancelled !== undefined) throw this.#cancelled;
         await replayAll(replay, reader.push(bytes, replay.takeRun));
         if (this.#pipeline.error !== undefined) return;
-        this.#options.onProgress(gid);
+        this.#options.events.progress(gid);
       }
     }
     reader.finish();

@@ -2,14 +2,10 @@ import { comparePriority, parseGid } from '../../commit/gid.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConflictVictim } from '../../ports/conflicts.ts';
+import type { ReplicaEvents } from '../events.ts';
 import type { Blocked } from './blockers.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
 import type { WantedTable } from './hot-rows.ts';
-
-/** Whoever stands in a replay's way, as the core is told: a backend that may be overruled, or another transaction of the cluster. */
-export type Blocker =
-  | { readonly type: 'backend'; readonly pid: number; readonly precedence?: Gid | undefined }
-  | { readonly type: 'transaction'; readonly gid: Gid; readonly between: readonly number[] };
 
 export interface ReplayWatchOptions {
   /** Milliseconds after which a replay that isn't done is looked at for what it waits for. */
@@ -17,11 +13,9 @@ export interface ReplayWatchOptions {
   /** None while PostgreSQL can't be used. */
   readonly databases: () => Iterable<DatabaseReplica>;
   readonly victim: (pid: number) => ConflictVictim | undefined;
-  readonly blocked: (gid: Gid, blocker: Blocker, table: string | undefined) => void;
+  readonly events: Pick<ReplicaEvents, 'blocked' | 'progress'>;
   /** A replay was found waiting for a row of this table. */
   readonly wanted: (database: string, table: WantedTable) => void;
-  /** It gets on, or waits for something that takes its time and will come to its end. */
-  readonly waits: (gid: Gid) => void;
   readonly log: Logger;
 }
 
@@ -121,34 +115,34 @@ export class ReplayWatch {
     if (now - this.#lookedAtWork < LONG) return;
     this.#lookedAtWork = now;
     for (const database of this.#options.databases())
-      for (const gid of await database.lockQueries.atWork(LONG)) this.#options.waits(gid);
+      for (const gid of await database.lockQueries.atWork(LONG)) this.#options.events.progress(gid);
   }
 
   #report(gid: Gid, { holder, between, table }: Blocked, database: DatabaseReplica): void {
-    const { blocked, victim } = this.#options;
+    const { events, victim } = this.#options;
     const other =
       holder.type === 'prepared' ? (holder.gid as Gid) : (database.pool.gidOf(holder.pid) ?? victim(holder.pid)?.held);
     if (other === gid) return;
     // Whom it wouldn't get past in any case, wherever that one stands in the queue.
     const pids = holder.type === 'backend' && other === undefined ? [...between, holder.pid] : between;
     if (pids.some((pid) => victim(pid)?.awaited === true)) {
-      this.#options.waits(gid);
+      this.#options.events.progress(gid);
       if (holder.type === 'backend') return;
     }
     for (const pid of pids) {
       const precedence = victim(pid)?.precedence;
       if (precedence !== undefined && isOlder(precedence, gid))
-        return blocked(gid, { type: 'backend', pid, precedence }, table);
+        return events.blocked(gid, { type: 'backend', pid, precedence }, table);
     }
     const clients = between.filter((pid) => database.pool.gidOf(pid) === undefined);
     if (other === undefined) {
-      if (holder.type === 'backend') blocked(gid, { type: 'backend', pid: holder.pid }, table);
+      if (holder.type === 'backend') events.blocked(gid, { type: 'backend', pid: holder.pid }, table);
     } else {
-      blocked(gid, { type: 'transaction', gid: other, between: clients }, table);
+      events.blocked(gid, { type: 'transaction', gid: other, between: clients }, table);
       if (!isOlder(gid, other)) return;
     }
     // Whoever queues before the replay would get the row next and have to give way then.
-    for (const pid of clients) blocked(gid, { type: 'backend', pid }, table);
+    for (const pid of clients) events.blocked(gid, { type: 'backend', pid }, table);
   }
 }
 

@@ -30,9 +30,8 @@ export class Replays {
       conflictCheckAfter,
       databases: () => (isUp() ? databases.values() : []),
       victim,
-      blocked: (gid, blocker, table) => events.blocked(gid, blocker, table),
+      events,
       wanted: (database, table) => this.#hot.heat(database, table, performance.now()),
-      waits: (gid) => events.progress(gid),
       log,
     });
   }

@@ -260,7 +260,7 @@ export class Connector {
       return;
     }
     this.#options.database.safetyChanged?.();
-    this.#options.events.ordered(key);
+    this.#options.events.jobsChanged(key);
   }
 
   async add(database: KnownDatabase, created?: Created): Promise<void> {

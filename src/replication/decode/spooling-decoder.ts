@@ -1,14 +1,16 @@
 import { PUBLICATION } from '../../catalog/install.ts';
 import { FIRING_SINCE, LARGE_OBJECTS, NESTED_DDL } from '../../commit/core/protocol-version.ts';
 import { PgError } from '../../runtime/errors.ts';
-import type { Gid, Lsn } from '../../runtime/ids.ts';
+import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConnectionOptions } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
+import type { ReplicaEvents } from '../events.ts';
 import { Decoder, type DecoderOptions } from './decoder.ts';
 import type { KnownSchema } from '../databases/known-schema.ts';
 import type { Notifications } from '../notifications.ts';
 import type { LockCompletion } from '../row-locks/lock-completion.ts';
+import type { OwnTransactions } from './own-transactions.ts';
 import type { TransactionSpool } from './spool.ts';
 
 /** See DatabaseReplicaOptions for what is not explained here. */
@@ -21,12 +23,9 @@ export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'readWriter
   readonly locks: LockCompletion;
   readonly notifications: Notifications;
   readonly protocolVersion: () => number;
-  readonly wants: (gid: Gid) => boolean;
-  readonly locksSince: (gid: Gid) => Lsn | undefined;
-  readonly decoding: () => void;
-  readonly partlyDecoded: (gid: Gid) => void;
-  readonly decoded: (gid: Gid, data: Buffer | undefined) => void;
-  readonly bypass: (xid: number, relations: readonly string[]) => void;
+  readonly key: string;
+  readonly own: OwnTransactions;
+  readonly events: Pick<ReplicaEvents, 'decoding' | 'partlyDecoded' | 'bypass'>;
   readonly closed: (error: Error) => void;
   readonly log: Logger;
 }
@@ -39,7 +38,7 @@ const ASK_INTERVAL = 100;
 /** A decoder that brings this node's own transactions from one database's WAL into the spool, for the other nodes. */
 export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
   const { connection, slot, spool, schema, locks, notifications, protocolVersion } = options;
-  const { wants, locksSince, decoding, decoded, bypass, closed, log } = options;
+  const { key, own, events, closed, log } = options;
   let asksFrom = 0;
   const offerIfPrepared = async (xid: number): Promise<void> => {
     if (performance.now() < asksFrom) return;
@@ -49,7 +48,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     });
     asksFrom = performance.now() + ASK_INTERVAL;
     const gid = answer?.rows.at(0)?.gid;
-    if (gid !== undefined && decoder.offer(xid, gid)) options.partlyDecoded(gid);
+    if (gid !== undefined && decoder.offer(xid, gid)) events.partlyDecoded(gid, key);
   };
   const decoder = new Decoder({
     connection,
@@ -60,7 +59,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     readWriters: options.readWriters,
     secret: options.secret,
     handlers: {
-      wants,
+      wants: (gid) => own.wants(gid, key),
       changes: (gid, records) => {
         if (spool.append(gid, records)) return true;
         const resume = () => decoder.resume();
@@ -70,7 +69,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         });
         return false;
       },
-      decoding,
+      decoding: () => events.decoding(key),
       large: (xid) => void offerIfPrepared(xid),
       ddl: (gid) => schema.add(gid),
       nestedDdl: (gid) => {
@@ -87,11 +86,11 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         for (const message of messages) notifications.add(gid, message);
       },
       prepared: (gid, xid, to, held) => {
-        const from = locksSince(gid);
-        if (from === undefined) decoded(gid, spool.complete(gid));
+        const from = own.locksSince(gid);
+        if (from === undefined) own.onDecoded(gid, key, spool.complete(gid));
         else void locks.complete(gid, { xid, from, to, held });
       },
-      bypass,
+      bypass: (xid, relations) => events.bypass(connection.database, xid, relations),
       closed,
     },
   });

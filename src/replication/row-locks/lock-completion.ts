@@ -2,8 +2,10 @@ import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
+import type { OwnTransactions } from '../decode/own-transactions.ts';
 import type { TransactionSpool } from '../decode/spool.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
+import type { ReplicaEvents } from '../events.ts';
 import { LockSurvey, type LockQuestion } from './lock-survey.ts';
 
 export interface LockCompletionOptions {
@@ -11,10 +13,11 @@ export interface LockCompletionOptions {
   /** The slot that the transactions are decoded from. */
   readonly slot: () => string;
   readonly spool: TransactionSpool;
-  /** The search for locks gets on with a large transaction. */
-  readonly decoding: () => void;
-  readonly decoded: (gid: Gid, data: Buffer | undefined) => void;
-  /** Told of the connection, which is the caller's to end. */
+  /** The key of the database in the decision log. */
+  readonly key: string;
+  readonly own: Pick<OwnTransactions, 'onDecoded'>;
+  readonly events: Pick<ReplicaEvents, 'decoding'>;
+  /** Receives the connection, which the caller has to close. */
   readonly connected: (connection: ServerConnection) => void;
   readonly isClosed: () => boolean;
   readonly log: Logger;
@@ -32,10 +35,10 @@ export class LockCompletion {
 
   /** Without what it has locked a transaction must not be replayed anywhere. */
   async complete(gid: Gid, question: LockQuestion): Promise<void> {
-    const { spool, decoding, decoded, isClosed, log } = this.#options;
+    const { spool, key, own, events, isClosed, log } = this.#options;
     try {
       const survey = await this.#opened();
-      const records = await survey.look(question, decoding);
+      const records = await survey.look(question, () => events.decoding(key));
       // It will be decoded again, and completed then.
       if (isClosed()) return;
       for (const record of records) {
@@ -48,7 +51,7 @@ export class LockCompletion {
       log.error({ err: error, gid }, 'what a transaction has locked could not be found out');
       spool.fail(gid, locksUnknown(error as Error));
     }
-    decoded(gid, spool.complete(gid));
+    own.onDecoded(gid, key, spool.complete(gid));
   }
 
   #opened(): Promise<LockSurvey> {

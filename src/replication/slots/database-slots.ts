@@ -5,12 +5,11 @@ import { formatLsn, type LogIndex } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
+import type { ReplicaEvents } from '../events.ts';
 import { HistorySlot } from '../history/history-slot.ts';
-import { findSlot, isUsable, judgeLiveSlot, SlotMaker, type SlotWaits, type UnseenWal } from './slots.ts';
+import { findSlot, isUsable, judgeLiveSlot, SlotMaker, type SlotWaits } from './slots.ts';
 
-export interface SlotEvents {
-  /** WAL was lost before it was read. Throws if that can't be noted down: it must not be forgotten. */
-  unseen(wal: UnseenWal): void;
+export interface SlotUser {
   /**
    * A backend has a transaction under way that slots wait for which are needed at once. False: it does not serve a client of this proxy, whose
    * transaction would have been rolled back.
@@ -35,7 +34,8 @@ export interface DatabaseSlotsOptions {
   readonly committed: () => Promise<LogIndex>;
   /** Begins to read the live slot. */
   readonly read: (slot: string) => Promise<void>;
-  readonly events: SlotEvents;
+  readonly user: SlotUser;
+  readonly events: Pick<ReplicaEvents, 'unseen'>;
   /** Nobody has ever written to it, and nobody will before the slots are there. */
   readonly isNew: boolean;
   /** Whoever creates the database does not want it any more. */
@@ -91,7 +91,7 @@ export class DatabaseSlots {
     const live = judgeLiveSlot(await findSlot(control, this.live), wasHere);
     if (live === undefined && isUsable(history)) return this.#read();
     if (live?.unseen !== undefined) {
-      events.unseen(live.unseen);
+      events.unseen(database, live.unseen);
       const { from } = live.unseen;
       log.error({ database, slot: this.live, from: from === undefined ? null : formatLsn(from) }, LIVE_ANEW);
     }
@@ -181,7 +181,7 @@ export class DatabaseSlots {
    */
   #onWaits({ pids, prepared }: SlotWaits): void {
     if (this.#unready === undefined) return;
-    const strangers = pids.filter((pid) => !this.#options.events.inTheWay(pid)).map((pid) => `of process ${pid}`);
+    const strangers = pids.filter((pid) => !this.#options.user.inTheWay(pid)).map((pid) => `of process ${pid}`);
     const waits = [...strangers, ...prepared.map((gid) => `prepared as "${gid}"`)].join(' and the one ');
     const reason = waits === '' ? MAKING : `${MAKING}, which waits for the end of the transaction ${waits}`;
     if (reason !== this.#unready && waits !== '') this.#options.log.warn(reason);
@@ -191,7 +191,7 @@ export class DatabaseSlots {
   #setUnready(reason: string | undefined): void {
     if (this.#unready === reason) return;
     this.#unready = reason;
-    this.#options.events.readiness();
+    this.#options.user.readiness();
   }
 
   close(): void {
