@@ -24,7 +24,7 @@ export interface Replica {
   recover(): void;
   /** Aborts the transaction in progress of this backend. Resolves to true if there was one. */
   overruleBackend(pid: number, error: ErrorReport): Promise<boolean>;
-  /** Backends that wait for a lock now, and for whom (0: a prepared transaction). Empty while PostgreSQL can't be asked. */
+  /** Backends that wait for a lock, with their blockers (0: a prepared transaction). Empty while PostgreSQL is down. */
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
   /** An own transaction is about to be prepared in this database, whose changes have to be read then. */
   expectWrite(database: string): void;
@@ -41,7 +41,7 @@ export interface Replica {
   release(gid: Gid): void;
   /** A piece of an own transaction's changes. */
   readChanges(gid: Gid, offset: number, limit: number): Promise<Pick<Chunk, 'bytes' | 'last'>>;
-  /** What is committed here after an index, for a node that was away. Rejects with the reason when this node can't tell. */
+  /** Reads what was committed after an index, for a node that was away. Rejects if this node cannot supply it. */
   readHistory(
     reader: NodeId,
     request: Extract<PeerMessage, { t: 'history' }>,

@@ -34,7 +34,7 @@ export class ControlClient extends pg.Client {
         standard_conforming_strings: 'on',
       }),
     });
-    // A connection that breaks while nothing is asked: the next question is answered with it. Whoever wants to know sooner listens, too.
+    // If an idle connection breaks, the next query fails. A caller that needs to know sooner adds its own listener.
     this.on('error', () => undefined);
     // When that fails the connection is lost, which the next question is answered with.
     this.once('connect', () => void beginOwnSession(this).catch(() => undefined));

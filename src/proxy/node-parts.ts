@@ -61,9 +61,14 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
       leader: (leader) => events.leader(leader),
     },
     raft: decisionLog(raft, parts.referee),
-    links, outcomes, data, commits,
+    links,
+    outcomes,
+    data,
+    commits,
     donor: new Donor({
-      self: config.node, replica, cloneServer,
+      self: config.node,
+      replica,
+      cloneServer,
       sendBulk: (to, message) => links.sendBulk(to, message),
     }),
   });
@@ -99,7 +104,10 @@ function createCommits(
         ? (database) => connect(config, databases.nameOf(database), `${APPLICATION_NAME} advisory locks`)
         : undefined,
     nameOf: (database) => databases.nameOf(database),
-    replica, catchUp, overview, log,
+    replica,
+    catchUp,
+    overview,
+    log,
   });
 }
 
@@ -137,7 +145,11 @@ export function createReporter(config: Config, log: Logger, raft: RaftNode, data
 }
 
 /** Feeds metrics, the conflict log and traces. */
-export function createObserver(metrics: Metrics, conflicts: ConflictLog, reporter: CommitReporter): CommitObserver & DataObserver {
+export function createObserver(
+  metrics: Metrics,
+  conflicts: ConflictLog,
+  reporter: CommitReporter,
+): CommitObserver & DataObserver {
   return {
     ended: (course, outcome) => reporter.ended(course, outcome),
     finished: (outcome, sqlstate, phases) => {

@@ -147,7 +147,10 @@ export class Proxy {
     this.#memory = this.#identity.memory(restored);
     this.#peerLogs = new PeerLogs(this.#identity.peers);
     this.#links = createLinks(config, log, {
-      peerLogs: this.#peerLogs, node: () => this.#node, raft: () => this.#raft, ownLog: this.#memory.name,
+      peerLogs: this.#peerLogs,
+      node: () => this.#node,
+      raft: () => this.#raft,
+      ownLog: this.#memory.name,
       wentBack: (had, reason) => void this.#onWentBack(had, reason, over),
     });
     this.#referee = createReferee(config, log, this.#metrics, () => this.#raft);
@@ -155,7 +158,12 @@ export class Proxy {
     this.#raft = createRaft(config, {
       voters,
       referee: this.#referee,
-      restored, memory: this.#memory, storage: store, links: this.#links, node: () => this.#node, failed,
+      restored,
+      memory: this.#memory,
+      storage: store,
+      links: this.#links,
+      node: () => this.#node,
+      failed,
       installed: (snapshot) => this.#compaction.installed(snapshot),
       durable: (seconds) => this.#metrics.raftFsync.observe(seconds),
       late: (milliseconds) => this.#metrics.observeLag(milliseconds),
@@ -167,14 +175,16 @@ export class Proxy {
     );
     const history = this.#createHistoryClient();
     this.#databases = new Databases({
-      config, log,
+      config,
+      log,
       isDroppedElsewhere: (database) => history.isDropped(database, this.#node.core.committed),
       replica: () => this.#replica,
       parked: () => this.#node.core.logState.parked.list(),
       tenants: () => [this.#subscriptions, this.#jobs, this.#sequences],
     });
     this.#admission = new ServerAdmission(config, {
-      identity: this.#identity, logRefusal: this.#logRefusal,
+      identity: this.#identity,
+      logRefusal: this.#logRefusal,
       lastIndex: () => this.#raft.status.durableIndex,
       judged: () => this.#startVoting(),
     });
@@ -188,9 +198,17 @@ export class Proxy {
     this.#cloneServer = createCloneServer(config, this.#replica, this.#databases);
     const { node, commits } = createNode(config, {
       lastIndex: lastIndexOf(restored),
-      raft: this.#raft, referee: this.#referee, links: this.#links, replica: this.#replica,
-      databases: this.#databases, catchUp: this.#catchUp, data, cloneServer: this.#cloneServer,
-      observer, events: this.#events, log,
+      raft: this.#raft,
+      referee: this.#referee,
+      links: this.#links,
+      replica: this.#replica,
+      databases: this.#databases,
+      catchUp: this.#catchUp,
+      data,
+      cloneServer: this.#cloneServer,
+      observer,
+      events: this.#events,
+      log,
       overview: () => this.#status.overview(),
       keepVoice: (founders) => this.#identity.counts(founders),
       mayLetIn: (id) => this.#nodes.mayLetIn(id),
@@ -201,8 +219,14 @@ export class Proxy {
     this.#nodes = createNodeList(config, log, { voters, node, raft: this.#raft, links: this.#links });
     this.#commits = commits;
     this.#recloner = createRecloner(config, {
-      node: this.#node, raft: this.#raft, links: this.#links, catchUp: this.#catchUp, log,
-      replica: this.#replica, bypasses: this.#bypasses, client: cloneClient,
+      node: this.#node,
+      raft: this.#raft,
+      links: this.#links,
+      catchUp: this.#catchUp,
+      log,
+      replica: this.#replica,
+      bypasses: this.#bypasses,
+      client: cloneClient,
       complete: () => over("a copy of another node's data takes the place of this node's"),
     });
     const registry = victimRegistry(victims);
@@ -210,7 +234,9 @@ export class Proxy {
     this.#jobs = createJobs(config, jobParts);
     this.#sequences = new SequenceKeeper({
       nodes: () => dataNodes(config).map(({ id }) => id),
-      commits: this.#commits, objects: this.#databases, log,
+      commits: this.#commits,
+      objects: this.#databases,
+      log,
       databases: () => this.#replica.databases,
       isDue: () => this.#node.core.logState.version >= SEQUENCE_BLOCKS_VERSION,
       carry: (gid, claims) => new SequenceMessages(config.cluster.secret).encode(gid, claims),
@@ -239,10 +265,13 @@ export class Proxy {
       bypasses: this.#bypasses,
       jobs: this.#jobs,
       events: this.#events,
-      conflicts, log,
+      conflicts,
+      log,
     });
     this.#admin = new AdminServer({
-      ...adminSettings(config, log), metrics: this.#metrics, source: this.#status,
+      ...adminSettings(config, log),
+      metrics: this.#metrics,
+      source: this.#status,
       events: this.#events,
       invitations,
     });
@@ -317,7 +346,11 @@ export class Proxy {
     });
   }
 
-  #createReplica(spool: TransactionSpool, victims: ReadonlyMap<number, ConflictVictim>, events: ReplicaEvents): LocalReplica {
+  #createReplica(
+    spool: TransactionSpool,
+    victims: ReadonlyMap<number, ConflictVictim>,
+    events: ReplicaEvents,
+  ): LocalReplica {
     const { node, cluster, sequences, apply, commit, member } = this.#config;
     return new LocalReplica({
       cluster: cluster.name,
@@ -394,7 +427,7 @@ export class Proxy {
     });
   }
 
-  /** What the slowest node has committed, or a copy that one takes; nothing may be let go of while one of them has not been heard of. */
+  /** The lowest index from which a node, or a copy in progress, may catch up; 0 until all nodes have reported. */
   #neededHistory(): LogIndex {
     const { node } = this.#config;
     const needed = dataNodes(this.#config).map(({ id }) => {
@@ -458,7 +491,7 @@ export class Proxy {
       : 'there is a referee, whose vote is for two nodes';
   }
 
-  /** An older copy of this log looks whole to this node. It takes no part with it from the next run on, which begins at once. */
+  /** A peer found that this log was restored from an older copy. The proxy restarts, and then does not use the log. */
   async #onWentBack(had: LogIndex, reason: string, over: (reason: string) => void): Promise<void> {
     try {
       const isNews = await this.#identity.wentBack(had);

@@ -144,12 +144,19 @@ export class DatabaseReplica {
     });
     this.#locks = new LockCompletion({
       connection: {
-        ...server, database, applicationName: `${APPLICATION_NAME} lock survey`,
+        ...server,
+        database,
+        applicationName: `${APPLICATION_NAME} lock survey`,
         settings: { default_transaction_read_only: 'off' },
       },
       slot: () => this.#slots.live,
       connected: (connection) => this.#keep(connection),
-      key, spool, own, events, isClosed, log,
+      key,
+      spool,
+      own,
+      events,
+      isClosed,
+      log,
     });
   }
 
@@ -225,9 +232,17 @@ export class DatabaseReplica {
   #createSlots(): DatabaseSlots {
     const { database, directory, log, slots, events, isNew = false, isUnwanted } = this.#options;
     return new DatabaseSlots({
-      isNew, isUnwanted,
-      oid: this.#oid, database, directory, log, user: slots, events,
-      control: this.#control, keeper: this.#keeper, watch: this.#watch,
+      isNew,
+      isUnwanted,
+      oid: this.#oid,
+      database,
+      directory,
+      log,
+      user: slots,
+      events,
+      control: this.#control,
+      keeper: this.#keeper,
+      watch: this.#watch,
       connect: () => this.#connect('slots'),
       committed: () => this.#history.committedOrSent(),
       read: (slot) => this.#reader.begin(slot),
@@ -346,7 +361,7 @@ export class DatabaseReplica {
     });
   }
 
-  /** To be called before others' transactions are brought in: what this node's own have said of jobs is not followed. */
+  /** To be called before any replay: changes of jobs by this node's own transactions are not tracked. */
   readJobs(): Promise<void> {
     return this.#jobs.read();
   }
@@ -361,14 +376,27 @@ export class DatabaseReplica {
     const { key, own, events, receivedBefore = ZERO_LSN } = this.#options;
     const connection = { ...server, database, applicationName: `${APPLICATION_NAME} decoder` };
     return new LiveReader({
-      database, receivedBefore, decoding: () => events.decoding(key), log, mayRest: this.#isFrugal, control: this.#control,
+      database,
+      receivedBefore,
+      decoding: () => events.decoding(key),
+      log,
+      mayRest: this.#isFrugal,
+      control: this.#control,
       flushed: () => this.#flushedNow(),
       isWritten: () => isWritten(this.#control),
       changedRows: () => countChangedRows(this.#control, this.#oid),
       decoder: (slot, closed) =>
         spoolingDecoder({
-          connection, slot, spool, notifications, protocolVersion, log,
-          key, own, events, closed,
+          connection,
+          slot,
+          spool,
+          notifications,
+          protocolVersion,
+          log,
+          key,
+          own,
+          events,
+          closed,
           secret: this.#options.secret,
           readWriters: (messages) => readWriters(this.#control, messages),
           control: this.#control,
@@ -416,7 +444,7 @@ export class DatabaseReplica {
     return this.#lockQueries;
   }
 
-  /** True once the decoder has read all WAL from before the connection, and found the writes that bypassed the proxy. */
+  /** True once the decoder has checked all WAL from before the connection for writes that bypassed the proxy. */
   get hasReadWal(): boolean {
     return this.#reader.hasReadWal;
   }

@@ -360,7 +360,7 @@ export class LocalReplica {
 
   // ---- databases that come and go
 
-  /** One more, that nobody writes to before this resolves. `created`: nobody ever has. Leaves nothing open when it rejects. */
+  /** Adds a database that nobody writes to yet. `created`: nobody ever has. Leaves nothing open when it rejects. */
   async add(database: KnownDatabase, created?: Created): Promise<void> {
     if (!this.#connector.isUp) throw new Error('the local PostgreSQL is not in use now');
     if (this.#databases.lastKnown(database.key) === undefined) await this.#connector.add(database, created);
@@ -456,10 +456,7 @@ export class LocalReplica {
       .getOrHome(this.#held.databaseOf(gid) ?? '')
       ?.flushWal()
       .catch((error: unknown) => {
-        this.#options.log.warn(
-          { err: error, gid },
-          'could not flush the WAL, so the transaction is decoded later',
-        );
+        this.#options.log.warn({ err: error, gid }, 'could not flush the WAL, so the transaction is decoded later');
       });
   }
 

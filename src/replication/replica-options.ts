@@ -41,7 +41,7 @@ export interface LocalReplicaOptions {
   readonly admission: ServerCheck;
   /** Whether a decoded transaction is one of this run's. */
   readonly isOwn: (gid: Gid) => boolean;
-  /** Whether a prepared transaction is one of this node's that nobody waits for, and that the log can't commit any more. */
+  /** True for an own prepared transaction that no session waits for, and that the log can no longer commit. */
   readonly isAbandoned: (gid: Gid) => boolean;
   readonly victim: (pid: number) => ConflictVictim | undefined;
 }

@@ -89,7 +89,7 @@ export class SequenceKeeper implements Sequences {
     return this.#options.carry(gid, claims);
   }
 
-  /** The next block of a sequence, by its object id. Never rejects: whoever uses the sequence next finds it due again. */
+  /** Allocates the next block of a sequence, by its OID. Never rejects: the next use of the sequence tries again. */
   extend(database: string, relation: number): Promise<boolean> {
     return this.#once(database, `multimaster.extend_values(${relation}::pg_catalog.oid, $1::pg_catalog.int4[])`);
   }
@@ -99,7 +99,7 @@ export class SequenceKeeper implements Sequences {
     return this.#repeat(database, `multimaster.claim_apart(${relation}::pg_catalog.oid, $1::pg_catalog.int4[])`);
   }
 
-  /** A duplicate key in this table may come from a sequence that has run into another node's values. Answers whether it had. */
+  /** Checks after a duplicate key whether a sequence of the table has run into another node's values. */
   suspect(database: string, schema: string, table: string): Promise<boolean> {
     const name = `${literal(schema)}, ${literal(table)}`;
     return this.#once(database, `multimaster.extend_owned(${name}, $1::pg_catalog.int4[])`);

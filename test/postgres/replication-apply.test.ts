@@ -363,12 +363,12 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         originPrefix: 'pgmm_pool_',
         holdOrigin: (connection, name) => holdOrigin(connection, pair.control, name),
         statements: {
-ddl: () => ({ statements: [], renamed: undefined, runsScript: false }),
-        nestedDdl: () => ({ statements: [], renamed: undefined, runsScript: false, message: Buffer.alloc(0) }),
-        sequences: () => [],
+          ddl: () => ({ statements: [], renamed: undefined, runsScript: false }),
+          nestedDdl: () => ({ statements: [], renamed: undefined, runsScript: false, message: Buffer.alloc(0) }),
+          sequences: () => [],
         },
-notifications: { addReplayed: () => undefined },
-onDdl: () => undefined,
+        notifications: { addReplayed: () => undefined },
+        onDdl: () => undefined,
         events: { progress: () => undefined },
         cancelBackend: async (pid) => {
           await pair.control.ask('SELECT pg_cancel_backend($1)', [pid]);

@@ -113,19 +113,19 @@ export class ReplicationPair {
       holdOrigin: (connection, name) => holdOrigin(connection, this.control, name),
       statementCache: 100,
       statements: {
-// The tests' schema changes are not signed: the message is the statement.
-      sequences: () => [],
-      ddl: (_gid, content) => ({
-        statements: ['SET LOCAL search_path = public', ...content.toString('utf8').split(';;')],
-        renamed: undefined,
-        runsScript: runsScript(content.toString('utf8')),
-      }),
-      nestedDdl: () => {
-        throw new Error('no catalog is installed here');
+        // The tests' schema changes are not signed: the message is the statement.
+        sequences: () => [],
+        ddl: (_gid, content) => ({
+          statements: ['SET LOCAL search_path = public', ...content.toString('utf8').split(';;')],
+          renamed: undefined,
+          runsScript: runsScript(content.toString('utf8')),
+        }),
+        nestedDdl: () => {
+          throw new Error('no catalog is installed here');
+        },
       },
-      },
-notifications: { addReplayed: () => undefined },
-onDdl: () => undefined,
+      notifications: { addReplayed: () => undefined },
+      onDdl: () => undefined,
       events: { progress: () => undefined },
       ...more,
     });

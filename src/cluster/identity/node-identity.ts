@@ -2,7 +2,15 @@ import type { Founders, Memory } from '../../consensus/core/standing.ts';
 import type { Restored } from '../../consensus/core/types.ts';
 import type { FoundPostgres } from '../../replication/postgres-identity.ts';
 import type { LogIndex, Lsn, NodeId } from '../../runtime/ids.ts';
-import { IdentityFile, judgeLog, judgePostgres, memoryOf, newIdentity, type Identity, type Refusal } from './identity.ts';
+import {
+  IdentityFile,
+  judgeLog,
+  judgePostgres,
+  memoryOf,
+  newIdentity,
+  type Identity,
+  type Refusal,
+} from './identity.ts';
 import type { PeerLogNotes } from './peer-logs.ts';
 
 /** PostgreSQL, or the log, is not what belongs to this node. */

@@ -61,7 +61,8 @@ async function installDatabases(config: Config, log: Logger): Promise<void> {
     for (const line of await dropFormer(target.server, header, time, config.reclone.keepOld)) log.warn(line);
   } catch (error) {
     // What PostgreSQL refuses it will refuse again; where it has gone, it is asked again later.
-    if (!(error instanceof PgError) || error instanceof ConnectionError || error.sqlstate.startsWith('57P')) throw error;
+    if (!(error instanceof PgError) || error instanceof ConnectionError || error.sqlstate.startsWith('57P'))
+      throw error;
     log.error({ err: error }, `the former databases are still there (${oldName('…', time)}): ${error.message}`);
   }
   await target.settle();

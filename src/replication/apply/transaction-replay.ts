@@ -246,8 +246,8 @@ export class TransactionReplay {
   }
 
   /**
-   * TRUNCATE and ALTER TABLE are refused while checks are pending that the origin has long made. A check that fails stays
-   * pending: the origin may have deferred it as well.
+   * TRUNCATE and ALTER TABLE are refused while checks are pending that the origin has long made. A check that fails
+   * stays pending: the origin may have deferred it as well.
    */
   #checkDeferred(): void {
     if (!this.#deferred) return;

@@ -1,5 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { judgeLog, judgePostgres, memoryOf, newIdentity, type Identity } from '../../../src/cluster/identity/identity.ts';
+import {
+  judgeLog,
+  judgePostgres,
+  memoryOf,
+  newIdentity,
+  type Identity,
+} from '../../../src/cluster/identity/identity.ts';
 import { EMPTY } from '../../../src/consensus/core/types.ts';
 import type { FoundPostgres } from '../../../src/replication/postgres-identity.ts';
 import { logIndex, lsn, nodeId } from '../../../src/runtime/ids.ts';

@@ -22,9 +22,21 @@ function setUp({ isBulkUp = true } = {}) {
   const unused = {} as never;
   const log = pino({ level: 'silent' });
   const replica: Replica = {
-    problem: undefined, databases: [], commit: unused, cancelApply: unused, rollbackPrepared: unused, recover: unused,
-    overruleBackend: unused, lockWaits: unused, readChanges: unused, expectWrite: unused,
-    hold: unused, showHeld: unused, letGo: unused, confirmHeld: unused, notificationsOf: unused,
+    problem: undefined,
+    databases: [],
+    commit: unused,
+    cancelApply: unused,
+    rollbackPrepared: unused,
+    recover: unused,
+    overruleBackend: unused,
+    lockWaits: unused,
+    readChanges: unused,
+    expectWrite: unused,
+    hold: unused,
+    showHeld: unused,
+    letGo: unused,
+    confirmHeld: unused,
+    notificationsOf: unused,
     release: () => undefined,
     apply: note('apply'),
     readHistory: () => Promise.resolve({ pieces: [], end: true }),
@@ -40,18 +52,36 @@ function setUp({ isBulkUp = true } = {}) {
   };
   const node: ClusterNode = new ClusterNode({
     settings: {
-      self, nodes: [self, peer], voters: [self, peer],
-      heartbeatTimeout: 1000, voteTimeout: 10_000, decisionTimeout: 15_000, resendAfter: 500, minimumMembers: 1,
+      self,
+      nodes: [self, peer],
+      voters: [self, peer],
+      heartbeatTimeout: 1000,
+      voteTimeout: 10_000,
+      decisionTimeout: 15_000,
+      resendAfter: 500,
+      minimumMembers: 1,
     },
-    lastIndex: logIndex(0), heartbeatInterval: 1000, log, links,
+    lastIndex: logIndex(0),
+    heartbeatInterval: 1000,
+    log,
+    links,
     keepVoice: () => Promise.resolve(),
     observer: { membership: note('membership'), leader: () => undefined },
     raft: { propose: () => undefined, receive: unused, decided: logIndex(0), counts: unused },
     outcomes: { onApplied: () => undefined } as never,
     donor: new Donor({ self, replica, cloneServer: unused, sendBulk: links.sendBulk }),
     data: new LocalData({
-      node: () => node, self, replica: () => replica, links, log, fetchTimeout: 1000,
-      history: unused, cloneClient: unused, catchUp: unused, commits: unused, observer: unused,
+      node: () => node,
+      self,
+      replica: () => replica,
+      links,
+      log,
+      fetchTimeout: 1000,
+      history: unused,
+      cloneClient: unused,
+      catchUp: unused,
+      commits: unused,
+      observer: unused,
       bypasses: { isEmpty: true, add: unused, addUnseen: unused },
       checkJobs: unused,
       needed: () => undefined,
@@ -73,7 +103,10 @@ describe('a node to which a transaction is announced', () => {
     const { node, done } = setUp();
     node.onMessage(peer, announce('while it is no member'));
     node.onPostgres({
-      type: 'postgres-up', committed: logIndex(0), progress: new CommitProgress([]), prepared: new Map(),
+      type: 'postgres-up',
+      committed: logIndex(0),
+      progress: new CommitProgress([]),
+      prepared: new Map(),
     });
     node.onLeadership({ role: 'follower', leader: peer, term: 1, ready: true });
     node.start();
@@ -101,7 +134,12 @@ describe('a node that reads the log', () => {
 
 describe('a node as a donor', () => {
   const request: PeerMessage = {
-    t: 'history', id: 7, database: 'app', after: logIndex(3), limit: 1000, headersOnly: false,
+    t: 'history',
+    id: 7,
+    database: 'app',
+    after: logIndex(3),
+    limit: 1000,
+    headersOnly: false,
   };
 
   it('reads on for a node that has got the answer', async () => {
