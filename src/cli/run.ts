@@ -19,7 +19,7 @@ import { refuseUnfinishedRestore } from './restore/note.ts';
  * Milliseconds that a stop takes at the most. Whoever supervises a proxy kills it when it takes long, `pgmm dev` after ten seconds; and what is left then is found as after a
  * crash.
  */
-const STOP_LIMIT = 9000;
+export const STOP_LIMIT = 9000;
 
 /** `pgmm run`: one proxy beside one PostgreSQL, or a witness, until SIGTERM or SIGINT; on SIGHUP it reads its configuration anew. */
 export function runCommand(): Command {

@@ -1,6 +1,8 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
+import { STOP_GRACE_MS } from '../../src/cli/dev/proxy-process.ts';
+import { STOP_LIMIT } from '../../src/cli/run.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -67,15 +69,18 @@ describe('a proxy that is stopped on purpose', () => {
     await write(stopped);
   });
 
-  it('leaves and is gone in time though its PostgreSQL does not answer', { timeout: 300_000 }, async () => {
+  it('leaves and ends without waiting for a PostgreSQL that does not answer', { timeout: 300_000 }, async () => {
     const lead = await leader();
     const [stopped] = [1, 2, 3].filter((node) => node !== lead);
     await cluster.dev('pause', String(stopped), 'postgres');
-    const begun = performance.now();
+    const before = cluster.log(stopped, 'proxy').length;
     await stop(stopped);
-    // Ten seconds are what supervisors give it; the rest is for a slow machine.
-    expect(performance.now() - begun).toBeLessThan(15_000);
-    expect(cluster.log(stopped, 'proxy')).toContain('this node has left the members');
+    // Nothing has killed the proxy, and PostgreSQL has not answered meanwhile.
+    const { nodes } = await cluster.status();
+    expect(nodes.find(({ id }) => id === stopped)).toMatchObject({ proxy: 'stopped', postgres: 'paused' });
+    expect(cluster.log(stopped, 'proxy').slice(before)).toContain('this node has left the members');
+    // The proxy abandons its shutdown before a supervisor would kill it.
+    expect(STOP_LIMIT).toBeLessThan(STOP_GRACE_MS);
     await write(lead);
     await cluster.dev('resume', String(stopped), 'postgres');
     await back(stopped);

@@ -139,11 +139,20 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     });
 
     it('lets tables with generated columns be changed', async () => {
+      const expectChanges = async (table: string): Promise<void> => {
+        // PostgreSQL checks the replica identity only of a published table.
+        expect(await column(`SELECT pubname FROM pg_publication_tables WHERE tablename = '${table}'`)).toEqual([
+          'pgmm',
+        ]);
+        await client.query(`INSERT INTO ${table} VALUES (1)`);
+        expect(await column(`UPDATE ${table} SET x = 2 RETURNING y`)).toEqual([3]);
+        expect(await column(`DELETE FROM ${table} RETURNING y`)).toEqual([3]);
+      };
       await announced('CREATE TABLE t (x int, y int GENERATED ALWAYS AS (x + 1) STORED)');
-      await client.query('INSERT INTO t VALUES (1); UPDATE t SET x = 2; DELETE FROM t');
+      await expectChanges('t');
       if (server.major < 18) return;
       await announced('CREATE TABLE v (x int NOT NULL UNIQUE, y int GENERATED ALWAYS AS (x + 1) VIRTUAL)');
-      await client.query('INSERT INTO v VALUES (1); UPDATE v SET x = 2; DELETE FROM v');
+      await expectChanges('v');
     });
 
     it('is FULL where PostgreSQL does not send all of a key', async () => {
@@ -345,10 +354,14 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
 
     it('leaves statements that commit on their way alone', async () => {
       await announced('CREATE TABLE t (x int)');
+      const indexes = () => column(`SELECT indisvalid FROM pg_index WHERE indrelid = 't'::regclass`);
+      const stack = () => column(`SELECT current_setting('multimaster.ddl_stack')`);
       await client.query(`SET multimaster.ddl = 'x'`);
       await client.query('CREATE INDEX CONCURRENTLY i ON t (x)');
+      expect([await indexes(), await stack()]).toEqual([[true], ['']]);
       await client.query(`SET multimaster.ddl = 'x'`);
       await client.query('DROP INDEX CONCURRENTLY i');
+      expect([await indexes(), await stack()]).toEqual([[], ['']]);
     });
   });
 

@@ -38,14 +38,27 @@ const frame = (body: Buffer): Buffer => {
   return Buffer.concat([length, body]);
 };
 
-/** Resolves when the other side has hung up, whatever it said before. */
+/** Resolves when the other side has closed or reset the connection. Rejects if the port does not accept one. */
 async function throwAt(port: number, bytes: Buffer): Promise<void> {
   const socket = connect(port, '127.0.0.1');
+  await once(socket, 'connect');
+  // A reset is one way to refuse the bytes, and 'close' follows it.
   socket.on('error', () => undefined);
-  const closed = once(socket, 'close');
+  const closed = new Promise((resolve) => socket.once('close', resolve));
   socket.resume();
   socket.end(bytes);
   await closed;
+}
+
+/** Runs a query in a new session on a node. */
+async function rowsOn(node: number, sql: string): Promise<unknown[]> {
+  const client = new pg.Client({ connectionString: cluster.node(node).uri });
+  await client.connect();
+  try {
+    return (await client.query<object>(sql)).rows;
+  } finally {
+    await client.end();
+  }
 }
 
 it('what is nobody’s protocol harms nobody else', async () => {
@@ -64,6 +77,11 @@ it('what is nobody’s protocol harms nobody else', async () => {
   ];
   for (const bytes of garbage) for (const to of [port, one.peerListen.port, admin]) await throwAt(to, bytes);
   await witness.query('INSERT INTO t VALUES (1)');
+  // Each of the three ports still serves its own protocol.
+  expect(await rowsOn(1, 'SELECT n FROM t')).toEqual([{ n: 1 }]);
+  expect((await fetch(new URL('/readyz', cluster.node(1).metrics))).status).toBe(200);
+  for (const node of [2, 3])
+    await waitFor(`node ${node} has the row`, async () => (await rowsOn(node, 'SELECT n FROM t')).length === 1);
 });
 
 it('a peer that has proven who it is and then sends nonsense loses its connection only', async () => {

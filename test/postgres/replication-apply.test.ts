@@ -1,4 +1,5 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest';
+import type pg from 'pg';
 import { JOBS } from '../../src/catalog/sql/jobs.ts';
 import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
 import type { ApplyResult } from '../../src/replication/apply/apply-session.ts';
@@ -9,6 +10,7 @@ import { PgError } from '../../src/runtime/errors.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
 import { loadParser } from '../../src/sql/parser.ts';
 import { installedBin } from '../support/postgres.ts';
+import { waitFor } from '../support/wait-for.ts';
 import { ReplicationPair } from './replication-pair.ts';
 
 const versions = [
@@ -17,6 +19,8 @@ const versions = [
 ].filter(({ name, bin }) => name === '18' || bin !== undefined);
 
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
+const pidOf = async (client: pg.Client): Promise<number> =>
+  (await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid')).rows[0].pid;
 
 describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
   let pair: ReplicationPair;
@@ -119,8 +123,9 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
       await pair.commit(same.gid);
       const other = await pair.replay('UPDATE c SET a = 2 WHERE id = 1');
       expect(await locked()).toBe(1);
+      const deleter = await pidOf(pair.b);
       const deletion = pair.b.query('DELETE FROM p WHERE a = 2').catch((e: unknown) => (e as { code: string }).code);
-      await pause(50);
+      await waiting(deleter);
       await Promise.all([pair.a, pair.control].map((client) => client.query(`COMMIT PREPARED '${other.gid}'`)));
       pair.finish(other.gid);
       // The child is there when the deletion goes on.
@@ -341,7 +346,8 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
     expect(failure(await pair.session.apply(done, source))).toBeUndefined();
     await pair.commit(done);
     pair.decoder.stop();
-    await pause(300);
+    const active = () => pair.a.query('SELECT FROM pg_replication_slots WHERE active');
+    await waitFor('the slot is released', async () => (await active()).rowCount === 0);
     await pair.startDecoder();
     const repeated = await pair.decoded(open);
     expect(failure(await pair.session.apply(open, repeated))).toBeUndefined();
@@ -405,12 +411,11 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
     it('tells who stands in the way, past others that wait themselves', async () => {
       const client = await pair.target.connect();
       const second = await pair.target.connect();
-      const pid = async (c: typeof client) => (await c.query<{ p: number }>('SELECT pg_backend_pid() AS p')).rows[0]?.p;
-      const [clientPid] = [await pid(client), await pid(second)];
+      const [clientPid, secondPid] = [await pidOf(client), await pidOf(second)];
       await client.query('BEGIN; UPDATE pool SET v = 5 WHERE id = 10');
       await second.query(`BEGIN; UPDATE pool SET v = 5 WHERE id = 11; PREPARE TRANSACTION 'first'; BEGIN`);
       const queued = second.query('UPDATE pool SET v = 6 WHERE id = 11');
-      await pause(50);
+      await waiting(secondPid);
       const gids = [
         await pair.prepare(['UPDATE pool SET v = 1 WHERE id = 10']),
         await pair.prepare(['UPDATE pool SET v = 1 WHERE id = 11']),

@@ -1,4 +1,6 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
+import type { Socket } from 'node:net';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
 import type pg from 'pg';
 import { Turns, type Turn, type TurnEnd } from '../../src/commit/turns.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
@@ -327,13 +329,19 @@ describe('a client whose transaction is in the way of another node', () => {
   });
 
   it('may leave while its commit is decided', async () => {
+    // The proxy runs in this process, so the test can watch the proxy's end of the connection.
+    let accepted: Socket | undefined;
+    const onAccept = (message: unknown) => void (accepted ??= (message as { socket: Socket }).socket);
+    subscribe('net.server.socket', onAccept);
+    onTestFinished(() => void unsubscribe('net.server.socket', onAccept));
     const raw = await RawClient.connect(proxy.port);
     let decide: () => void = () => undefined;
     proxy.commits.decide = () => new Promise((resolve) => (decide = () => resolve(undefined)));
     raw.send(send.query('UPDATE t SET b = 6 WHERE a = 1'));
     await waitFor('PREPARE', () => proxy.commits.prepared.length > 0);
     raw.destroy();
-    await new Promise((resolve) => setTimeout(resolve, 50));
+    await waitFor('the proxy sees that the client has left', () => accepted?.readableEnded || accepted?.destroyed);
+    expect(proxy.victims.has(raw.backendPid)).toBe(true);
     decide();
     await waitFor(
       'the commit',

@@ -4,6 +4,9 @@ import { HOST } from './ports.ts';
 import { poll } from './poll.ts';
 import { Service } from './service.ts';
 
+/** How long a proxy has between SIGTERM and SIGKILL, as under Docker. */
+export const STOP_GRACE_MS = 10_000;
+
 export interface ProxyProcessOptions {
   readonly name: string;
   /** The program and its first arguments; `--config FILE` is added. */
@@ -17,7 +20,7 @@ export interface ProxyProcessOptions {
 export class ProxyProcess extends Service {
   readonly #options: ProxyProcessOptions;
 
-  protected readonly stopSteps = [{ signal: 'SIGTERM', waitMs: 10_000 }] as const;
+  protected readonly stopSteps = [{ signal: 'SIGTERM', waitMs: STOP_GRACE_MS }] as const;
 
   constructor(options: ProxyProcessOptions) {
     super(options.name, options.logFile);

@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { DirectoryInUse, lockDirectory } from '../../../src/runtime/directory-lock.ts';
+import { DirectoryInUse, lockDirectory, lockHolder } from '../../../src/runtime/directory-lock.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 
 describe('the lock of a directory', () => {
@@ -12,9 +12,11 @@ describe('the lock of a directory', () => {
   const file = () => join(dir, 'pgmm.lock');
 
   it('is taken and given back', () => {
-    const release = lockDirectory(join(dir, 'new'));
+    const created = join(dir, 'new');
+    const release = lockDirectory(created);
+    expect(lockHolder(created)).toMatchObject({ pid: process.pid });
     release();
-    lockDirectory(join(dir, 'new'))();
+    expect(lockHolder(created)).toBeUndefined();
   });
 
   it('is refused while another process lives that holds it', async () => {
@@ -35,6 +37,7 @@ describe('the lock of a directory', () => {
 
   it('is taken over when it was left half written', () => {
     writeFileSync(file(), '{"pid"');
-    lockDirectory(dir)();
+    lockDirectory(dir);
+    expect(lockHolder(dir)).toMatchObject({ pid: process.pid });
   });
 });
