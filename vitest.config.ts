@@ -12,6 +12,7 @@ const project = (groupOrder: number, name: string, folders: string[], maxWorkers
     sequence: { groupOrder },
     testTimeout: 180_000,
     hookTimeout: 180_000,
+    expect: { poll: { timeout: 60_000 } },
     env: { PGMM_TEST_SEED: String(RUN_SEED) },
     ...more,
   },

@@ -2,7 +2,7 @@ import { inspect } from 'node:util';
 import { poll } from '../../src/cli/dev/poll.ts';
 
 export interface WaitOptions {
-  /** 10 seconds when not given. */
+  /** 60 seconds when not given: the limit only ends a test that hangs, and other test files load the machine. */
   readonly timeoutMs?: number;
   readonly everyMs?: number;
   /** What to show of the state when the deadline passes; by default what the probe last returned or threw. */
@@ -20,7 +20,7 @@ export async function waitFor<T>(
   probe: () => Promise<T> | T,
   options: WaitOptions = {},
 ): Promise<Truthy<T>> {
-  const { timeoutMs = 10_000, everyMs = 25, describe } = options;
+  const { timeoutMs = 60_000, everyMs = 25, describe } = options;
   let last: unknown = 'nothing seen yet';
   const found = await poll<{ value: Truthy<T> }>(
     what,
