@@ -121,12 +121,18 @@ export class Metrics {
     const histogram = (name: string, help: string, buckets: number[]): Histogram =>
       new Histogram({ name: `pgmm_${name}`, help, buckets, registers });
 
-    const transactions = counter('transactions_total', 'Transactions of local clients by outcome.', ['outcome']);
+    const transactions = counter(
+      'transactions_total',
+      "Transactions of this node's clients: committed, aborted, unknown or read_only.",
+      ['outcome'],
+    );
     this.phases = children(PHASES, () => new Tally(LATENCY));
-    const help = 'Time spent in each phase of a coordinated transaction.';
+    const help = 'Time spent in each phase of a commit.';
     registerTallies(this.registry, { name: 'pgmm_phase_seconds', help, label: 'phase' }, this.phases);
     const conflicts = counter('conflicts_total', 'Conflicts between transactions of different nodes.', ['kind']);
-    const bytes = counter('bytes_total', 'Bytes passed on, by direction.', ['direction']);
+    const bytes = counter('bytes_total', 'Bytes forwarded: client_to_server, server_to_client, to_peer or from_peer.', [
+      'direction',
+    ]);
     this.#counted = { transactions, conflicts };
     this.transactions = children(OUTCOMES, (outcome) => transactions.labels({ outcome }));
     this.conflicts = children(CONFLICTS, (kind) => conflicts.labels({ kind }));
@@ -151,47 +157,49 @@ export class Metrics {
     this.logLeader = gauge('log_leader', '1 if this node leads the decision log.');
     this.raftFsync = histogram('raft_fsync_seconds', 'Time to make entries of the decision log durable.', FSYNC);
     this.applyQueue = gauge('apply_queue_length', 'Transactions of other nodes that wait for an apply session.');
-    this.applyBusy = gauge('apply_sessions_busy', 'Apply sessions at work.');
+    this.applyBusy = gauge('apply_sessions_busy', 'Apply sessions in use.');
     this.replayRows = counter('replay_rows_total', 'Row changes of other nodes applied here.');
-    this.groupSize = histogram('group_transactions', 'Own transactions that one decision committed.', GROUP_SIZES);
-    this.clients = gauge('client_connections', 'Open client connections.');
-    this.workers = gauge('workers', 'Worker processes that take clients.');
-    this.workersLost = counter(
-      'workers_lost_total',
-      'Worker processes that ended unasked, and their clients with them.',
+    this.groupSize = histogram(
+      'group_transactions',
+      'Transactions of this node committed by one log entry.',
+      GROUP_SIZES,
     );
+    this.clients = gauge('client_connections', 'Open client connections.');
+    this.workers = gauge('workers', 'Worker processes that accept clients.');
+    this.workersLost = counter('workers_lost_total', 'Worker processes that exited unexpectedly.');
     this.spoolMemory = gauge('spool_memory_bytes', 'Decoded transactions held in memory.');
     this.spoolDisk = gauge('spool_disk_bytes', 'Decoded transactions held in files.');
     this.writable = gauge('writable', '1 if this node accepts writes.');
     this.inDoubt = gauge('in_doubt_transactions', 'Prepared transactions without a decision.');
 
     this.inDoubtSeconds = gauge('in_doubt_seconds', 'Age of the oldest transaction without a decision.');
-    this.retentionWal = gauge('retention_wal_bytes', 'WAL that may be kept for nodes that are away: retention.wal.');
-    this.refereeUp = gauge('referee_up', '1 if the referee of two nodes votes, as this node sees it.', ['server']);
-    this.refereeSeconds = histogram('referee_seconds', 'Time that the referee took to answer.', LATENCY);
-    this.waitingForTurn = gauge(
-      'waiting_for_turn',
-      'Clients that lost a conflict and wait for their turn to try again.',
-    );
-    this.recloneBytes = gauge('reclone_bytes', "Bytes that have come of a copy of another node's data.");
+    this.retentionWal = gauge('retention_wal_bytes', 'The value of retention.wal.');
+    this.refereeUp = gauge('referee_up', '1 if the referee can vote, as seen by this node.', ['server']);
+    this.refereeSeconds = histogram('referee_seconds', 'Response time of the referee.', LATENCY);
+    this.waitingForTurn = gauge('waiting_for_turn', 'Clients that lost a conflict and are waiting to retry.');
+    this.recloneBytes = gauge('reclone_bytes', "Bytes received of a copy of another node's data.");
     this.catchUpRemaining = gauge('catch_up_entries', 'Entries of the log that a returning node has yet to commit.');
     this.catchUpSeconds = gauge(
       'catch_up_seconds',
       'Estimated time until a returning node has caught up; 0 if unknown.',
     );
-    this.bypassed = counter('bypassing_transactions_total', 'Transactions that wrote to PostgreSQL past the proxy.', [
-      'database',
-    ]);
+    this.bypassed = counter(
+      'bypassing_transactions_total',
+      'Transactions that wrote directly to PostgreSQL, bypassing the proxy.',
+      ['database'],
+    );
 
     this.#committedIndex = gauge('committed_index', 'Log index up to which a node has committed.', ['node']);
     this.#member = gauge('member', '1 if a node is a member of the cluster, as this node sees it.', ['node']);
     this.#lag = gauge('lag_entries', 'Decided entries that a node has yet to commit.', ['node']);
-    this.#lagBytes = gauge('lag_bytes', "This node's WAL since what a node has committed, to a few seconds.", ['node']);
+    this.#lagBytes = gauge('lag_bytes', 'WAL written here since the last entry that a node committed; approximate.', [
+      'node',
+    ]);
     this.#retainedWal = gauge('slot_retained_wal_bytes', 'WAL that PostgreSQL keeps for a replication slot.', ['slot']);
     this.#aborts = counter('aborts_total', 'Transactions that did not commit, by SQLSTATE.', ['sqlstate']);
     this.#intercepted = new Counter({
       name: 'pgmm_intercepted_statements_total',
-      help: 'Statements that were not passed on as they came.',
+      help: 'Statements and transactions, by how the proxy handled them.',
       labelNames: ['kind'],
       registers,
       collect: () => {
@@ -200,7 +208,7 @@ export class Metrics {
         this.#uncollected.clear();
       },
     });
-    this.#eventLoopLag = histogram('event_loop_lag_seconds', 'How late a timer fires: time spent in one go.', LATENCY);
+    this.#eventLoopLag = histogram('event_loop_lag_seconds', "Delay of timers in the proxy's event loop.", LATENCY);
   }
 
   /** In Prometheus' text format. */

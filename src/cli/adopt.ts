@@ -11,12 +11,10 @@ interface Options {
 /** `pgmm adopt` */
 export function adoptCommand(print: (line: string) => void = console.log): Command {
   return new Command('adopt')
-    .description(
-      "take the PostgreSQL that is there for this node's own, after it was copied from another node; with the proxy stopped",
-    )
-    .requiredOption('--config <file>', 'the configuration file')
-    .option('--lost-log', 'the decision log is lost: begin with an empty one (read docs/reference/identity.md first)')
-    .option('--dry-run', 'only say whether it can be done')
+    .description("accept a manual copy of another node's data as this node's; stop the proxy first")
+    .requiredOption('--config <file>', 'configuration file')
+    .option('--lost-log', 'start with an empty decision log (see docs/reference/identity.md)')
+    .option('--dry-run', 'show what would be done, but change nothing')
     .action(async ({ config, lostLog, dryRun }: Options) => {
       for (const line of await adopt(loadConfig(config), lostLog === true, dryRun === true)) print(line);
       if (dryRun !== true) print('start the proxy now');

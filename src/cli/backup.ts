@@ -16,11 +16,11 @@ interface Options {
 /** `pgmm backup` */
 export function backupCommand(print: Print = console.log): Command {
   return new Command('backup')
-    .description('take a base backup of the cluster from this node, or name a restore point (docs/how-to/backup.md)')
-    .requiredOption('--config <file>', 'the configuration file')
-    .option('--to <directory>', 'where the base backup goes: a new or empty directory')
-    .option('--point <name>', 'name the present entry of the log, and wait until the WAL archive has it', pointName)
-    .option('--dry-run', 'only say what would happen')
+    .description('take a base backup from this node, or create a restore point (see docs/how-to/backup.md)')
+    .requiredOption('--config <file>', 'configuration file')
+    .option('--to <directory>', 'new or empty directory for the base backup')
+    .option('--point <name>', 'create a restore point, and wait until it is archived', pointName)
+    .option('--dry-run', 'show what would be done, but change nothing')
     .action(async ({ config: file, to, point, dryRun }: Options) => {
       if (to === undefined && point === undefined) throw new Error('give --to DIRECTORY, --point NAME, or both');
       const config = loadConfig(file);

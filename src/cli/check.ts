@@ -21,9 +21,9 @@ export type { CheckResult } from './check/result.ts';
 /** `pgmm check`: whether this machine and the PostgreSQL server beside it can be a node, and what to do if not. */
 export function checkCommand(print: (line: string) => void = console.log): Command {
   return new Command('check')
-    .description('whether this machine and its PostgreSQL server can be a node, with the cure for what is wrong')
-    .requiredOption('--config <file>', 'the configuration file')
-    .option('--json', 'as JSON')
+    .description('check the configuration and the PostgreSQL server, and print a fix for each problem')
+    .requiredOption('--config <file>', 'configuration file')
+    .option('--json', 'print JSON')
     .action(async (options: { config: string; json?: true }) => {
       let results: CheckResult[];
       try {

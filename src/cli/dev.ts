@@ -40,28 +40,28 @@ interface UpOptions extends DirOption {
 
 /** `pgmm dev`: a cluster on this machine to try things on, and to break. */
 export function devCommand(io: DevIo = PROCESS_IO): Command {
-  const dev = new Command('dev').description('a cluster on this machine, to try things on and to break');
+  const dev = new Command('dev').description('run a playground cluster on this machine');
 
   withDir(dev.command('up'))
     .description('start N PostgreSQL servers and N proxies, and stay in the foreground until Ctrl-C')
-    .option('--nodes <n>', 'how many nodes, 1 to 9 (default: as before, else 3)', integer)
+    .option('--nodes <n>', 'number of nodes, 1 to 9 (default: as before, else 3)', integer)
     .option(
       '--port <first>',
       'first client port; all others are derived from it (default: as before, else 6001)',
       integer,
     )
-    .option('--witness', 'one more node that only votes, without PostgreSQL: the third vote for --nodes 2')
-    .option('--referee <url>', 'a Redis that runs already, redis://…, as the third vote for --nodes 2')
+    .option('--witness', 'add a witness as the third vote for --nodes 2')
+    .option('--referee <url>', 'use a running Redis server as the third vote for --nodes 2')
     .option(
       '--postgres-bin <dir>',
       'programs of PostgreSQL 15 or newer, or "npm" (default: an installed one, else npm\'s)',
     )
-    .option('--no-relays', 'let the nodes reach each other directly: quicker, but nothing can be partitioned')
+    .option('--no-relays', 'connect the nodes directly, which is faster but allows no partitions or delays')
     .action(guarded(io, (options: UpOptions) => up(io, options)));
 
   withDir(dev.command('status'))
-    .description('what runs, and where')
-    .option('--json', 'as JSON')
+    .description('list processes and ports')
+    .option('--json', 'print JSON')
     .action(
       guarded(io, async (options: DirOption & { json?: true }) => {
         const { status } = await ask(directoryOf(options), { command: 'status' });
@@ -69,15 +69,15 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
       }),
     );
 
-  nodeCommand(dev, io, 'kill', 'end a node with SIGKILL, as a crash would');
-  nodeCommand(dev, io, 'start', 'start what was killed, and wait until it serves');
-  nodeCommand(dev, io, 'pause', 'freeze a node with SIGSTOP: it is there and does not answer');
-  nodeCommand(dev, io, 'resume', 'let a frozen node go on');
+  nodeCommand(dev, io, 'kill', 'kill a node with SIGKILL');
+  nodeCommand(dev, io, 'start', 'start a killed node, and wait until it accepts connections');
+  nodeCommand(dev, io, 'pause', 'suspend a node with SIGSTOP');
+  nodeCommand(dev, io, 'resume', 'resume a suspended node');
 
   withDir(dev.command('delay'))
-    .description("make a node's network slow, in milliseconds each way, such as: delay 3 2000")
-    .argument('<node>', 'number of the node', integer)
-    .argument('<ms>', 'milliseconds; 0 undoes it', integer)
+    .description("delay a node's network traffic in each direction")
+    .argument('<node>', 'id of the node', integer)
+    .argument('<ms>', 'delay in milliseconds; 0 removes it', integer)
     .action(
       guarded(io, async (node: number, milliseconds: number, options: DirOption) => {
         await send(io, options, { command: 'delay', node, milliseconds });
@@ -85,9 +85,9 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
     );
   withDir(dev.command('partition'))
     .description('cut the network between groups of nodes, such as: partition 1 2,3')
-    .argument('<groups...>', 'node numbers separated by commas; a node in no group reaches all others')
-    .option('--one-way', 'lose only what the first group sends to the second')
-    .option('--reset', 'reset connections and refuse new ones, instead of silence')
+    .argument('<groups...>', 'comma-separated node ids; a node in no group reaches all others')
+    .option('--one-way', 'block only traffic from the first group to the second')
+    .option('--reset', 'reset and refuse connections instead of holding back traffic')
     .action(
       guarded(io, async (groups: string[], options: DirOption & { oneWay?: true; reset?: true }) => {
         const { oneWay = false, reset = false } = options;
@@ -96,24 +96,24 @@ export function devCommand(io: DevIo = PROCESS_IO): Command {
     );
 
   withDir(dev.command('heal'))
-    .description('undo partitions and delays; what was held back arrives')
+    .description('remove partitions and delays, and deliver the traffic that was held back')
     .action(guarded(io, (options: DirOption) => send(io, options, { command: 'heal' })));
 
   withDir(dev.command('down'))
-    .description('stop everything; the data stays')
+    .description('stop all nodes and keep their data')
     .action(guarded(io, (options: DirOption) => down(io, options)));
 
   return dev;
 }
 
 function withDir(command: Command): Command {
-  return command.option('--dir <dir>', 'where the playground is (default: ./pgmm-dev)');
+  return command.option('--dir <dir>', 'playground directory (default: ./pgmm-dev)');
 }
 
 function nodeCommand(dev: Command, io: DevIo, name: NodeCommand, description: string): void {
   withDir(dev.command(name))
     .description(description)
-    .argument('<node>', 'its number', integer)
+    .argument('<node>', 'id of the node', integer)
     .argument('[what]', WHATS.join(', '), whatOf, 'both')
     .action(
       guarded(io, (node: number, what: What, options: DirOption) => send(io, options, { command: name, node, what })),

@@ -21,10 +21,10 @@ interface Options extends MachineOptions {
 /** `pgmm init`: an existing PostgreSQL with its data becomes the first node of a cluster. */
 export function initCommand(print: (line: string) => void = console.log): Command {
   const command = new Command('init')
-    .description('make an existing PostgreSQL, with its data, the first node of a new cluster')
-    .option('--cluster <name>', 'what the nodes will have in common', 'app')
-    .option('--database <name...>', 'what becomes one database on all nodes (all databases of the server)')
-    .option('--nodes <number>', 'how many there will be, for the limits of PostgreSQL', '3');
+    .description('make an existing PostgreSQL server the first node of a new cluster')
+    .option('--cluster <name>', 'name of the cluster', 'app')
+    .option('--database <name...>', 'databases to replicate (default: all)')
+    .option('--nodes <number>', 'planned number of nodes, to size the limits of PostgreSQL', '3');
   return addMachineOptions(command).action(async (options: Options) => {
     const { config: file, nodes, dryRun = false, alterSystem = false } = options;
     const config = await writeConfig({ file, dryRun, print }, () => firstConfig(options));

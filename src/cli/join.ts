@@ -19,23 +19,23 @@ import type { Print } from './progress.ts';
 /** `pgmm join`: a machine with an empty PostgreSQL becomes a further node. Called again, it shows how far that is. */
 export function joinCommand(print: Print = console.log): Command {
   const command = new Command('join')
-    .description('make a machine with an empty PostgreSQL a further node of a running cluster')
-    .option('--node <number>', 'the id of the new node (the next one after the highest)');
+    .description('add a machine with an empty PostgreSQL server to a running cluster')
+    .option('--node <number>', 'id of the new node (default: the highest id plus one)');
   return withOptions(command).action((options: JoinOptions) => enter(options, false, print));
 }
 
 /** `pgmm replace`: the same in the place of a node that the cluster has. */
 export function replaceCommand(print: Print = console.log): Command {
   const command = new Command('replace')
-    .description("put an empty PostgreSQL, also of a newer version or on another machine, in the place of a node's")
-    .option('--node <number>', 'the id of that node, where the configuration has yet to be written');
+    .description('rebuild a node on an empty PostgreSQL server, which can be newer or on another machine')
+    .option('--node <number>', 'id of the node, if the configuration file does not exist yet');
   return withOptions(command).action((options: JoinOptions) => enter(options, true, print));
 }
 
 function withOptions(command: Command): Command {
   command
-    .option('--member <url>', 'the admin address of a node that runs, such as http://10.0.0.1:6434')
-    .option('--secret-file <file>', "with the cluster's secret, as in the other nodes' configuration");
+    .option('--member <url>', 'admin address of a running node, such as http://10.0.0.1:6434')
+    .option('--secret-file <file>', 'file with the value of cluster.secret');
   return addMachineOptions(command);
 }
 

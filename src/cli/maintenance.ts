@@ -24,11 +24,11 @@ const LOOK_EVERY = 500;
 /** `pgmm maintenance on|off` */
 export function maintenanceCommand(print: (line: string) => void = console.log): Command {
   return new Command('maintenance')
-    .description('send clients away from this node, which goes on replaying what the others write; or take them again')
-    .addArgument(new Argument('<switch>', 'begin it, or end it').choices(['on', 'off']))
-    .requiredOption('--config <file>', 'the configuration file')
-    .option('--dry-run', 'only say what would happen')
-    .option('--no-wait', 'do not wait until the last client has gone, or until the node could take writes')
+    .description('drain the clients of this node while it keeps replicating, or admit them again')
+    .addArgument(new Argument('<switch>', 'start or end maintenance').choices(['on', 'off']))
+    .requiredOption('--config <file>', 'configuration file')
+    .option('--dry-run', 'show what would be done, but change nothing')
+    .option('--no-wait', 'do not wait for clients to leave, or for the node to accept writes')
     .action(async (wanted: 'on' | 'off', { config: file, dryRun, wait }: Options) => {
       const config = loadConfig(file);
       if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no clients to send away`);

@@ -30,21 +30,23 @@ const ASK_EVERY = 200;
 /** `pgmm nodes add|remove`: changes `nodes` in this node's file and in its running proxy. */
 export function nodesCommand(print: Print = console.log): Command {
   const add = new Command('add')
-    .description('let a new node in')
-    .argument('<entry>', 'its entry under nodes, as "pgmm join" shows it', parseEntry)
-    .option('--replace', 'the node is known already, and has other addresses now')
+    .description('add a node to the configuration and reload it')
+    .argument('<entry>', 'entry for the list of nodes, as "pgmm join" prints it', parseEntry)
+    .option('--replace', 'change the addresses of an existing node')
     .action((entry: Entry, options: Options) => change(entry.id, entry, options, print));
   const remove = new Command('remove')
-    .description('go on for good without a node whose proxy is stopped')
-    .argument('<id>', 'its id', (text) => nodeId(wholeNumber(text)))
+    .description('permanently remove a node whose proxy is stopped')
+    .argument('<id>', 'id of the node', (text) => nodeId(wholeNumber(text)))
     .action((id: NodeId, options: Options) => change(id, undefined, options, print));
-  const nodes = new Command('nodes').description('change the list of nodes while writes go on; on each node in turn');
+  const nodes = new Command('nodes').description(
+    'change the list of nodes without stopping writes; run it on each node',
+  );
   for (const command of [add, remove])
     nodes.addCommand(
       command
-        .requiredOption('--config <file>', 'the configuration file to change')
-        .option('--wait <seconds>', 'how long the other nodes may take to be ready for it', wholeNumber, 15)
-        .option('--dry-run', 'only say whether it can be done'),
+        .requiredOption('--config <file>', 'configuration file to change')
+        .option('--wait <seconds>', 'how long to wait for the other nodes', wholeNumber, 15)
+        .option('--dry-run', 'show what would be done, but change nothing'),
     );
   return nodes;
 }

@@ -24,7 +24,7 @@ const COMMANDS = new Map<string, () => Promise<Command>>([
 /** The program `pgmm`. If `name` is a command, only that one is loaded, as loading all of them takes a second. */
 export async function loadProgram(name = ''): Promise<Command> {
   const program = new Command('pgmm')
-    .description('makes ordinary PostgreSQL servers behave as one database that can be written on every node')
+    .description('make ordinary PostgreSQL servers one database that is writable on every node')
     .version('0.1.0');
   const named = COMMANDS.get(name);
   for (const load of named === undefined ? COMMANDS.values() : [named]) program.addCommand(await load());

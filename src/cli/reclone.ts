@@ -17,11 +17,11 @@ interface Options {
 /** `pgmm reclone`: an operator's word that this node's data are to be replaced by a copy of another node's. */
 export function recloneCommand(print: (line: string) => void = console.log): Command {
   return new Command('reclone')
-    .description("let the running proxy replace this node's data by a copy of another node's (docs/how-to/reclone.md)")
-    .requiredOption('--config <file>', 'the configuration file')
-    .option('--from <node>', 'the id of the node to copy (any member)')
-    .option('--wait', 'show how far the copy is, until the node is a member with it')
-    .option('--dry-run', 'only say what would happen')
+    .description("replace this node's data with a copy of another node's (see docs/how-to/reclone.md)")
+    .requiredOption('--config <file>', 'configuration file')
+    .option('--from <node>', 'id of the node to copy (default: any member)')
+    .option('--wait', 'show progress until the node is a member again')
+    .option('--dry-run', 'show what would be done, but change nothing')
     .action(async ({ config: file, from, wait, dryRun }: Options) => {
       const config = loadConfig(file);
       const { dataDir, node, reclone } = config;

@@ -13,9 +13,9 @@ const PATIENCE = 10_000;
 /** `pgmm reload`: as SIGHUP, with an answer. */
 export function reloadCommand(print: (line: string) => void = console.log): Command {
   return new Command('reload')
-    .description('let the running proxy read its configuration anew, and say what changes and what takes a restart')
-    .requiredOption('--config <file>', 'the configuration file')
-    .option('--dry-run', 'only say what would change')
+    .description('reload the configuration, and list the changes that require a restart')
+    .requiredOption('--config <file>', 'configuration file')
+    .option('--dry-run', 'show what would be done, but change nothing')
     .action(async ({ config: file, dryRun = false }: { config: string; dryRun?: boolean }) => {
       // What is wrong with the file is said here, before the proxy is asked.
       const { dataDir } = loadConfig(file);

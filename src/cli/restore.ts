@@ -27,24 +27,28 @@ interface Options extends Partial<ServerControl>, WitnessOptions {
 /** `pgmm restore`: run on every node with the same backup and target, it leaves all of them with the same data. */
 export function restoreCommand(print: Print = console.log): Command {
   return new Command('restore')
-    .description('take the whole cluster back to one entry of the log; on each node, with all proxies stopped')
-    .requiredOption('--config <file>', 'the configuration file, which gets a new cluster.name')
-    .option('--from <directory>', 'what "pgmm backup --to" has written')
-    .option('--wal <directory>', 'the WAL archive of the node that the backup was taken from')
-    .option('--list', 'only show restore points and schema statements with their entries')
-    .addOption(new Option('--to-index <entry>', 'the last entry to keep (all that the WAL has)').argParser(entry))
-    .addOption(new Option('--to-point <name>', 'up to this restore point').conflicts('toIndex'))
-    .addOption(new Option('--to-time <time>', 'up to this time').argParser(time).conflicts(['toIndex', 'toPoint']))
-    .option('--data-directory <directory>', "PostgreSQL's data directory (reclone.data_directory)")
-    .option('--stop <command>', 'stops PostgreSQL (reclone.stop)')
-    .option('--start <command>', 'starts PostgreSQL (reclone.start)')
+    .description('restore the cluster to a log entry; stop all proxies, then run it on each node')
+    .requiredOption('--config <file>', 'configuration file, which gets a new cluster.name')
+    .option('--from <directory>', 'base backup written by "pgmm backup --to"')
+    .option('--wal <directory>', 'WAL archive of the node that was backed up')
+    .option('--list', 'only list restore points and schema statements with their log entries')
+    .addOption(
+      new Option('--to-index <entry>', 'last log entry to keep (default: the end of the archive)').argParser(entry),
+    )
+    .addOption(new Option('--to-point <name>', 'restore up to this restore point').conflicts('toIndex'))
+    .addOption(
+      new Option('--to-time <time>', 'restore up to this time').argParser(time).conflicts(['toIndex', 'toPoint']),
+    )
+    .option('--data-directory <directory>', "PostgreSQL's data directory (default: reclone.data_directory)")
+    .option('--stop <command>', 'command that stops PostgreSQL (default: reclone.stop)')
+    .option('--start <command>', 'command that starts PostgreSQL (default: reclone.start)')
     .addOption(
       new Option(
         '--witness-of <cluster>',
-        "on a witness, which needs no backup: the restored cluster's name",
+        'name of the restored cluster, on a witness, which needs no backup',
       ).conflicts('list'),
     )
-    .option('--dry-run', 'only say what would happen')
+    .option('--dry-run', 'show what would be done, but change nothing')
     .action(async (options: Options) => {
       const config = loadConfig(options.config);
       if (isWitness(config)) return restoreWitness(config, options, print);

@@ -24,8 +24,8 @@ export const STOP_LIMIT = 9000;
 /** `pgmm run`: one proxy beside one PostgreSQL, or a witness, until SIGTERM or SIGINT; on SIGHUP it reads its configuration anew. */
 export function runCommand(): Command {
   return new Command('run')
-    .description('run one proxy beside its PostgreSQL server, or a witness')
-    .requiredOption('--config <file>', 'the configuration file')
+    .description('run a proxy or a witness')
+    .requiredOption('--config <file>', 'configuration file')
     .action(async (options: { config: string }) => {
       let config;
       try {

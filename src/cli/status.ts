@@ -15,11 +15,11 @@ interface Options {
 /** `pgmm status`: what nodes know of themselves, the others and the transactions in doubt, as their admin ports tell it. */
 export function statusCommand(print: (line: string) => void = console.log): Command {
   return new Command('status')
-    .description('state, members, lag and transactions in doubt, as running nodes tell it')
+    .description('show the state, members, lag and in-doubt transactions of running nodes')
     .argument('[url...]', 'admin addresses such as http://10.0.0.1:6434, instead of --config or --dir')
-    .option('--config <file>', 'the node of this configuration')
-    .option('--dir <dir>', 'all nodes of this playground of pgmm dev')
-    .option('--json', 'as JSON, one object a node')
+    .option('--config <file>', 'query the node of this configuration file')
+    .option('--dir <dir>', 'query all nodes of this playground')
+    .option('--json', 'print one JSON object per node')
     .action(async (urls: string[], options: Options) => {
       const answers = await Promise.all(addresses(urls, options).map(ask));
       for (const { url, status, failure } of answers) {

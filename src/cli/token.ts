@@ -6,7 +6,7 @@ import type { Print } from './progress.ts';
 /** `pgmm token` */
 export function tokenCommand(print: Print = console.log): Command {
   return new Command('token')
-    .description('print what other machines need for status page and metrics, where admin.access is "token"')
-    .requiredOption('--config <file>', 'the configuration file')
+    .description('print the access token for the status page and metrics')
+    .requiredOption('--config <file>', 'configuration file')
     .action(({ config }: { config: string }) => print(adminToken(loadConfig(config).cluster.secret)));
 }

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { Command, InvalidArgumentError } from 'commander';
+import { Command, InvalidArgumentError, Option } from 'commander';
 import { parseDuration, parseSize } from '../config/values.ts';
 import { curesFor } from './verify/cures.ts';
 import { compareDatabases } from './verify/databases.ts';
@@ -44,14 +44,22 @@ interface CommandOptions {
 /** `pgmm verify`: whether all nodes have the same data and the same schema, asked of their PostgreSQL servers directly. */
 export function verifyCommand(print: (line: string) => void = console.log): Command {
   return new Command('verify')
-    .description('whether all nodes hold the same data and schema; connects to their PostgreSQL servers directly')
+    .description('compare data and schema of all nodes, connecting directly to their PostgreSQL servers')
     .argument('[uri...]', 'PostgreSQL servers (not proxies), instead of --config or --dir')
-    .option('--config <file>', 'the nodes of this configuration, each with a postgres address')
-    .option('--dir <dir>', 'the nodes of this playground of pgmm dev')
-    .option('--wait <duration>', 'how long the nodes may take to come to the same', duration, VERIFY_DEFAULTS.waitMs)
-    .option('--max-slot-lag <size>', 'how far a replication slot may be behind', size, VERIFY_DEFAULTS.maxSlotLag)
-    .option('--rows <n>', 'how many differing rows to show of each table', count, VERIFY_DEFAULTS.rowLimit)
-    .option('--json', 'as JSON')
+    .option('--config <file>', 'compare the nodes of this configuration file; each needs a postgres address')
+    .option('--dir <dir>', 'compare the nodes of this playground')
+    .addOption(
+      new Option('--wait <duration>', 'how long to wait for the nodes to converge')
+        .argParser(duration)
+        .default(VERIFY_DEFAULTS.waitMs, `${VERIFY_DEFAULTS.waitMs / 1000}s`),
+    )
+    .addOption(
+      new Option('--max-slot-lag <size>', 'maximum lag of a replication slot')
+        .argParser(size)
+        .default(VERIFY_DEFAULTS.maxSlotLag, `${VERIFY_DEFAULTS.maxSlotLag / 2 ** 20}MB`),
+    )
+    .option('--rows <n>', 'number of differing rows to show per table', count, VERIFY_DEFAULTS.rowLimit)
+    .option('--json', 'print JSON')
     .action(async (uris: string[], options: CommandOptions, command: Command) => {
       const report = await verify(chooseTargets(uris, options, command), {
         ...{ waitMs: options.wait, maxSlotLag: options.maxSlotLag, rowLimit: options.rows },

@@ -26,10 +26,7 @@ export function configText(config: WrittenConfig): string {
   const { node, cluster, secret, dataDir, databases, own, postgres, passwordFile, nodes, shared = {} } = config;
   const { peerTls, admin } = config;
   const parts: [comment: string, settings: object][] = [
-    [
-      `pgmm on node ${node} of cluster "${cluster}". config.example.yaml has every other setting, with its default.`,
-      {},
-    ],
+    [`pgmm on node ${node} of cluster "${cluster}". docs/reference/configuration.md describes every setting.`, {}],
     ['The id of this node: one of those under `nodes`.', { node }],
     [
       'The same on every node. Who knows the secret can write everything on all of them: only the proxy may read this file.',

@@ -27,25 +27,20 @@ export interface MachineOptions {
 export function addMachineOptions(command: Command): Command {
   const { postgres, listen, data_dir: dataDir } = DEFAULTS;
   return command
-    .requiredOption('--config <file>', 'the configuration file to write; one that is there stays as it is')
-    .option('--address <host>', 'where the other nodes and applications reach this machine (its first address)')
-    .option(
-      '--port <number>',
-      'for applications; the next two are for the other nodes and for status',
-      port,
-      listen.port,
-    )
-    .option('--data-dir <directory>', "for the proxy's own files", dataDir)
-    .option('--postgres-host <host>', 'where PostgreSQL is: a name, or the directory of its socket', postgres.host)
-    .option('--postgres-port <number>', 'and its port', port, postgres.port)
-    .option('--postgres-user <role>', 'a superuser', postgres.user)
-    .option('--postgres-password-file <file>', 'with its password, if pg_hba.conf asks for one')
-    .option('--peer-ca-file <file>', "for TLS between the nodes: the authority of all nodes' certificates")
+    .requiredOption('--config <file>', 'configuration file to write, unless it exists')
+    .option('--address <host>', 'address of this machine for other nodes and applications (default: its first)')
+    .option('--port <number>', 'client port; the peer port and the admin port follow it', port, listen.port)
+    .option('--data-dir <directory>', "directory for the proxy's own files", dataDir)
+    .option('--postgres-host <host>', 'server host or socket directory', postgres.host)
+    .option('--postgres-port <number>', 'server port', port, postgres.port)
+    .option('--postgres-user <role>', "superuser for the proxy's connections", postgres.user)
+    .option('--postgres-password-file <file>', "file with the superuser's password")
+    .option('--peer-ca-file <file>', 'certificate authority for TLS between the nodes')
     .option('--peer-cert-file <file>', "this node's certificate")
-    .option('--peer-key-file <file>', 'and its key')
-    .option('--certificate-name <name>', 'the name in that certificate, where it is not --address')
-    .option('--alter-system', 'set what PostgreSQL lacks by ALTER SYSTEM')
-    .option('--dry-run', 'change nothing, and show what would be written');
+    .option('--peer-key-file <file>', "this node's private key")
+    .option('--certificate-name <name>', "name in this node's certificate, if it is not --address")
+    .option('--alter-system', 'apply the required server settings with ALTER SYSTEM')
+    .option('--dry-run', 'show what would be done, but change nothing');
 }
 
 function port(text: string): number {
