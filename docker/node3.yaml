@@ -1,4 +1,4 @@
-# Node 3 of compose.yaml. The files differ in `node` and `postgres.host`; config.example.yaml has every setting.
+# Node 3 of compose.yaml. The files differ in `node` and `postgres.host`. See docs/reference/configuration.md.
 node: 3
 cluster:
   name: app

@@ -1,6 +1,5 @@
 /**
  * The value of every setting that may be left out, in the form in which it is written in the configuration file.
- * `config.example.yaml` shows the same values; a test compares the two.
  */
 export const DEFAULTS = {
   /** Where Debian's packages put the state of a service. */

@@ -19,8 +19,8 @@ import {
 } from './values.ts';
 
 /**
- * The configuration file: which settings exist and what each may be. What every setting is for is told once, in
- * `config.example.yaml`. Names are in snake_case here as in the file; `Config` has them in camelCase.
+ * The configuration file: which settings exist and what each may be. Their purposes are in
+ * `descriptions.ts`. Names are in snake_case here as in the file; `Config` has them in camelCase.
  */
 
 export const MAX_NODE_ID = 63;

@@ -17,6 +17,8 @@ const CONFIG = '/etc/pgmm/pgmm.yaml';
 const HBA = '/etc/postgresql/15/main/pg_hba.conf';
 
 const INSTALL = 'tutorial/three-servers';
+const MOVE = 'how-to/move-a-database';
+const TWO_NODES = 'how-to/two-nodes';
 const NODES = 'how-to/nodes';
 const BACKUP = 'how-to/backup';
 const UPGRADE = 'how-to/upgrade';
@@ -116,7 +118,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
       two = await joined();
       three = await joined();
       await one.run(`echo 'log: { slow_commit: 5s }' >>${CONFIG}`);
-      expect(await one.run(block(INSTALL, 'pgmm reload'))).toContain('applied: log.slow_commit');
+      expect(await one.run(block('how-to/tuning', 'pgmm reload'))).toContain('applied: log.slow_commit');
     });
     await expectEqual(one, 'node 1, node 2, node 3');
   });
@@ -137,14 +139,14 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
   it('adds a fourth node, and lets the first leave', () =>
     underLoad([one, two, three], async () => {
       four = await joined();
-      await one.run(block(NODES, 'maintenance on'));
+      await one.run(block(NODES, /maintenance on.*\n.*disable/));
       for (const host of [two, three, four]) await host.run(block(NODES, 'nodes remove'), 'postgres');
       await one.run(block(NODES, 'leave --removed'), 'postgres');
     }));
 
   it('upgrades each proxy', () =>
     underLoad([two, three, four], async () => {
-      for (const host of [two, three, four]) await host.run(block(INSTALL, '0.2.0.tgz'));
+      for (const host of [two, three, four]) await host.run(block(UPGRADE, '0.2.0.tgz'));
     }));
 
   it('takes the cluster back to before a table was dropped', async () => {
@@ -172,7 +174,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
       echo "listen_addresses = '*'\nunix_socket_directories = '/var/run/postgresql'" >>next/postgresql.conf`;
     await underLoad([two, three, four], async () => {
       for (const host of [two, three, four]) {
-        await host.run(block(UPGRADE, 'maintenance on'));
+        await host.run(block(UPGRADE, 'stop pgmm postgresql'));
         await host.run(newServer, 'postgres');
         await host.run(`sudo systemctl start postgresql\n${block(UPGRADE, 'pgmm replace')}`);
       }
@@ -181,9 +183,9 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
   });
 
   it('goes back to plain PostgreSQL', async () => {
-    await two.run(block(INSTALL, /^.*maintenance on.*\n$/));
+    await two.run(block(NODES, /^.*maintenance on.*\n$/));
     await onEach([three, four], 'sudo systemctl stop pgmm');
-    await two.run(block(INSTALL, 'pgmm leave'));
+    await two.run(block(NODES, 'postgres pgmm leave'));
     expect(await transfers(two, 5432)).toBe(acknowledged);
   });
 });
@@ -195,17 +197,17 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
   it('make two nodes of a server and its standby, with a witness', async () => {
     const [one, two, witness] = [await newMachine(), await newMachine(), await newMachine()];
     await createDatabase(one, 1);
-    await one.run(`${block(INSTALL, 'wal_level')}sudo systemctl restart postgresql`);
-    await two.run(block(INSTALL, 'pg_basebackup'));
-    const config = block(INSTALL, 'node: 1', 'yaml').replace(/- \{ id: 3.*/, block(INSTALL, 'witness', 'yaml'));
+    await one.run(`${block(MOVE, 'wal_level')}sudo systemctl restart postgresql`);
+    await two.run(block(MOVE, 'pg_basebackup'));
+    const config = block(MOVE, 'node: 1', 'yaml').replace(/- \{ id: 3.*/, block(TWO_NODES, 'witness', 'yaml'));
     for (const [n, host] of [one, two, witness].entries())
       await host.run(fed(`mkdir /etc/pgmm; cat >${CONFIG}`, config.replace('node: 1', `node: ${n + 1}`)));
-    await one.run(block(INSTALL, 'root:postgres'));
-    await expect(two.run(block(INSTALL, 'root:postgres'))).rejects.toThrow("a standby can't be written");
-    await expect.poll(() => one.run(block(INSTALL, 'behind')), { timeout: 30_000 }).toMatch(/10.0.0.2 +\| +0\n/);
-    await two.run(block(INSTALL, 'pg_promote'));
-    await onEach([one, two], block(INSTALL, /^sudo systemctl enable/));
-    await witness.run(block(INSTALL, 'useradd'));
+    await one.run(block(MOVE, 'root:postgres'));
+    await expect(two.run(block(MOVE, 'root:postgres'))).rejects.toThrow("a standby can't be written");
+    await expect.poll(() => one.run(block(MOVE, 'behind')), { timeout: 30_000 }).toMatch(/10.0.0.2 +\| +0\n/);
+    await two.run(block(MOVE, 'pg_promote'));
+    await onEach([one, two], block(MOVE, /^sudo systemctl enable/));
+    await witness.run(block(TWO_NODES, 'useradd'));
     await ready([one, two]);
     await expectEqual(one, 'node 1, node 2');
     await one.switchOff();

@@ -3,7 +3,7 @@ import { always, errors, never, type Scenario, type Section } from './scenario.t
 const TABLE = ['CREATE TABLE t (id int PRIMARY KEY, k int UNIQUE, v int NOT NULL)'];
 const EMPTY = 'DELETE FROM t';
 const ALL = 'SELECT * FROM t ORDER BY id';
-const AT_COMMIT = 'nobody waits; the replay of the second finds the key, or the row, taken';
+const AT_COMMIT = 'the second to commit fails';
 
 export const keys: Section = {
   title: 'Keys',
@@ -43,7 +43,7 @@ export const keys: Section = {
       state: ALL,
       server: { text: 'the INSERT waits, or fails if it was first', errors: always('23505') },
       cluster: {
-        text: 'nobody waits; the INSERT fails unless its node has the DELETE',
+        text: 'the INSERT fails unless its node has the DELETE',
         errors: always('23505', '40001'),
       },
     },
@@ -99,7 +99,7 @@ const PARENT = 'CREATE TABLE p (id int PRIMARY KEY, v int NOT NULL)';
 const child = (action: string) => `CREATE TABLE c (id int PRIMARY KEY, p int DEFAULT 9 REFERENCES p ${action})`;
 const ROWS = 'DELETE FROM c; DELETE FROM p; INSERT INTO p VALUES (1, 0), (9, 0)';
 const FAMILY = `SELECT 'p', id, NULL FROM p UNION ALL SELECT 'c', id, p FROM c ORDER BY 1, 2`;
-const ORPHAN = 'nobody waits; the replay that comes second finds the parent gone, or its lock';
+const ORPHAN = 'the second to commit fails';
 
 const deletion = (
   name: string,

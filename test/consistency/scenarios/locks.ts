@@ -5,7 +5,7 @@ const ROWS = 'DELETE FROM t; DELETE FROM log; INSERT INTO t VALUES (1, 0), (2, 0
 const STATE = `SELECT 't', id, v FROM t UNION ALL SELECT 'log', n, NULL FROM log ORDER BY 1, 2`;
 const NEXT = 'INSERT INTO log SELECT coalesce(max(n), 0) + 1 FROM log';
 
-const LATE = 'nobody waits; at the commit of the first, the other fails';
+const LATE = 'the first to commit wins';
 
 const guard = (lock: string, scenario: Pick<Scenario, 'server' | 'cluster'>): Scenario => ({
   conflict: `SELECT … ${lock} of one row as a guard, then INSERT elsewhere`,
@@ -41,7 +41,7 @@ export const locks: Section = {
       sessions: [['SELECT v FROM t WHERE id = 1 FOR SHARE', NEXT], ['UPDATE t SET v = v + 1 WHERE id = 1']],
       state: STATE,
       server: { text: 'the second waits', errors: errors([], ['40001']) },
-      cluster: { text: 'nobody waits; at the commit of the UPDATE, the other fails', errors: always('40001') },
+      cluster: { text: 'the commit of the UPDATE aborts the other', errors: always('40001') },
     },
     {
       conflict: 'FOR KEY SHARE of a row that another deletes',
@@ -50,7 +50,7 @@ export const locks: Section = {
       sessions: [['SELECT v FROM t WHERE id = 1 FOR KEY SHARE', NEXT], ['DELETE FROM t WHERE id = 1']],
       state: STATE,
       server: { text: 'the second waits', errors: errors([], ['40001']) },
-      cluster: { text: 'nobody waits; at the commit of the DELETE, the other fails', errors: always('40001') },
+      cluster: { text: 'the commit of the DELETE aborts the other', errors: always('40001') },
     },
     guard('FOR UPDATE', {
       server: { text: 'the second waits', errors: never },

@@ -77,7 +77,7 @@ export const reading: Section = {
       state: ALL,
       server: { text: 'the second writer waits', errors: errors([], ['40001']) },
       cluster: {
-        text: 'nobody waits; at the commit of the first, the other fails',
+        text: 'the first to commit wins',
         errors: errors(['40001'], ['40001']),
       },
     },

@@ -5,7 +5,7 @@ const TWO = 'DELETE FROM t; INSERT INTO t VALUES (1, 0), (2, 0)';
 const ALL = 'SELECT * FROM t ORDER BY id';
 const LATE = errors(['40001'], ['40001']);
 const WAITS = 'the second waits; then it goes on from the new row, or fails above READ COMMITTED';
-const YOUNGER = 'nobody waits; at the commit of the first, the other fails';
+const YOUNGER = 'the first to commit wins';
 
 export const rows: Section = {
   title: 'Rows',
@@ -74,7 +74,7 @@ export const rows: Section = {
       cluster: { text: YOUNGER, errors: LATE },
     },
     {
-      conflict: 'A row deleted and made anew, and an UPDATE of it',
+      conflict: 'A row deleted and inserted again, and an UPDATE of it',
       tables: TABLE,
       rows: TWO,
       sessions: [

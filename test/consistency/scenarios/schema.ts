@@ -23,7 +23,7 @@ const meeting = (conflict: string, ddl: SessionSteps, dml: SessionSteps, texts: 
 });
 
 const WAITS = 'the second waits';
-const STANDS = 'waits for writers of its own node only; at its commit, writers of other nodes fail';
+const STANDS = 'waits for local writers only; its commit aborts writers on other nodes';
 const none = { text: WAITS, errors: never };
 const lost = { text: STANDS, errors: always('40001') };
 
@@ -104,7 +104,7 @@ export const schema: Section = {
     meeting('Two schema changes of one table', ['ALTER TABLE t ADD COLUMN x int'], 'ALTER TABLE t ADD COLUMN x text', {
       server: { text: `${WAITS}; then it fails`, errors: always('42701') },
       cluster: {
-        text: 'nobody waits; the younger is tried again by its proxy, then fails',
+        text: 'the proxy retries the younger, which then fails',
         errors: always('40001', '42701'),
       },
     }),

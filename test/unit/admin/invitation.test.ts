@@ -1,7 +1,7 @@
-import { readFileSync } from 'node:fs';
 import { expect, it } from 'vitest';
 import { acceptInvitation, askToJoin, introduction, Invitations } from '../../../src/admin/invitation.ts';
 import { parseConfig } from '../../../src/config/load.ts';
+import { exampleConfig } from '../docs/pages.ts';
 
 const NONCE = '0123456789abcdef';
 const ENTRY = { id: 4, peer: { host: 'four', port: 6433 } };
@@ -13,7 +13,7 @@ function member(join: string): {
   secret: string;
   challenge?: string | undefined;
 } {
-  const config = parseConfig(readFileSync('config.example.yaml', 'utf8').replace('join: manual', join), 'pgmm.yaml');
+  const config = parseConfig(exampleConfig().replace('join: automatic', join), 'pgmm.yaml');
   const { secret } = config.cluster;
   const added: object[] = [];
   const invitations = new Invitations(config, (entry) => Promise.resolve(void added.push(entry)));

@@ -1,15 +1,13 @@
-import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
+import { addressesOf } from '../../../src/cli/init/addresses.ts';
+import { configText } from '../../../src/cli/init/config-text.ts';
 import { parseConfig } from '../../../src/config/load.ts';
-import { allSettings } from '../../../src/config/shape.ts';
+import { exampleConfig, read } from '../docs/pages.ts';
 
 const FILE = 'config.example.yaml';
-const text = readFileSync(new URL(`../../../${FILE}`, import.meta.url), 'utf8');
-/** `#name:` is a setting without a default, `# words` is prose. */
-const uncommented = text.replaceAll(/^( *)#(?=[a-z_]+:)/gm, '$1');
 
-/** The settings that a parsed file gives, named as `allSettings` names them. */
+/** The settings that a parsed file gives, such as `nodes[].id`. */
 function settingsIn(value: unknown, name = ''): string[] {
   if (Array.isArray(value)) {
     return [
@@ -21,23 +19,32 @@ function settingsIn(value: unknown, name = ''): string[] {
 }
 
 describe('config.example.yaml', () => {
-  it('lists exactly the settings there are', () => {
-    expect(settingsIn(parse(uncommented)).sort()).toEqual(allSettings().sort());
+  it('does not load until its secret is replaced', () => {
+    expect(() => parseConfig(read(FILE), FILE)).toThrow('at least 16 characters');
   });
 
-  it('loads, and its values are the defaults', () => {
-    const { node, cluster, nodes } = parse(text) as Record<string, unknown>;
-    const required = JSON.stringify({ node, cluster, nodes });
-    expect(parseConfig(text, FILE)).toEqual(parseConfig(required, FILE));
+  it('has the default values, except for the databases and the admin port', () => {
+    const { node, cluster, nodes, databases, admin } = parse(exampleConfig()) as Record<string, unknown>;
+    const chosen = JSON.stringify({ node, cluster, nodes, databases, admin });
+    expect(parseConfig(exampleConfig(), FILE)).toEqual(parseConfig(chosen, FILE));
   });
 
-  it('says something about every setting', () => {
-    const plain = ['host', 'port', 'id', 'peer'];
-    const lines = text.split('\n');
-    const undocumented = lines.filter((line, i) => {
-      const name = /^ *#?(?:- )?([a-z_]+): \S/.exec(line)?.[1];
-      return name !== undefined && !plain.includes(name) && !/^ *# /.test(lines[i - 1]);
+  it('has the settings that "pgmm init" writes', () => {
+    const { node, cluster, dataDir, databases, postgres, admin } = parseConfig(exampleConfig(), FILE);
+    const own = addressesOf('10.0.0.1', 6432);
+    const written = configText({
+      node,
+      cluster: cluster.name,
+      secret: cluster.secret,
+      dataDir,
+      databases,
+      own,
+      postgres: { host: postgres.host, port: postgres.port, user: postgres.user },
+      passwordFile: undefined,
+      peerTls: undefined,
+      admin: { access: admin.access, join: admin.join },
+      nodes: [{ id: node, peer: own.peer, postgres: { host: own.peer.host, port: 5432 }, client: own.client }],
     });
-    expect(undocumented).toEqual([]);
+    expect(settingsIn(parse(read(FILE))).sort()).toEqual(settingsIn(parse(written)).sort());
   });
 });

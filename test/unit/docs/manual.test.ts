@@ -1,20 +1,16 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { Command } from 'commander';
-import { describe, expect, it, onTestFinished, vi } from 'vitest';
+import { describe, expect, it, onTestFinished } from 'vitest';
 import { parse } from 'yaml';
 import { checkPeerTls } from '../../../src/cli/check/peer-tls.ts';
+import { loadProgram } from '../../../src/cli/program.ts';
 import { parseConfig } from '../../../src/config/load.ts';
 import { configSchema } from '../../../src/config/schema.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
-import { blocksOf, filesIn, PAGES, read, ROOT } from './pages.ts';
-import { configurationReference } from './reference.ts';
+import { blocksOf, exampleConfig, filesIn, PAGES, read, ROOT } from './pages.ts';
 
-// The program as main.ts puts it together, caught before it runs anything.
-const run = vi.spyOn(Command.prototype, 'parseAsync').mockReturnThis();
-await import('../../../src/main.ts');
-const program = run.mock.contexts[0] as Command;
+const program = await loadProgram();
 
 /** Behind `pgmm`, these name a connection in pg_stat_activity and no command. */
 const APPLICATION_NAMES = ['advisory locks'];
@@ -43,29 +39,7 @@ function unknownWords(words: readonly string[], command = program): string[] {
   return words.filter((word) => word.startsWith('--') && !known.includes(word.split('=')[0]));
 }
 
-/** The names by which the SQL functions raise errors (Appendix A of PostgreSQL's manual). */
-const CONDITIONS: Readonly<Partial<Record<string, string>>> = {
-  cardinality_violation: '21000',
-  dependent_objects_still_exist: '2BP01',
-  duplicate_table: '42P07',
-  feature_not_supported: '0A000',
-  insufficient_privilege: '42501',
-  internal_error: 'XX000',
-  invalid_parameter_value: '22023',
-  invalid_table_definition: '42P16',
-  object_not_in_prerequisite_state: '55000',
-  program_limit_exceeded: '54000',
-  read_only_sql_transaction: '25006',
-  serialization_failure: '40001',
-  undefined_object: '42704',
-  wrong_object_type: '42809',
-};
-
 describe('the manual', () => {
-  it('has the configuration reference that "npm run docs:configuration" makes', async () => {
-    expect(read('docs/reference/configuration.md')).toBe(await configurationReference());
-  });
-
   it('shows commands and options that pgmm has', () => {
     const calls = PAGES.flatMap((page) =>
       commandsIn(page)
@@ -85,18 +59,6 @@ describe('the manual', () => {
     for (const { page, value } of examples) expect(configSchema.partial().safeParse(value).error, page).toBeUndefined();
   });
 
-  it('lists every SQLSTATE that the program raises', () => {
-    const raising =
-      /(?:PgError\((?:[^,']*\? )?|fatal\(|super\(|sqlstate: |ERRCODE = )\s*'([0-9A-Z]{5}|[a-z]+_[a-z_]+)'/g;
-    const raised = filesIn('src', '.ts').flatMap((file) => [...read(file).matchAll(raising)]);
-    const codes = [...new Set(raised.map(([, code]) => CONDITIONS[code] ?? code))];
-    const firstColumn = read('docs/reference/errors.md')
-      .match(/^\|[^|]+/gm)!
-      .join();
-    expect(codes.length).toBeGreaterThan(30);
-    expect(codes.filter((code) => !firstColumn.includes(code))).toEqual([]);
-  });
-
   it.each(PAGES)('links from %s to files and headings that exist', (page) => {
     const broken = [...read(page).matchAll(/\]\((?!https?:)([^)\s]+)\)/g)]
       .map(([, link]) => link)
@@ -111,6 +73,12 @@ describe('the manual', () => {
         return !headings.some((title) => `#${title.replaceAll(/[^\w -]/g, '').replaceAll(' ', '-')}` === target.hash);
       });
     expect(broken).toEqual([]);
+  });
+
+  it('lists every page in its index', () => {
+    const index = read('docs/README.md');
+    const pages = filesIn('docs', '.md').filter((page) => page !== 'docs/README.md');
+    expect(pages.filter((page) => !index.includes(`](${page.slice('docs/'.length)})`))).toEqual([]);
   });
 
   it('has every page that the program, its tests and its example files name', () => {
@@ -135,7 +103,7 @@ describe('the manual', () => {
     const script = blocksOf('docs/security.md', 'sh').find((block) => block.startsWith('openssl'))!;
     expect(spawnSync('sh', ['-ec', script], { cwd }).status).toBe(0);
     const setting = blocksOf('docs/security.md', 'yaml').find((block) => block.startsWith('peer_tls'))!;
-    const config = parseConfig(read('config.example.yaml') + setting, join(cwd, 'pgmm.yaml'));
+    const config = parseConfig(exampleConfig() + setting, join(cwd, 'pgmm.yaml'));
     expect(await checkPeerTls(config)).toMatchObject([{ status: 'ok' }]);
   });
 });

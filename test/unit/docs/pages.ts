@@ -15,3 +15,6 @@ export const PAGES: readonly string[] = ['README.md', ...filesIn('docs', '.md')]
 /** The contents of a page's code blocks in one language. */
 export const blocksOf = (page: string, language: string): string[] =>
   [...read(page).matchAll(/```(\w*)\n(.*?)```/gs)].filter((match) => match[1] === language).map((match) => match[2]);
+
+/** config.example.yaml with a valid secret in place of its placeholder. */
+export const exampleConfig = (): string => read('config.example.yaml').replace('CHANGE-ME', '0123456789abcdef');

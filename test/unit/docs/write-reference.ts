@@ -1,5 +1,5 @@
 import { writeFileSync } from 'node:fs';
 import { ROOT } from './pages.ts';
-import { configurationReference } from './reference.ts';
+import { generate, GENERATED_PAGES } from './reference.ts';
 
-writeFileSync(new URL('docs/reference/configuration.md', ROOT), await configurationReference());
+for (const page of GENERATED_PAGES) writeFileSync(new URL(page, ROOT), await generate(page));

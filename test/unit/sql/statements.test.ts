@@ -1,16 +1,22 @@
-import { readFileSync } from 'node:fs';
 import { beforeAll, describe, expect, it } from 'vitest';
 import { classify } from '../../../src/sql/classify.ts';
 import type { StatementKind } from '../../../src/sql/kinds.ts';
 import { loadParser, parse } from '../../../src/sql/parser.ts';
+import { blocksOf, read } from '../docs/pages.ts';
 
 beforeAll(loadParser);
 
-const read = (path: string): string => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8');
-
-/** The rows of the second table: an example and what is said of it. */
-const [, TABLE] = read('docs/reference/statements.md').split(/^\| statement .*$/m);
-const ROWS = [...TABLE.matchAll(/^\| `([^`]+)`\s*\| (.*?)\s*\|$/gm)].map(([, sql, said]) => [sql, said] as const);
+/** The page's exceptions: paragraphs of statements, each under a comment with their outcome. */
+const EXCEPTIONS = blocksOf('docs/reference/statements.md', 'sql')[0]
+  .trim()
+  .split('\n\n')
+  .flatMap((paragraph) => {
+    const [comment, ...statements] = paragraph.split('\n');
+    return statements.map((sql) => [sql, comment.replace('-- ', '')] as const);
+  });
+/** Examples of the rest, which the page says are replicated. */
+const REPLICATED = read('test/unit/sql/replicated-statements.txt').trim().split('\n');
+const ROWS = [...EXCEPTIONS, ...REPLICATED.map((sql) => [sql, 'replicated'] as const)];
 
 /** Nodes of the grammar that no text of a statement gives. */
 const NO_STATEMENT = new Set(
@@ -23,8 +29,7 @@ function outcome(kind: StatementKind): string {
   if (kind.type === 'commit') return 'on every node where the transaction wrote';
   if (kind.type === 'write' && (kind.temporary !== undefined || kind.listens === true)) return 'local';
   if (kind.type === 'write' && !kind.certain) return 'replicated where it writes';
-  if (kind.type === 'job' && kind.job.action === 'subscription')
-    return 'replicated; [a proxy runs it](../how-to/subscriptions.md)';
+  if (kind.type === 'job' && kind.job.action === 'subscription') return 'replicated; a proxy runs it';
   // Described to the other nodes by what it has made, not announced.
   if (kind.type === 'ddl' || kind.type === 'write') return 'replicated';
   return kind.type === 'unsupported' ? `refused: ${kind.reason}` : kind.type;

@@ -1,0 +1,193 @@
+/**
+ * The purpose of every setting and group of settings, as Markdown. docs/reference/configuration.md is generated from
+ * these texts, the schema, the defaults and `DUE`, so a text repeats neither range nor default. A mention of a page of
+ * the manual becomes a link. A `host` or `port` is described by its group.
+ */
+export const DESCRIPTIONS: Readonly<Record<string, string>> = {
+  node: 'The id of this node in `nodes`. No other setting has to differ between nodes.',
+
+  cluster: 'Must be the same on all nodes. One of `secret` and `secret_file` is required.',
+  'cluster.name': 'Part of the names of prepared transactions and replication slots, so it cannot be changed later.',
+  'cluster.secret': 'Authenticates the nodes to each other. Anyone who knows it can write to every node.',
+  'cluster.secret_file': 'Contains the secret. A final line break is ignored.',
+
+  data_dir:
+    "The proxy's own directory for the decision log and spooled transactions. It must survive a power failure. " +
+    'If it is lost, see docs/reference/identity.md.',
+
+  listen: 'Where applications connect.',
+  'listen.socket_directory': 'Where to create a Unix-domain socket, which is named after `port`.',
+  'listen.tls.cert_file': 'The certificate chain, in PEM format. Without `listen.tls` the proxy offers no TLS.',
+  'listen.tls.key_file': 'The private key.',
+  'listen.tls.ca_file': 'The authorities of client certificates, for `require-certificate` in `access`.',
+
+  peer_listen: 'Where the other nodes connect.',
+
+  peer_tls: 'TLS between the nodes, which is off without this group. See docs/security.md.',
+  'peer_tls.mode':
+    '`require` refuses a node without a valid certificate. `prefer` uses TLS where both nodes have it, and only ' +
+    'reports certificate problems.',
+  'peer_tls.ca_file': "The authorities that issue the nodes' certificates.",
+  'peer_tls.cert_file': "This node's certificate chain, valid for both server and client use.",
+  'peer_tls.key_file': 'The private key, without a passphrase.',
+
+  admin: 'The HTTP port for the status page, metrics and health checks. See docs/how-to/monitoring.md.',
+  'admin.access': 'With `token`, other machines need the output of `pgmm token`, except for health checks.',
+  'admin.join':
+    'With `automatic`, `pgmm join` on a new machine can add its entry to this file. With `manual`, use ' +
+    '`pgmm nodes add`.',
+  'admin.tls.cert_file': 'The certificate chain. Other machines must then use HTTPS, except for health checks.',
+  'admin.tls.key_file': 'The private key.',
+
+  postgres: "This node's PostgreSQL server. A Unix-domain socket is fastest.",
+  'postgres.user': "The superuser for the proxy's own connections. Applications use their own roles.",
+  'postgres.password': 'Its password. If none is set, `PGPASSWORD` or `~/.pgpass` applies.',
+  'postgres.password_file': 'Contains the password.',
+  'postgres.database': 'The database to connect to for work on shared objects, such as roles.',
+  'postgres.ssl': "TLS for the proxy's own connections. `require` does not verify the certificate.",
+  'postgres.session_ssl': 'TLS for client sessions, which is off if not set.',
+  'postgres.ssl_ca_file': "The authority for `verify-full`, instead of the system's authorities.",
+
+  databases:
+    'The existing databases to replicate. Databases created through a proxy are always replicated, and all others ' +
+    'refuse connections through it. Must be the same on all nodes. See docs/reference/databases.md.',
+
+  nodes: 'All nodes, including this one. Must be the same on all nodes. See docs/how-to/nodes.md.',
+  'nodes[].id': 'At most `sequences.stride`. Do not reuse the id of a removed node.',
+  'nodes[].peer': "Where the other nodes reach this node's `peer_listen`.",
+  'nodes[].certificate_name': "The name in the node's certificate, if it is not the host of `peer`.",
+  'nodes[].witness': 'A witness has no PostgreSQL server and only votes.',
+  'nodes[].postgres': "Where `pgmm verify` reaches the node's PostgreSQL server.",
+  'nodes[].client': "Where applications reach the node's `listen`. Shown in the status and in hints.",
+
+  referee:
+    'A Redis server that casts the third vote for exactly two nodes. Must be the same on both. `referee: URL` is ' +
+    'short for `url` alone. See docs/how-to/two-nodes.md.',
+  'referee.url': 'The server.',
+  'referee.password_file': 'Contains the password, instead of the URL.',
+  'referee.ca_file': "The authority for `rediss://`, instead of the system's authorities.",
+  'referee.timeout': 'The limit for connecting and for each command.',
+  'referee.trust_settings': 'Accepts a server that denies `CONFIG GET` or `CLIENT LIST`. Verify its settings yourself.',
+
+  'heartbeat.interval': 'How soon a node reports a change. An idle node sends eight heartbeats per `timeout`.',
+  'heartbeat.timeout':
+    'How long a node can be silent before it is excluded. A lower value shortens the pause after a crash, but also ' +
+    'excludes nodes that only stalled. At least three times `interval`, and the same on all nodes.',
+
+  'election.timeout':
+    'How long a node waits for a leader before it starts an election, randomized up to twice this value. At least ' +
+    'twice `heartbeat.interval`.',
+
+  'member.vote_timeout':
+    'How long a member can take to vote before it is excluded. The time starts when the whole transaction has been ' +
+    'decoded, and a replay that makes progress is waited for.',
+
+  'commit.decision_timeout':
+    'How long COMMIT waits for a decision before it fails with 08007. A transaction that still lacks votes is rolled ' +
+    'back, and the silent members are excluded, so keep this above `member.vote_timeout`.',
+  'commit.order':
+    '`strict` commits in log order. `relaxed` commits several transactions at once, and a reader can briefly see a ' +
+    'later commit before an earlier one. See docs/how-to/tuning.md.',
+  'commit.committers': 'The number of parallel commits with `relaxed`. Each takes one connection per database.',
+
+  'reads.level': 'The default of `multimaster.read_level`. See docs/reference/reads.md.',
+  'reads.wait_timeout': 'How long a read waits for this node to catch up before it fails with 55P03.',
+  'reads.outside_cluster':
+    'Applies while this node is cut off, catching up or without a leader. `serve` answers reads from possibly ' +
+    'outdated data. `refuse` fails them with 57P03 and keeps the connection.',
+
+  advisory_locks:
+    'With `cluster`, advisory locks apply across all nodes. With `local`, each node has its own, at no cost. Must be ' +
+    'the same on all nodes. See docs/reference/advisory-locks.md.',
+
+  guard:
+    "With `on`, this node's server refuses writes of ordinary roles that bypass the proxy. With `off`, they succeed " +
+    'on this node alone and are logged. See docs/how-to/guard.md.',
+
+  'apply.sessions': "Connections per database that replay other nodes' transactions. See docs/how-to/tuning.md.",
+  'apply.statement_cache': 'Prepared statements kept on each of these connections.',
+  'apply.conflict_check_after':
+    'How long a replay waits before the proxy checks what blocks it. The interval grows to 50ms while no blocker is ' +
+    'found.',
+
+  'conflicts.retry_patience':
+    'Clients that lost a conflict retry one at a time, and none waits longer than this. `0s` lets all retry at once, ' +
+    'which lowers throughput on contended rows.',
+
+  'spool.memory': 'Memory for decoded transactions that await replay. Decoding pauses while it is full.',
+  'spool.inline': 'Larger transactions go to a file in `data_dir`. At most `memory`.',
+
+  'sequences.stride':
+    'The highest node id allowed. Under protocol version 1, sequences count in steps of this size. Must be the same ' +
+    'on all nodes, and cannot be changed later.',
+
+  'session.workers': 'Processes that run client sessions. See docs/how-to/tuning.md.',
+  'session.max_connections':
+    "Client connections, each of which takes one server connection. `pgmm check` computes what PostgreSQL's " +
+    '`max_connections` and `max_prepared_transactions` must be.',
+  'session.max_connections_per_user': 'The same limit for each role, including superusers.',
+  'session.max_input':
+    'Unprocessed input of one client, such as one statement. More ends the session with 54000. COPY data is exempt. ' +
+    "If not set, PostgreSQL's limit of 1GB per message applies.",
+  'session.retry_buffer':
+    'How much of a statement and its result the proxy buffers to run it again, as a write or after a conflict. `0B` ' +
+    'disables that.',
+  'session.statement_retries':
+    'How often the proxy retries a statement outside a transaction block after 40001 or 40P01. Set 0 if functions ' +
+    'have effects outside their transaction, or if notices must not be delayed. See docs/reference/isolation.md.',
+  'session.statement_cache': 'Parsed statements of up to 8 kB kept per database. Ordinary queries are not parsed.',
+  'session.startup_timeout': 'How long a client can take to log in.',
+  'session.unlisted_clients':
+    'Applies to clients that match no line of `pg_hba.conf`. `refuse` rejects them. `password` admits them with the ' +
+    "password that the proxy's line requires. If not set, `refuse` applies, unless `data_dir` was created by a " +
+    'version that did not check `pg_hba.conf`.',
+
+  access:
+    'Rules that the proxy checks before `pg_hba.conf`. The first match decides, and a client without a match is ' +
+    'refused. An omitted condition matches all clients. See docs/how-to/client-access.md.',
+  'access[].addresses': 'Client addresses.',
+  'access[].users': 'Roles.',
+  'access[].databases': 'Databases.',
+  'access[].action': 'What the rule requires of the client.',
+  'access[].max_connections_per_user': 'Overrides `session.max_connections_per_user`.',
+
+  'raft.segment_size': 'The size of each file of the decision log.',
+  'raft.retain_entries':
+    'Log entries kept for absent nodes and for `multimaster.outcome()`. A node that is further behind gets the ' +
+    "missing part from another node's history, within `retention`.",
+
+  retention:
+    'History kept for absent nodes, up to whichever limit is reached first. A node that is absent for longer needs ' +
+    '`pgmm reclone`.',
+  'retention.wal': "WAL that this node's server keeps. Leave this much room on its disk.",
+  'retention.time': 'How long a commit is kept.',
+
+  reclone: "How this node's data is replaced with a copy. See docs/how-to/reclone.md.",
+  'reclone.mode': 'With `automatic`, the proxy takes a copy when it cannot catch up. With `off`, only on request.',
+  'reclone.method': '`auto` takes a physical copy where possible, and a logical copy otherwise.',
+  'reclone.data_directory':
+    "For physical copies. The proxy's user must be able to write to it and to its parent. Set it together with " +
+    '`stop` and `start`.',
+  'reclone.stop': 'Stops PostgreSQL. It runs in `/bin/sh`.',
+  'reclone.start': 'Starts PostgreSQL.',
+  'reclone.tools_directory': "For giving logical copies. If not set, the server's directory and `PATH` are searched.",
+  'reclone.wait': 'How long to wait for an unreachable node that may still have the history.',
+  'reclone.max_rate': 'Bytes per second that the donor reads.',
+  'reclone.keep_old': 'Keeps the replaced data directory, tablespaces or databases under a new name.',
+  'reclone.tablespaces[].name': 'A tablespace, from a copy or from CREATE TABLESPACE.',
+  'reclone.tablespaces[].location': 'Its location on this node.',
+
+  keepalive: 'TCP keepalive for connections to clients, PostgreSQL and other nodes.',
+  'keepalive.idle': 'Idle time before the first probe.',
+  'keepalive.interval': 'Time between probes.',
+  'keepalive.count': 'Unanswered probes before the connection is closed.',
+  'keepalive.user_timeout': 'How long sent data can stay unacknowledged. It does not apply to a slow reader.',
+
+  'log.level': 'The lowest level that is written to standard error.',
+  'log.format': '`json` writes one object per line. `text` writes time, level, message and name=value pairs.',
+  'log.slow_commit': 'A commit that takes this long is logged with its slowest phase.',
+
+  'telemetry.endpoint': 'Where to send OpenTelemetry traces of commits, by OTLP over HTTP.',
+  'telemetry.authorization_file': 'Contains the value of the Authorization header, such as `Bearer TOKEN`.',
+  'telemetry.sample_every': 'One commit in this many is traced, as is every commit logged as slow or failed.',
+};
