@@ -387,7 +387,7 @@ export class Proxy {
     });
   }
 
-  /** Only with a log that is known to be this node's; see docs/reference/identity.md. */
+  /** Only with a log that is known to be this node's; see docs/internals/recovery.md. */
   #startVoting(): void {
     if (this.#voting || !this.#identity.mayVote || this.#logRefusal !== undefined) return;
     this.#voting = true;

@@ -13,7 +13,7 @@ import type { PeerLogNotes } from './peer-logs.ts';
 /**
  * Who this node is: its decision log in `data_dir` and its PostgreSQL belong together, and neither may go back in time. A voter that
  * forgot its log could help to elect a leader that lacks what is committed; a PostgreSQL that went back lacks what this node has voted
- * yes for. So both sides bear the same mark, and what was seen of them is noted down every second (docs/reference/identity.md).
+ * yes for. So both sides bear the same mark, and what was seen of them is noted down every second (docs/internals/recovery.md).
  */
 export interface Identity {
   readonly cluster: string;

@@ -28,7 +28,7 @@ export interface WentBack {
 
 /**
  * What this node remembers of its peers' decision logs. A node's own notes lie beside its log, so an older copy of both, such as the snapshot of a whole
- * machine, looks whole to the node itself: then only the others know better (docs/reference/identity.md).
+ * machine, looks whole to the node itself: then only the others know better (docs/internals/recovery.md).
  */
 export class PeerLogs {
   readonly #known = new Map<NodeId, PeerLog>();

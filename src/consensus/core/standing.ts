@@ -6,7 +6,7 @@
  * - *Founded*: no voter had begun before. All have told each other the names of their memories, and each has confirmed the whole list. Had any of
  *   them counted before with another list, it would not have confirmed this one; so no memory that is gone was ever part of a majority with one that is there.
  * - *Let in*: an entry of the log names the new memory. As it did not count itself, a majority of the others has that entry on disk, and refuses
- *   from then on every candidate that was put up before. See docs/reference/identity.md for the whole argument.
+ *   from then on every candidate that was put up before. See docs/internals/recovery.md for the whole argument.
  */
 import type { NodeId } from '../../runtime/ids.ts';
 
