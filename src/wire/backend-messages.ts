@@ -11,7 +11,10 @@ export function cstringEnd(bytes: Buffer, at: number, limit: number): number | u
   return end < 0 || end >= limit ? undefined : end;
 }
 
-/** The fields of an ErrorResponse or NoticeResponse by their one-letter codes. */
+/**
+ * The fields of an ErrorResponse or NoticeResponse by their one-letter codes. The parser of pg-protocol cannot be used:
+ * it drops the fields that it does not know, among them V, the severity that is not localized.
+ */
 export function readErrorFields(message: Buffer): Partial<Record<string, string>> {
   const fields: Partial<Record<string, string>> = {};
   let at = 5;

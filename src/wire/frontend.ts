@@ -4,6 +4,23 @@ import { isLarge } from './large-message.ts';
 /** A parameter in text format; null for SQL NULL. */
 export type Parameter = Buffer | null;
 
+/** A string is sent in UTF-8. A name or text in another client_encoding is given as bytes. */
+export type Text = string | Buffer;
+
+/** A parameter in either format; the value is undefined for SQL NULL. */
+export interface FormattedParameter {
+  readonly binary: boolean;
+  readonly value: Buffer | undefined;
+}
+
+const STATEMENT = 0x53; // S
+const PORTAL = 0x50; // P
+const NO_TYPES = Buffer.alloc(2);
+const NO_VALUES = Buffer.alloc(6);
+
+/** The number of bytes that the writer refers to instead of copying them. */
+const uncopied = (text: Text): number => (typeof text !== 'string' && isLarge(text.length) ? text.length : 0);
+
 const FIRST_SIZE = 4096;
 /** Bytes from which on a buffer is given away: copying it would cost more than another one, and it would be kept for nothing. */
 const LARGE = 256 * 1024;
@@ -53,21 +70,26 @@ export class FrontendWriter {
   }
 
   /** "Query": the simple protocol. */
-  query(sql: string): this {
+  query(sql: Text): this {
     const size = Buffer.byteLength(sql);
-    this.#begin(Frontend.query, size + 1);
+    this.#begin(Frontend.query, size + 1, uncopied(sql));
     this.#string(sql, size);
     return this;
   }
 
-  /** "Parse" without parameter types: the server infers them. An empty name is the unnamed statement. */
-  parse(name: string, sql: string): this {
+  /**
+   * "Parse". An empty name is the unnamed statement. `types` is what follows the text: the number of parameter types
+   * and their OIDs. Without it the server infers them.
+   */
+  parse(name: Text, sql: Text, types: Buffer = NO_TYPES): this {
     const nameSize = Buffer.byteLength(name);
     const size = Buffer.byteLength(sql);
-    this.#begin(Frontend.parse, nameSize + 1 + size + 1 + 2);
+    const apart = uncopied(name) + uncopied(sql) + uncopied(types);
+    this.#begin(Frontend.parse, nameSize + 1 + size + 1 + types.length, apart);
     this.#string(name, nameSize);
     this.#string(sql, size);
-    this.#int16(0);
+    if (types === NO_TYPES) this.#int16(0);
+    else this.#value(types);
     return this;
   }
 
@@ -98,10 +120,22 @@ export class FrontendWriter {
     return this;
   }
 
-  /** "Execute" of the unnamed portal, all rows. */
-  execute(): this {
-    this.#begin(Frontend.execute, 1 + 4);
-    this.#buffer[this.#length++] = 0;
+  /** "Bind" into a named portal. `values` is what follows the two names: formats, parameters and result formats. */
+  bindPortal(portal: string, statement: string, values: Buffer = NO_VALUES): this {
+    const portalSize = Buffer.byteLength(portal);
+    const nameSize = Buffer.byteLength(statement);
+    this.#begin(Frontend.bind, portalSize + 1 + nameSize + 1 + values.length, uncopied(values));
+    this.#string(portal, portalSize);
+    this.#string(statement, nameSize);
+    this.#value(values);
+    return this;
+  }
+
+  /** "Execute" of a portal, all rows. */
+  execute(portal = ''): this {
+    const size = portal === '' ? 0 : Buffer.byteLength(portal);
+    this.#begin(Frontend.execute, size + 1 + 4);
+    this.#string(portal, size);
     this.#int32(0);
     return this;
   }
@@ -112,11 +146,33 @@ export class FrontendWriter {
   }
 
   /** "Close" of a prepared statement. */
-  closeStatement(name: string): this {
-    const size = Buffer.byteLength(name);
-    this.#begin(Frontend.close, 1 + size + 1);
-    this.#buffer[this.#length++] = 0x53; // S
-    this.#string(name, size);
+  closeStatement(name: Text): this {
+    return this.#named(Frontend.close, STATEMENT, name);
+  }
+
+  /** "Close" of a portal. */
+  closePortal(name: Text): this {
+    return this.#named(Frontend.close, PORTAL, name);
+  }
+
+  /** "Describe" of a portal. */
+  describePortal(name: Text): this {
+    return this.#named(Frontend.describe, PORTAL, name);
+  }
+
+  /** "FunctionCall". The arguments must be ASCII; they and the result are in text format. */
+  functionCall(oid: number, values: readonly (string | null)[]): this {
+    let size = 4 + 2 + 2 + 2;
+    for (const value of values) size += 4 + (value?.length ?? 0);
+    this.#begin(Frontend.functionCall, size);
+    this.#int32(oid | 0);
+    this.#int16(0);
+    this.#int16(values.length);
+    for (const value of values) {
+      this.#int32(value?.length ?? -1);
+      if (value !== null) this.#length += this.#buffer.write(value, this.#length, 'latin1');
+    }
+    this.#int16(0);
     return this;
   }
 
@@ -154,6 +210,14 @@ export class FrontendWriter {
     return this;
   }
 
+  #named(type: number, kind: number, name: Text): this {
+    const size = Buffer.byteLength(name);
+    this.#begin(type, 1 + size + 1, uncopied(name));
+    this.#buffer[this.#length++] = kind;
+    this.#string(name, size);
+    return this;
+  }
+
   #value(value: Buffer): void {
     if (!isLarge(value.length)) {
       value.copy(this.#buffer, this.#length);
@@ -178,9 +242,9 @@ export class FrontendWriter {
     this.#int32(size + 4);
   }
 
-  #string(text: string, size: number): void {
-    this.#buffer.write(text, this.#length);
-    this.#length += size;
+  #string(text: Text, size: number): void {
+    if (typeof text !== 'string') this.#value(text);
+    else if (size > 0) this.#length += this.#buffer.write(text, this.#length, size);
     this.#buffer[this.#length++] = 0;
   }
 
@@ -192,3 +256,19 @@ export class FrontendWriter {
     this.#length = this.#buffer.writeInt32BE(value, this.#length);
   }
 }
+
+/** The `types` of `FrontendWriter.parse`. */
+export function parameterTypes(oids: readonly number[]): Buffer {
+  return Buffer.concat([int16(oids.length), ...oids.map(int32)]);
+}
+
+/** The `values` of `FrontendWriter.bindPortal`, with results in text format. */
+export function parameterValues(parameters: readonly FormattedParameter[]): Buffer {
+  const count = int16(parameters.length);
+  const formats = parameters.map(({ binary }) => int16(binary ? 1 : 0));
+  const values = parameters.flatMap(({ value }) => (value === undefined ? [int32(-1)] : [int32(value.length), value]));
+  return Buffer.concat([count, ...formats, count, ...values, int16(0)]);
+}
+
+const int16 = (value: number): Buffer => Buffer.from([value >> 8, value]);
+const int32 = (value: number): Buffer => Buffer.from([value >> 24, value >> 16, value >> 8, value]);

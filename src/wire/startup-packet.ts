@@ -48,7 +48,10 @@ function readParameters(body: Buffer): Map<string, string> {
   return parameters;
 }
 
-/** Parameters are latin1 so that bytes of any encoding survive. */
+/**
+ * Parameters are latin1, so that bytes of any encoding survive. The serializer of pg-protocol cannot be used: it writes
+ * protocol 3.0 and UTF-8 only, and adds a client_encoding.
+ */
 export function startupMessage(version: number, parameters: ReadonlyMap<string, string>): Buffer {
   const text = [...parameters].map(([name, value]) => `${name}\0${value}\0`).join('');
   const body = Buffer.from(`${text}\0`, 'latin1');
@@ -59,6 +62,7 @@ export function startupMessage(version: number, parameters: ReadonlyMap<string, 
   return bytes;
 }
 
+/** The serializer of pg-protocol cannot be used: its key has 4 bytes, and protocol 3.2 allows up to 256. */
 export function cancelRequest(pid: number, key: Buffer): Buffer {
   const bytes = Buffer.alloc(12 + key.length);
   bytes.writeUInt32BE(bytes.length, 0);

@@ -1,113 +1,89 @@
 import { literal } from '../../runtime/sql-text.ts';
-import { Frontend } from '../../wire/codes.ts';
+import { FrontendWriter, parameterTypes, parameterValues } from '../../wire/frontend.ts';
+import type { FormattedParameter, Text } from '../../wire/frontend.ts';
 
 /**
- * Statements that the session sends of its own accord. In answer to a client's Query they are Queries as well. Between
- * extended-protocol messages they must not be: a Query destroys the unnamed statement, which is the client's ("Extended Query"). There they use
- * one reserved name, closed before and after, so that it does not matter whether the client ran DISCARD ALL in between or
- * an error left it behind.
+ * The protocol in which the session sends a statement of its own. In answer to a client's Query it sends a Query.
+ * Between extended-protocol messages it must not, because a Query destroys the client's unnamed statement ("Extended
+ * Query"). There it uses one reserved name, which it closes before and after, so that neither a DISCARD ALL of the
+ * client nor an error that left the name behind matters.
  */
 export type Style = 'simple' | 'extended';
 
 const NAME = '_pgmm';
+/** Room for the messages around a text, in bytes. */
+const FRAMING = 128;
 
-function message(type: number, ...parts: readonly (string | Buffer)[]): Buffer {
-  const body = Buffer.concat(parts.map((part) => (typeof part === 'string' ? Buffer.from(`${part}\0`, 'utf8') : part)));
-  const head = Buffer.alloc(5);
-  head[0] = type;
-  head.writeUInt32BE(body.length + 4, 1);
-  return Buffer.concat([head, body]);
+/** Each call has its own writer, so that an exception cannot leave a partial message to another session. */
+const writerFor = (text: Text = ''): FrontendWriter => new FrontendWriter(FRAMING + Math.min(text.length, 4096));
+const closeReserved = (writer: FrontendWriter): FrontendWriter => writer.closePortal(NAME).closeStatement(NAME);
+
+export const SYNC = writerFor().sync().take();
+export const COPY_FAIL = writerFor().copyFail('the transaction was rolled back').take();
+
+export function queryMessage(sql: Text): Buffer {
+  return writerFor(sql).query(sql).take();
 }
 
-const NO_PARAMETERS = Buffer.from([0, 0]);
-const BIND = message(Frontend.bind, NAME, NAME, Buffer.alloc(6));
-const EXECUTE = message(Frontend.execute, NAME, Buffer.alloc(4));
-const CLOSE = Buffer.concat([message(Frontend.close, `P${NAME}`), message(Frontend.close, `S${NAME}`)]);
-
-export const SYNC = message(Frontend.sync);
-export const COPY_FAIL = message(Frontend.copyFail, 'the transaction was rolled back');
-
-/** A text that is not UTF-8 comes as bytes. */
-const terminated = (sql: Buffer | string): (Buffer | string)[] =>
-  typeof sql === 'string' ? [sql] : [sql, Buffer.from([0])];
-
-export function queryMessage(sql: Buffer | string): Buffer {
-  return message(Frontend.query, ...terminated(sql));
+/** A Query in pieces, so that a large text is not copied. */
+export function queryParts(sql: Text): readonly Buffer[] {
+  return writerFor(sql).query(sql).takeParts();
 }
 
-/** The same in pieces, so that a long text is not copied. */
-export function queryParts(sql: Buffer | string): Buffer[] {
-  if (typeof sql === 'string' || sql.length < LONG) return [queryMessage(sql)];
-  const head = Buffer.from([Frontend.query, 0, 0, 0, 0]);
-  head.writeUInt32BE(sql.length + 5, 1);
-  return [head, sql, Buffer.from([0])];
+/** A Parse of the client with another text. `types` is what followed the client's text. */
+export function parseMessage(name: Buffer, sql: Buffer, types: Buffer): Buffer {
+  return writerFor(sql).parse(name, sql, types).take();
 }
 
-const LONG = 64 * 1024;
-
-/** A Parse of the client's with another text; what follows the text (the parameter types) stays. */
-export function parseMessage(name: Buffer, sql: Buffer, rest: Buffer): Buffer {
-  return message(Frontend.parse, ...terminated(name), ...terminated(sql), rest);
-}
-
-/** Closes a statement of the client's, encoded as its name was read. */
+/** Closes a statement of the client. The name is encoded as it was read. */
 export function closeStatement(name: string): Buffer {
-  return message(Frontend.close, Buffer.from(`S${name}\0`, 'latin1'));
+  return writerFor(name).closeStatement(Buffer.from(name, 'latin1')).take();
 }
 
-const remembered = new Map<string, Buffer>();
-
-/** Answered with exactly one ReadyForQuery in both styles. */
-export function statement(style: Style, sql: Buffer | string): Buffer {
-  if (style === 'simple') return queryMessage(sql);
-  const parse = message(Frontend.parse, NAME, ...terminated(sql), NO_PARAMETERS);
-  return Buffer.concat([CLOSE, parse, BIND, EXECUTE, CLOSE, SYNC]);
+function extended(sql: Text, types?: Buffer, values?: Buffer): Buffer {
+  const writer = closeReserved(writerFor(sql)).parse(NAME, sql, types).bindPortal(NAME, NAME, values).execute(NAME);
+  return closeReserved(writer).sync().take();
 }
 
-/** In the extended protocol, with parameters. */
+/** The server answers with exactly one ReadyForQuery in both styles. */
+export function statement(style: Style, sql: Text): Buffer {
+  return style === 'simple' ? queryMessage(sql) : extended(sql);
+}
+
+/** A statement with parameters, in the extended protocol. */
 export function statementWith(
   sql: Buffer,
   types: readonly number[],
-  parameters: readonly { readonly binary: boolean; readonly value: Buffer | undefined }[],
+  parameters: readonly FormattedParameter[],
 ): Buffer {
-  const shorts = (...values: number[]): Buffer =>
-    Buffer.concat(values.map((value) => Buffer.from([value >> 8, value & 255])));
-  const int = (value: number): Buffer => {
-    const bytes = Buffer.alloc(4);
-    bytes.writeInt32BE(value | 0);
-    return bytes;
-  };
-  const parse = message(Frontend.parse, NAME, ...terminated(sql), shorts(types.length), ...types.map(int));
-  const values = parameters.flatMap(({ value }) => (value === undefined ? [int(-1)] : [int(value.length), value]));
-  const formats = shorts(parameters.length, ...parameters.map(({ binary }) => (binary ? 1 : 0)));
-  const bind = message(Frontend.bind, NAME, NAME, formats, shorts(parameters.length), ...values, shorts(0));
-  return Buffer.concat([CLOSE, parse, bind, EXECUTE, CLOSE, SYNC]);
+  return extended(sql, parameterTypes(types), parameterValues(parameters));
 }
 
-/** A statement that the client has prepared and bound, with another text. `types`: what follows the text in its Parse. */
+/** A statement that the client has prepared and bound, with another text. `types` follows the text in its Parse. */
 export function boundStatement(sql: Buffer, types: Buffer, bind: Buffer): Buffer {
-  const parse = message(Frontend.parse, NAME, ...terminated(sql), types);
-  const values = bind.subarray(bind.indexOf(0, bind.indexOf(0, 5) + 1) + 1);
-  return Buffer.concat([CLOSE, parse, message(Frontend.bind, NAME, NAME, values), EXECUTE, CLOSE, SYNC]);
+  return extended(sql, types, bind.subarray(bind.indexOf(0, bind.indexOf(0, 5) + 1) + 1));
 }
 
-/** Asks for the columns of a portal, which a cursor is. */
-export const describePortal = (name: Buffer): Buffer =>
-  Buffer.concat([message(Frontend.describe, Buffer.from('P'), ...terminated(name)), SYNC]);
+/** Requests the columns of a portal, such as a cursor. */
+export const describePortal = (name: Buffer): Buffer => writerFor(name).describePortal(name).sync().take();
 
-/** For the few texts that never change. */
+const encoded = new Map<string, Buffer>();
+
+/** Like `statement`, for the few texts that never change. Each is encoded once. */
 export function fixedStatement(style: Style, sql: string): Buffer {
   const key = `${style} ${sql}`;
-  const known = remembered.get(key);
+  const known = encoded.get(key);
   if (known !== undefined) return known;
   const bytes = statement(style, sql);
-  remembered.set(key, bytes);
+  encoded.set(key, bytes);
   return bytes;
 }
 
-/** Parse alone, without naming anything the client has: what a text that must not be run is checked with. */
+/** Has the server check a text that must not be run. No statement or portal of the client is affected. */
 export function parseOnly(sql: Buffer): Buffer {
-  return Buffer.concat([CLOSE, message(Frontend.parse, NAME, ...terminated(sql), NO_PARAMETERS), CLOSE, SYNC]);
+  return closeReserved(closeReserved(writerFor(sql)).parse(NAME, sql))
+    .sync()
+    .take();
 }
 
 /**

@@ -2,6 +2,7 @@ import { isIP } from 'node:net';
 import type { Socket } from 'node:net';
 import { connect } from 'node:tls';
 import type { SecureContext, TLSSocket } from 'node:tls';
+import { serialize } from 'pg-protocol';
 
 /** How the connections of clients' sessions to PostgreSQL are encrypted. */
 export interface ServerTls {
@@ -11,8 +12,6 @@ export interface ServerTls {
   readonly context: () => SecureContext;
 }
 
-/** Its length and the code 80877103 ("Message Formats"). */
-const SSL_REQUEST = Buffer.from([0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f]);
 /** Milliseconds; as long as the proxy's own connections may take. */
 const HANDSHAKE_TIMEOUT = 10_000;
 
@@ -20,12 +19,15 @@ const HANDSHAKE_TIMEOUT = 10_000;
 export async function secureServer(socket: Socket, host: string, { verifies, context }: ServerTls): Promise<TLSSocket> {
   const timer = setTimeout(() => socket.destroy(new Error('the handshake timed out')), HANDSHAKE_TIMEOUT);
   try {
-    socket.write(SSL_REQUEST);
+    socket.write(serialize.requestSsl());
     const answer = await nextEvent<Buffer>(socket, 'data');
     // Bytes behind the S would be unencrypted ones that anybody could have put there (CVE-2021-23222).
     if (answer.toString('latin1') !== 'S') throw new Error('the server does not offer TLS: it needs ssl = on');
     const secured = connect({
-      ...{ socket, host, secureContext: context(), rejectUnauthorized: verifies },
+      socket,
+      host,
+      secureContext: context(),
+      rejectUnauthorized: verifies,
       ...(isIP(host) === 0 && { servername: host }),
     });
     await nextEvent(secured, 'secureConnect');

@@ -1,8 +1,9 @@
 import { literal } from '../../runtime/sql-text.ts';
-import { Backend, Frontend } from '../../wire/codes.ts';
+import { Backend } from '../../wire/codes.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { statement, type Style } from '../backend/injected.ts';
 import type { DdlAnnouncer } from '../../ports/schema.ts';
+import { FrontendWriter } from '../../wire/frontend.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import type { ServerLink } from '../backend/server-link.ts';
 
@@ -15,6 +16,8 @@ interface Asker {
   transactionName(): Gid;
   inject(style: Style, sql: string): InjectedSegment;
 }
+
+const writer = new FrontendWriter();
 
 /** Where the value of a FunctionCallResponse begins, behind its length. */
 const RESULT = 9;
@@ -36,7 +39,10 @@ export class WrittenCall {
       `SELECT multimaster.probe(${literal(gid)}, ${looksAfterSequences}, ${sequences === null ? 'NULL' : literal(sequences)})`;
     if (context.gate !== undefined) return context.inject(style, call());
     if (this.#oid !== undefined)
-      return context.link.add(new Called(), functionCall(this.#oid, gid, looksAfterSequences, sequences));
+      return context.link.add(
+        new Called(),
+        writer.functionCall(this.#oid, [gid, looksAfterSequences, sequences]).take(),
+      );
     const sql = `${call()}, 'multimaster.probe'::pg_catalog.regproc::pg_catalog.oid`;
     return context.link.add(new Selected((oid) => (this.#oid = oid)), statement(style, sql));
   }
@@ -67,21 +73,4 @@ class Called extends InjectedSegment {
     this.rows.push([message.readInt32BE(RESULT - 4) < 0 ? null : message.toString('latin1', RESULT)]);
     return false;
   }
-}
-
-/** "FunctionCall", with arguments that are ASCII; they and the result are in text format. */
-function functionCall(oid: number, ...values: readonly (string | null)[]): Buffer {
-  const length = values.reduce((sum, value) => sum + 4 + (value?.length ?? 0), 14);
-  const message = Buffer.allocUnsafe(1 + length);
-  message[0] = Frontend.functionCall;
-  message.writeUInt32BE(length, 1);
-  message.writeUInt32BE(oid, 5);
-  // No format codes, and the number of arguments.
-  let at = message.writeUInt32BE(values.length, 9);
-  for (const value of values) {
-    at = message.writeInt32BE(value?.length ?? -1, at);
-    if (value !== null) at += message.write(value, at, 'latin1');
-  }
-  message.writeUInt16BE(0, at);
-  return message;
 }
