@@ -13,13 +13,13 @@ import type { Style } from './backend/injected.ts';
 import type { ClientOutbox } from './frontend/client-outbox.ts';
 import type { Commits, LockCarrier } from '../ports/commits.ts';
 import type { DdlAnnouncer, JobWait, Mailbox } from '../ports/schema.ts';
+import type { Backend } from './backend/backend.ts';
 import { ReadState } from './features/read-state.ts';
 import { ClientSegment, InjectedSegment } from './backend/segments.ts';
 import type { Skip } from './backend/segments.ts';
 import type { ServerLink } from './backend/server-link.ts';
-import type { ClientText, Statements } from './backend/statements.ts';
+import type { ClientText } from './backend/statements.ts';
 import { Transaction } from './transaction.ts';
-import { WrittenCall } from './commit/written-call.ts';
 
 /** What happens in sessions, for metrics. */
 export type SessionEvent =
@@ -60,7 +60,7 @@ export type Modes = readonly (string | null)[];
 export interface ContextParts {
   readonly link: ServerLink;
   readonly stream: ClientStream;
-  readonly statements: Statements;
+  readonly backend: Backend;
   readonly classifier: Classifier;
   readonly commits: Commits;
   readonly ddl: DdlAnnouncer;
@@ -77,10 +77,6 @@ export interface ContextParts {
   readonly onLost: (error: PgError) => void;
   /** Rolls back the transaction in progress, which finds this error. */
   readonly fail: (error: PgError) => void;
-  /** Breaks the connection to the server, whatever is under way. */
-  readonly dropServer: () => void;
-  /** Keeps cancelling what the server runs while `needed`; the answer belongs into `Context.cancel`. */
-  readonly interrupt: (needed: () => boolean) => { readonly done: boolean };
 }
 
 /** A transaction that lost a conflict, and has been rolled back without its client's doing. */
@@ -95,28 +91,11 @@ export interface Doomed {
   failed: boolean;
 }
 
-/** What a session knows of its temporary tables; see session/features/temporary-tables.ts. */
-class TemporaryState {
-  /** The statement that has opened their schema. */
-  opened: InjectedSegment | undefined;
-  any = false;
-  /** Some are dropped or emptied at COMMIT. */
-  actsAtCommit = false;
-  /** The schema statement in progress is about one. */
-  isChanged = false;
-  /** It may make a sequence there, so their schema has its other name meanwhile. */
-  isEntered = false;
-
-  get isOpen(): boolean {
-    return this.opened !== undefined && this.opened.failed === undefined;
-  }
-}
-
-/** What a session's procedures share. */
+/** The client's side of a session, which its procedures share. The server's side is `backend`. */
 export class Context implements ContextParts {
   readonly link: ServerLink;
   readonly stream: ClientStream;
-  readonly statements: Statements;
+  readonly backend: Backend;
   readonly classifier: Classifier;
   readonly commits: Commits;
   readonly ddl: DdlAnnouncer;
@@ -130,16 +109,12 @@ export class Context implements ContextParts {
   readonly advisory: SessionLocks;
   readonly onLost: (error: PgError) => void;
   readonly fail: (error: PgError) => void;
-  readonly dropServer: () => void;
-  readonly interrupt: ContextParts['interrupt'];
   /** The transaction in progress has lost a conflict and has not been rolled back yet; `told`: the client knows. */
   aborted: { readonly error: PgError; told: boolean } | undefined;
   /** It is being rolled back: whoever it was in the way of may say so once more. */
   isGivingWay = false;
   /** It has been rolled back, and the server stands in another block in its place. */
   doomed: Doomed | undefined;
-  /** A cancel request of the session's own that may still hit what runs. */
-  cancel: { readonly done: boolean } | undefined;
   /** PREPARE TRANSACTION has been sent and the outcome is not known: nothing may stop the session now. */
   committing = false;
   /** That transaction, where the session holds it open meanwhile. */
@@ -147,12 +122,6 @@ export class Context implements ContextParts {
   /** The client's statement that runs, where it ends transactions itself, and its mailbox. */
   gate: Gate | undefined;
   mailbox: Mailbox | undefined;
-  /** The client has declared a cursor WITH HOLD at some time, or prepared a statement that does. */
-  holdsCursors = false;
-  /** The client has run LISTEN or UNLISTEN at some time. */
-  mayListen = false;
-  /** Cancel requests of the client's that are on their way to the server. */
-  cancelling = 0;
   /** The client has sent a cancel request since its statement was begun. */
   cancelled = false;
   /** What its statement does on every node, while it waits for that. */
@@ -161,11 +130,7 @@ export class Context implements ContextParts {
   waitsToRepeat = false;
   /** The client has sent Terminate, or is gone. */
   terminated = false;
-  /** The server's connection is gone. */
-  serverLost = false;
   transaction = new Transaction();
-  readonly temporary = new TemporaryState();
-  readonly written = new WrittenCall();
   /** The last schema statement was EXPLAIN ANALYZE. */
   explainsDdl = false;
   /** The first transaction of this client that lost a conflict since its last commit. */
@@ -185,7 +150,7 @@ export class Context implements ContextParts {
   constructor(parts: ContextParts) {
     this.link = parts.link;
     this.stream = parts.stream;
-    this.statements = parts.statements;
+    this.backend = parts.backend;
     this.classifier = parts.classifier;
     this.commits = parts.commits;
     this.ddl = parts.ddl;
@@ -198,8 +163,6 @@ export class Context implements ContextParts {
     this.reads = new ReadState(parts.commits.reads.level);
     this.onLost = parts.onLost;
     this.fail = parts.fail;
-    this.dropServer = parts.dropServer;
-    this.interrupt = parts.interrupt;
     this.advisory = new SessionLocks(parts.commits.advisoryLocks, parts.database, parts.onLost);
   }
 
@@ -376,7 +339,7 @@ export function* answered(...segments: readonly { readonly done: boolean }[]): P
 
 /** The same where the client has to be told an outcome, even if the server is gone. */
 export function* answeredOrLost(context: Context, ...segments: readonly { readonly done: boolean }[]): Procedure {
-  while (segments.some((segment) => !segment.done) && !context.serverLost) yield;
+  while (segments.some((segment) => !segment.done) && !context.backend.isLost) yield;
 }
 
 /** For promises that never reject. */
@@ -392,8 +355,8 @@ export function* awaited<T>(context: Context, promise: Promise<T>): Procedure<T>
 
 /** Until a cancel request of the session's own can't hit anything any more. */
 export function* uncancelled(context: Context): Procedure {
-  while (context.cancel?.done === false) yield;
-  context.cancel = undefined;
+  while (context.backend.ownCancel?.done === false) yield;
+  context.backend.ownCancel = undefined;
 }
 
 /** Until nothing that was sent is unanswered. */

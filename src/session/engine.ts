@@ -21,6 +21,8 @@ import type { Outbox } from './outbox.ts';
 import type { Commits, LockCarrier } from '../ports/commits.ts';
 import type { ConflictVictim } from '../ports/conflicts.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
+import type { CancelKey } from './backend/backend-socket.ts';
+import type { Backend } from './backend/backend.ts';
 import { Batch } from './query/batch.ts';
 import { loseConflict, rearm } from './query/fail.ts';
 import { leaveDuplicates, noteDuplicate } from './features/sequences.ts';
@@ -28,7 +30,6 @@ import { beginReads } from './features/reads.ts';
 import { ClientSegment, PassSegment } from './backend/segments.ts';
 import type { Segment } from './backend/segments.ts';
 import { ServerLink } from './backend/server-link.ts';
-import { Statements } from './backend/statements.ts';
 
 /** Bytes that may wait while the session is busy, before the client's socket is paused. */
 const HIGH_WATER = 64 * 1024;
@@ -52,14 +53,11 @@ export interface EngineOptions {
   readonly locks: LockCarrier;
   readonly classifier: Classifier;
   readonly hooks: SessionHooks;
-  /** Keeps cancelling what the server runs while `needed`; done when no cancel request is on its way any more. */
-  readonly cancel: (needed: () => boolean) => { readonly done: boolean };
-  /** The server's process id and cancel key, during startup. */
-  readonly onKey: (pid: number, key: Buffer) => void;
+  readonly backend: Backend;
+  /** Called during startup, when `backend.key` has been set. */
+  readonly onKey: (key: CancelKey) => void;
   /** Takes a step that no socket event caused, and then sends what there is to send. */
   readonly run: (step: () => void) => void;
-  /** Breaks the connection to the server. */
-  readonly dropServer: () => void;
   readonly retryBytes: number;
   /** Bytes of the client's that may wait here. */
   readonly maxInput?: number | undefined;
@@ -89,26 +87,25 @@ export class Engine implements ConflictVictim {
   #answeredAt = 0;
   /** Got something else for the rest of a CopyData message: whatever the server finds wrong with that, the client must not hear of it. */
   #padded: Segment | undefined;
-  /** The server ended the session while a transaction was being committed, and the client was not told so. */
-  #goodbyeHeldBack = false;
 
   constructor(options: EngineOptions) {
     this.#options = options;
-    const statements = new Statements();
-    this.#link = new ServerLink(this.toClient, statements, options.readOnly, {
+    const { backend } = options;
+    this.#link = new ServerLink(this.toClient, backend.statements, options.readOnly, {
       error: (segment, sqlstate, message) => this.#onError(segment, sqlstate, message),
       authentication: (message) => this.#onAuthentication(message),
-      key: options.onKey,
+      key: (pid, key) => {
+        backend.key = { pid, key };
+        options.onKey(backend.key);
+      },
       segmentDone: (segment) => this.#onSegmentDone(segment),
     });
     this.#context = new Context({
       ...options,
       link: this.#link,
       stream: this.#stream,
-      statements,
       wake: () => this.#wake(),
       fail: (error) => this.abort(error),
-      interrupt: options.cancel,
     });
     this.#context.isSerializable = options.serializable === true;
     this.#dispatcher = new Dispatcher(this.#context, options.retryBytes);
@@ -153,7 +150,7 @@ export class Engine implements ConflictVictim {
 
   /** The client has been told, in the server's words, why the connection is about to close. */
   get serverSaidGoodbye(): boolean {
-    return this.#link.fatal && !this.#goodbyeHeldBack;
+    return this.#link.fatal && !this.#context.backend.isFatalWithheld;
   }
 
   /** In the middle of a message to the client. */
@@ -176,13 +173,8 @@ export class Engine implements ConflictVictim {
     this.#pump();
   }
 
-  /** After something outside both connections has happened, such as the end of a cancel request. */
-  resume(): void {
-    this.#wake();
-  }
-
   serverClosed(): void {
-    this.#context.serverLost = true;
+    this.#context.backend.isLost = true;
     if (this.#context.committing) this.#pump();
     else this.toClient.release();
   }
@@ -207,9 +199,9 @@ export class Engine implements ConflictVictim {
   /** To be called when a cancel request of the client's is sent to the server; what it answers, when that has come there. */
   cancelling(): () => void {
     const context = this.#context;
-    context.cancelling += 1;
+    context.backend.clientCancels += 1;
     return () => {
-      context.cancelling -= 1;
+      context.backend.clientCancels -= 1;
       this.#wake();
     };
   }
@@ -249,8 +241,9 @@ export class Engine implements ConflictVictim {
     context.transaction.stands = false;
     if (!context.isSettled) {
       if (link.copying) this.#failCopy();
-      context.cancel = this.#options.cancel(
-        () => context.aborted !== undefined && !context.isSettled && !context.serverLost,
+      context.backend.interrupt(
+        () => context.aborted !== undefined && !context.isSettled && !context.backend.isLost,
+        context.wake,
       );
     }
     this.#wake();
@@ -295,7 +288,7 @@ export class Engine implements ConflictVictim {
     this.#procedure = this.#lostConflict();
     if (this.#procedure !== undefined) return true;
     // Whatever were sent now, be it the session's own statement, the request could hit.
-    if (this.#context.cancel?.done === false) return false;
+    if (this.#context.backend.ownCancel?.done === false) return false;
     if (this.#link.queue.length === 0) {
       this.#procedure = this.#ownBusiness();
       if (this.#procedure !== undefined) return true;
@@ -347,9 +340,9 @@ export class Engine implements ConflictVictim {
       context.advisory.transactionEnded();
       context.advisory.unfollow();
     }
-    if (context.advisory.dirty && this.#link.status !== 'E' && !context.serverLost)
+    if (context.advisory.dirty && this.#link.status !== 'E' && !context.backend.isLost)
       return settleLocks(context, 'extended');
-    if (context.duplicateIn !== undefined && this.#link.status === 'I' && !context.serverLost)
+    if (context.duplicateIn !== undefined && this.#link.status === 'I' && !context.backend.isLost)
       return leftDuplicates(context);
     const retry = this.#retry;
     this.#retry = undefined;
@@ -388,7 +381,7 @@ export class Engine implements ConflictVictim {
     const context = this.#context;
     if (this.#link.fatal) {
       // The server's end says nothing of the transaction that it holds prepared: its client must hear the outcome first.
-      this.#goodbyeHeldBack = context.committing;
+      context.backend.isFatalWithheld = context.committing;
       return context.committing ? 'drop' : undefined;
     }
     if (segment === undefined) return undefined;

@@ -3,11 +3,14 @@ import { DirectSocket } from '../runtime/direct-socket.ts';
 import type { PgError } from '../runtime/errors.ts';
 import { errorResponse } from '../wire/backend-messages.ts';
 import { ProtocolViolation } from '../wire/codes.ts';
+import type { BackendSocket } from './backend/backend-socket.ts';
+import type { Backend } from './backend/backend.ts';
 import { Engine, SERVER_GONE } from './engine.ts';
 import type { EngineOptions } from './engine.ts';
 import type { Reader } from './frontend/input-rounds.ts';
 
-export interface SessionOptions extends Omit<EngineOptions, 'run' | 'dropServer'> {
+export interface SessionOptions extends Omit<EngineOptions, 'run'> {
+  readonly backend: Backend<BackendSocket>;
   readonly onClose: () => void;
   /** Some input is about to be dealt with. */
   readonly onWork?: (() => void) | undefined;
@@ -19,16 +22,13 @@ export interface SessionOptions extends Omit<EngineOptions, 'run' | 'dropServer'
 export class Session implements Reader {
   readonly engine: Engine;
   readonly #client: Socket;
-  readonly #server: Socket;
+  readonly #backend: Backend<BackendSocket>;
   readonly #directClient: DirectSocket;
-  readonly #directServer: DirectSocket;
   readonly #options: SessionOptions;
   #clientGone = false;
-  #serverGone = false;
   #closed = false;
-  /** A write that the other side has not taken yet. */
+  /** True while the client has not taken all that was written. */
   #clientFull = false;
-  #serverFull = false;
   #isClientPaused = true;
   /** Nobody is read from now. */
   #isHeld = false;
@@ -36,23 +36,23 @@ export class Session implements Reader {
   #lost: PgError | undefined;
 
   /** Both sockets are connected, and the client's is paused. */
-  constructor(client: Socket, server: Socket, options: SessionOptions) {
+  constructor(client: Socket, options: SessionOptions) {
     this.#client = client;
-    this.#server = server;
+    this.#backend = options.backend;
     this.#directClient = new DirectSocket(client);
-    this.#directServer = new DirectSocket(server);
     this.#options = options;
-    this.engine = new Engine({
-      ...options,
-      run: (step) => this.#guard(step),
-      dropServer: () => this.#server.destroy(),
-    });
+    this.engine = new Engine({ ...options, run: (step) => this.#guard(step) });
   }
 
   /** `startup` goes to the server first; `rest` is what the client sent behind its own. */
   start(startup: Buffer, rest: Buffer): void {
-    this.#server.write(startup);
-    this.#listen();
+    this.#listenToClient();
+    this.#backend.socket.start(startup, {
+      data: (chunk) => this.#fromServer(chunk),
+      drain: () => this.#regulateClient(),
+      close: () => this.#onServerGone(),
+      stalled: () => this.#loseIfStalled(),
+    });
     if (rest.length > 0) this.#fromClient(rest);
   }
 
@@ -68,8 +68,8 @@ export class Session implements Reader {
     this.#endIfLost();
   }
 
-  /** Ends it now if its client reads nothing: its statement is in the way of another node and can't be cancelled. */
-  loseIfStalled(): void {
+  /** Ends the session if its client reads nothing: its statement blocks another node and cannot be canceled. */
+  #loseIfStalled(): void {
     const { conflict } = this.engine;
     if (this.#clientFull && conflict !== undefined) this.lose(conflict);
   }
@@ -81,14 +81,14 @@ export class Session implements Reader {
     // A transaction that is being prepared must be reported to its coordinator as lost.
     this.engine.serverClosed();
     this.#client.destroy();
-    this.#server.destroy();
+    this.#backend.socket.destroy();
     this.#options.onClose();
   }
 
   hold(): void {
     this.#isHeld = true;
     this.#regulateClient();
-    this.#server.pause();
+    this.#backend.socket.pause();
   }
 
   release(): void {
@@ -98,9 +98,8 @@ export class Session implements Reader {
     this.#regulateServer();
   }
 
-  #listen(): void {
+  #listenToClient(): void {
     const client = this.#client;
-    const server = this.#server;
     this.#directClient.give((chunk) => this.#fromClient(chunk));
     client.on('drain', () => {
       this.#clientFull = false;
@@ -110,14 +109,6 @@ export class Session implements Reader {
     client.on('error', () => undefined);
     client.on('end', () => this.#onClientGone());
     client.on('close', () => this.#onClientGone());
-    this.#directServer.lend((chunk) => this.#fromServer(chunk));
-    server.on('drain', () => {
-      this.#serverFull = false;
-      this.#regulateClient();
-    });
-    server.on('error', () => undefined);
-    server.on('close', () => this.#onServerGone());
-    server.resume();
   }
 
   #fromClient(chunk: Buffer): void {
@@ -148,7 +139,7 @@ export class Session implements Reader {
 
   #afterInput(): void {
     if (this.#closed) return;
-    if (!this.#serverGone && !this.engine.toServer.writeTo(this.#directServer)) this.#serverFull = true;
+    if (!this.#backend.isLost) this.#backend.socket.write(this.engine.toServer);
     this.#writeClient();
     this.#regulateClient();
     if (this.#clientFull) this.#regulateServer();
@@ -164,12 +155,12 @@ export class Session implements Reader {
     }
     if (this.engine.toClient.writeTo(this.#directClient)) return;
     this.#clientFull = true;
-    this.#server.pause();
+    this.#backend.socket.pause();
   }
 
   #regulateClient(): void {
     if (this.#clientGone) return;
-    const pauses = this.#isHeld || this.#serverFull || this.engine.congested;
+    const pauses = this.#isHeld || this.#backend.socket.isFull || this.engine.congested;
     if (pauses === this.#isClientPaused) return;
     this.#isClientPaused = pauses;
     if (pauses) this.#client.pause();
@@ -179,7 +170,7 @@ export class Session implements Reader {
   #regulateServer(): void {
     // All later commits of the node wait for a transaction that the session holds, whether or not its client reads.
     const isRead = this.#clientGone || !this.#clientFull || this.engine.held !== undefined;
-    if (!this.#isHeld && isRead) this.#server.resume();
+    if (!this.#isHeld && isRead) this.#backend.socket.resume();
   }
 
   #onClientGone(): void {
@@ -191,8 +182,8 @@ export class Session implements Reader {
   }
 
   #onServerGone(): void {
-    if (this.#serverGone || this.#closed) return;
-    this.#serverGone = true;
+    if (this.#backend.isLost || this.#closed) return;
+    this.#backend.isLost = true;
     this.#guard(() => this.engine.serverClosed());
   }
 
@@ -202,9 +193,9 @@ export class Session implements Reader {
     if (this.#clientGone) {
       this.#closed = true;
       this.#client.destroy();
-      this.#server.destroySoon();
+      this.#backend.socket.end();
       this.#options.onClose();
-    } else if (this.#serverGone) {
+    } else if (this.#backend.isLost) {
       const { serverSaidGoodbye, terminated, midMessage } = this.engine;
       if (!serverSaidGoodbye && !terminated && !midMessage) this.#client.write(errorResponse(SERVER_GONE));
       this.#closed = true;
@@ -218,7 +209,7 @@ export class Session implements Reader {
     this.#closed = true;
     if (!this.#clientGone && !this.engine.midMessage) this.#client.write(errorResponse(this.#lost));
     this.#client.destroySoon();
-    this.#server.destroy();
+    this.#backend.socket.destroy();
     this.#options.onClose();
   }
 
@@ -227,7 +218,7 @@ export class Session implements Reader {
     this.#client.write(errorResponse(this.#draining));
     this.#closed = true;
     this.#client.destroySoon();
-    this.#server.destroySoon();
+    this.#backend.socket.end();
     this.#options.onClose();
   }
 }

@@ -61,8 +61,6 @@ export class ServerLink implements ServerSink {
   copying = false;
   /** A FATAL error has been seen: the connection is about to close. */
   fatal = false;
-  /** The server's process id. */
-  backend = 0;
 
   readonly #stream = new ServerStream(this);
   readonly #senders = new Senders();
@@ -142,7 +140,6 @@ export class ServerLink implements ServerSink {
         return this.#parameter(message);
       case Backend.backendKeyData: {
         const { pid, key } = readBackendKey(message);
-        this.backend = pid;
         this.#events.key(pid, key);
         return true;
       }

@@ -18,10 +18,11 @@ import { claimExpression, extended, readClaims, tellClaims, valuesLost } from '.
 import type { SequenceClaims } from '../features/sequences.ts';
 import { sessionExpression } from '../features/session-state.ts';
 import { tellSharedObjects } from '../features/shared-objects.ts';
+import { askShort } from './written-call.ts';
 
 /** Sends the question whether the open transaction wrote; to be given to `commitTransaction`. */
 export function askWhetherWritten(context: Context, style: Style, chain = false): InjectedSegment {
-  if (context.temporary.actsAtCommit && context.transaction.parkAs === undefined)
+  if (context.backend.temporary.actsAtCommit && context.transaction.parkAs === undefined)
     context.transaction.onCommit = context.injectFixed(style, 'SELECT multimaster.end_temporary_tables()');
   const { sharedRows, savepoints, maySkipChecks } = context.transaction;
   const isOrdinary = !chain && !savepoints && !maySkipChecks && !context.setsSequences && sharedRows === undefined;
@@ -30,16 +31,12 @@ export function askWhetherWritten(context: Context, style: Style, chain = false)
     return askClosely(context, style, chain);
   const { transaction } = context;
   transaction.isAskedAsConfined = isConfined(context);
-  return context.written.ask(
-    context,
-    style,
-    transaction.isAskedAsConfined ? transaction.confinement.sequences : undefined,
-  );
+  return askShort(context, style, transaction.isAskedAsConfined ? transaction.confinement.sequences : undefined);
 }
 
 /** The proxy does not know what temporary tables do. */
-const isConfined = ({ transaction, classifier, temporary }: Context): boolean =>
-  !temporary.any && transaction.confinement.holds(classifier.reach);
+const isConfined = ({ transaction, classifier, backend }: Context): boolean =>
+  !backend.temporary.any && transaction.confinement.holds(classifier.reach);
 
 /** Advisory locks, that is. */
 const mayHoldUnseen = ({ advisory, classifier }: Context): boolean =>
@@ -188,7 +185,7 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
   if (held !== undefined) {
     // Whatever could hit its COMMIT later has to hit something before.
     yield* uncancelled(context);
-    while (context.cancelling > 0) yield;
+    while (context.backend.clientCancels > 0) yield;
     context.held = gid;
   }
   const end =
@@ -217,7 +214,7 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
   pending.prepared(error);
   if (error !== undefined) held?.lose();
   if (error !== undefined && listening.length > 0) void context.commits.releaseNotifications?.(context.database, gid);
-  if (error !== undefined && !context.serverLost) {
+  if (error !== undefined && !context.backend.isLost) {
     context.committing = false;
     context.held = undefined;
     context.forgetTransaction();
@@ -234,7 +231,7 @@ function* commitWrite(context: Context, style: Style, written: string | null): P
     context.noteCommit();
     link.keepReadOnly();
     reportToken(context, outcome.index);
-    if (context.mayListen) yield* listenAndHear(context, style, gid, listening);
+    if (context.backend.mayListen) yield* listenAndHear(context, style, gid, listening);
     yield* claimLateSequences(context, style);
   } else if (outcome.error.sqlstate === '40001') context.noteLoss();
   context.forgetTransaction();
@@ -256,7 +253,7 @@ function prepareError(context: Context, prepare: InjectedSegment): PgError | und
     return new PgError('40000', `PREPARE TRANSACTION was answered by ${prepare.tag}`);
   }
   if (prepare.done) return prepare.error;
-  return context.serverLost
+  return context.backend.isLost
     ? new PgError('08006', 'connection to the server was lost during PREPARE TRANSACTION')
     : undefined;
 }
@@ -279,7 +276,7 @@ export function* rollBack(context: Context, style: Style): Procedure {
   }
   yield* uncancelled(context);
   yield* settled(context);
-  while (context.link.status !== 'I' && !context.serverLost) {
+  while (context.link.status !== 'I' && !context.backend.isLost) {
     yield* answered(context.injectFixed(style, 'ROLLBACK'));
     // Who is in another's way may be told so at any time: a cancel request can hit even this.
     yield* uncancelled(context);

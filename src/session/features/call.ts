@@ -85,7 +85,7 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
   const { gating, copies } = nameCopies(call, mailbox.number);
   const gate = new Gate(mailbox, (error) => {
     context.hooks.log.error({ err: error }, 'a procedure that commits cannot be told what to do: its session is ended');
-    context.dropServer();
+    context.backend.socket.destroy();
   });
   const writes = context.link.clientReadOnly ? [] : ['SET default_transaction_read_only = off'];
   let error = yield* locally(context, style, [DROP_COPIES, ...copies, ...writes]);

@@ -92,8 +92,8 @@ const TOO_DEEP = new PgError('54001', 'stack depth limit exceeded', {
 });
 
 function* announce(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
-  context.temporary.isChanged = yield* concernsTemporary(context, style, text);
-  if (context.temporary.isChanged) return yield* enterForSequence(context, style, text);
+  context.backend.temporary.isChanged = yield* concernsTemporary(context, style, text);
+  if (context.backend.temporary.isChanged) return yield* enterForSequence(context, style, text);
   const ddl = yield* describeDdl(context, style, text);
   if (Buffer.isBuffer(ddl)) return ddl;
   context.transaction.renames ||= renamesWithoutLock(ddl.statement);
@@ -149,7 +149,7 @@ const SETTLE_SQL = 'SELECT multimaster.settle_new_tables()';
  */
 export function* endDdl(context: Context, style: Style): Procedure {
   if (context.link.status !== 'T') return;
-  if (context.temporary.isChanged) return yield* leaveAfterSequence(context, style);
+  if (context.backend.temporary.isChanged) return yield* leaveAfterSequence(context, style);
   if (context.explainsDdl) yield* answered(context.injectFixed(style, SETTLE_SQL));
   const ended = context.injectFixed(style, END_SQL);
   yield* answered(ended);

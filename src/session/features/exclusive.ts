@@ -43,7 +43,7 @@ export function* exclusive(context: Context, statement: ExclusiveStatement): Pro
     const attempt = yield* attemptOnce(context, statement, told);
     if (attempt.done) return;
     if (tries === 1) patience = yield* lockTimeout(context);
-    if (tries === TRIES || context.serverLost || performance.now() - began > patience) {
+    if (tries === TRIES || context.backend.isLost || performance.now() - began > patience) {
       context.client.push(attempt.lost);
       return;
     }

@@ -88,7 +88,7 @@ export class HeldBySession implements HeldTransaction {
   /** Until the transaction has come to its end in this session. */
   *serve(pending: PendingCommit): Procedure {
     const context = this.#context;
-    const isOpen = (): boolean => !context.serverLost && context.link.status === 'T';
+    const isOpen = (): boolean => !context.backend.isLost && context.link.status === 'T';
     while (this.#asked === undefined && isOpen()) {
       const waiting = this.#toConfirm.splice(0);
       if (waiting.length === 0) yield;
@@ -107,7 +107,7 @@ export class HeldBySession implements HeldTransaction {
 
   *#rollBack(): Procedure<boolean> {
     const context = this.#context;
-    while (context.link.status !== 'I' && !context.serverLost)
+    while (context.link.status !== 'I' && !context.backend.isLost)
       yield* answeredOrLost(context, context.injectFixed(this.#style, 'ROLLBACK'));
     return true;
   }
@@ -126,7 +126,7 @@ export class HeldBySession implements HeldTransaction {
       if (released.rows.length > 0) return released.rows[0][0] === 'committed';
     }
     // Nothing more is committed on this node while the session has the origin.
-    context.dropServer();
+    context.backend.socket.destroy();
     return false;
   }
 }

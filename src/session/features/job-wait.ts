@@ -63,7 +63,7 @@ function* standBy(context: Context, style: Style, wait: JobWait, { job, text, st
     const call = context.link.add(new Standby(), statement(style, sql));
     yield* hear(context, wait, call);
     if (!call.done) {
-      context.cancel = context.interrupt(() => context.job === wait && !call.done);
+      context.backend.interrupt(() => context.job === wait && !call.done, context.wake);
       yield* answered(call);
       return yield* uncancelled(context);
     }

@@ -24,7 +24,7 @@ const HAS_WRITTEN =
  * as it would at COMMIT, and the cursor is declared anew afterwards. Or the error, which has ended the transaction.
  */
 export function* keepCursors(context: Context, style: Style): Procedure<readonly KeptCursor[] | Buffer> {
-  if (!context.holdsCursors || !context.temporary.isOpen) return [];
+  if (!context.backend.holdsCursors || !context.backend.temporary.isOpen) return [];
   // Behind savepoints nothing could keep such a query from writing at a plain COMMIT.
   const asked = context.injectFixed(style, NEW_CURSORS + (context.transaction.savepoints ? '' : HAS_WRITTEN));
   yield* answered(asked);

@@ -21,7 +21,7 @@ const TAKE_LATE_SEQUENCES = `SELECT pg_catalog.current_setting('${LATE_SEQUENCES
 export function* claimLateSequences(context: Context, style: Style): Procedure {
   const { classifier, database, ddl, gate } = context;
   if (classifier.defersTriggers === false || gate !== undefined || ddl.sequences === undefined) return;
-  if (context.serverLost) return;
+  if (context.backend.isLost) return;
   const asked = context.injectFixed(style, TAKE_LATE_SEQUENCES);
   yield* answeredOrLost(context, asked);
   const late = asked.rows.at(0)?.[0] ?? '';

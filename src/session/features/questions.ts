@@ -53,7 +53,7 @@ export class Questions {
   }
 
   /** Names of transactions in the client's messages up to the end of a batch; undefined if they ask nothing. */
-  #search({ stream, statements }: Context): {
+  #search({ stream, backend }: Context): {
     names: Set<string> | undefined;
     whole: boolean;
     extended: boolean;
@@ -87,7 +87,7 @@ export class Questions {
           // Of a statement prepared just now, or long ago: then it is not known what it asks.
           if (names === undefined) {
             const name = readBind(bytes, start, end)?.statement ?? '';
-            const statement = statements.find(name);
+            const statement = backend.statements.find(name);
             // The unnamed statement is mostly about to be replaced.
             if (name !== '' || !hasParse) prepared ||= statement.asksPrepared === true;
             if (!statement.asks) return false;

@@ -38,7 +38,7 @@ function batch(context: Context, limit: number): Whole | 'wait' | 'attend' {
   });
   if (found.whole !== undefined) return found.whole;
   // What was announced on the way is announced again by whoever takes the batch message by message.
-  for (const prepared of segment.parses) context.statements.withdraw(prepared);
+  for (const prepared of segment.parses) context.backend.statements.withdraw(prepared);
   return found.harm === undefined && stream.buffered < limit ? 'wait' : 'attend';
 }
 
@@ -50,7 +50,7 @@ function isHarmless(
   start: number,
   end: number,
 ): boolean {
-  const { statements } = context;
+  const { statements } = context.backend;
   // What comes behind such a statement is read at the new level.
   if (segment.setsReads && type !== Frontend.close) return false;
   switch (type) {

@@ -13,16 +13,16 @@ const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 
  * such a statement that nobody sees coming.
  */
 export function openTemporarySchema(context: Context, style: Style): void {
-  if (context.temporary.isOpen || context.ddl.temporaryTables !== true || context.link.clientReadOnly) return;
+  if (context.backend.temporary.isOpen || context.ddl.temporaryTables !== true || context.link.clientReadOnly) return;
   const [, opened] = OPEN.map((sql) => context.injectFixed(style, sql));
-  context.temporary.opened = opened;
+  context.backend.temporary.opened = opened;
 }
 
 export const isTemporary = (kind: StatementKind): boolean => kind.type === 'write' && kind.temporary !== undefined;
 
 /** Such a statement comes next, which the end of the transaction has to attend to. */
 export function noteOfSession(context: Context, kind: Extract<StatementKind, { type: 'write' }>): void {
-  const { temporary } = context;
+  const { temporary } = context.backend;
   context.transaction.listens ||= kind.listens === true;
   if (kind.temporary === undefined) return;
   temporary.any = true;
@@ -36,7 +36,7 @@ const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_sche
  * permanent the event triggers describe to them (catalog/sql/ddl.ts).
  */
 export function* concernsTemporary(context: Context, style: Style, text: ClientText): Procedure<boolean> {
-  if (!context.temporary.any && !context.temporary.isOpen) return false;
+  if (!context.backend.temporary.any && !context.backend.temporary.isOpen) return false;
   const relations = concernedRelations(context.decode(text.bytes, 0, text.bytes.length));
   if (relations.length === 0) return false;
   const asked = context.inject(
@@ -51,8 +51,8 @@ const MAY_ADD_SEQUENCE = /\balter\s+table\b[^]*\badd\b[^]*\b((small|big)?serial[
 
 /** Before a statement about temporary tables. A serial or identity column brings an unlogged sequence, which is made as the table was. */
 export function* enterForSequence(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
-  context.temporary.isEntered = MAY_ADD_SEQUENCE.test(text.bytes.toString('latin1'));
-  if (!context.temporary.isEntered) return undefined;
+  context.backend.temporary.isEntered = MAY_ADD_SEQUENCE.test(text.bytes.toString('latin1'));
+  if (!context.backend.temporary.isEntered) return undefined;
   const entered = context.injectFixed(style, 'SELECT multimaster.enter_temporary_schema()');
   yield* answered(entered);
   return entered.failed && failureOf(context, entered.failed);
@@ -60,6 +60,6 @@ export function* enterForSequence(context: Context, style: Style, text: ClientTe
 
 /** After it. */
 export function* leaveAfterSequence(context: Context, style: Style): Procedure {
-  if (context.temporary.isEntered)
+  if (context.backend.temporary.isEntered)
     yield* answered(context.injectFixed(style, 'SELECT multimaster.leave_temporary_schema()'));
 }

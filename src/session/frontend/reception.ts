@@ -25,6 +25,8 @@ import type { Startup } from './negotiation.ts';
 import type { Commits, LockCarrier } from '../../ports/commits.ts';
 import type { VictimRegistry } from '../../ports/conflicts.ts';
 import type { DdlAnnouncer } from '../../ports/schema.ts';
+import { BackendSocket } from '../backend/backend-socket.ts';
+import { Backend } from '../backend/backend.ts';
 import { Relay } from './relay.ts';
 import { Session } from '../session.ts';
 import { databaseOf, fatal, planStartup } from './startup.ts';
@@ -46,8 +48,10 @@ interface ListenerLimits {
 }
 
 const DEFAULT_LIMITS: ListenerLimits = {
-  ...{ maxConnections: 1000, startupTimeout: 60_000 },
-  ...{ retryBytes: 64 * 1024, statementRetries: 0 },
+  maxConnections: 1000,
+  startupTimeout: 60_000,
+  retryBytes: 64 * 1024,
+  statementRetries: 0,
 };
 
 export interface ReceptionOptions {
@@ -193,7 +197,8 @@ export class Reception {
     }
     settle();
     const session = this.#createSession(socket, server, {
-      ...{ authentication: authenticate(server), database: plan.database },
+      authentication: authenticate(server),
+      database: plan.database,
       readOnly: plan.readOnly ?? readOnly,
       serializable: plan.serializable ?? serializable,
     });
@@ -273,12 +278,14 @@ export class Reception {
   #createSession(
     socket: Socket,
     server: Socket,
-    { database, ...client }: Defaults & Pick<EngineOptions, 'database' | 'authentication'>,
+    client: Defaults & Pick<EngineOptions, 'database' | 'authentication'>,
   ): Session {
     const { commits, ddl, locks, registry, log, count, places, worker } = this.#options;
-    let backend: { pid: number; key: Buffer } | undefined;
-    const session: Session = new Session(socket, server, {
-      ...{ database, ...client },
+    const { database } = client;
+    const backend = new Backend(new BackendSocket(server, this.#options.server));
+    const session: Session = new Session(socket, {
+      ...client,
+      backend,
       commits,
       ddl,
       locks,
@@ -287,11 +294,9 @@ export class Reception {
       retryBytes: this.#limits.retryBytes,
       maxInput: this.#limits.maxInput,
       statementRetries: this.#limits.statementRetries,
-      cancel: (needed) => this.#cancelRepeatedly(session, backend, needed),
-      onKey: (pid, key) => {
+      onKey: ({ pid, key }) => {
         // The key may come in one read with the message at which the client was refused.
         if (!this.#sessions.has(session)) return;
-        backend = { pid, key };
         this.#keys.set(keyOf(pid, key), session);
         registry.add(pid, session.engine);
       },
@@ -303,7 +308,7 @@ export class Reception {
       },
       onWork: worker?.beforeStep,
       onWorked: () => {
-        if (backend !== undefined) worker?.afterStep(backend.pid);
+        if (backend.key !== undefined) worker?.afterStep(backend.pid);
         this.#rounds.worked();
       },
       onClose: () => {
@@ -311,39 +316,14 @@ export class Reception {
         this.#sessions.delete(session);
         this.#rounds.delete(session);
         places.leave(SESSIONS);
-        if (backend === undefined) return;
-        this.#keys.delete(keyOf(backend.pid, backend.key));
+        if (backend.key === undefined) return;
+        this.#keys.delete(keyOf(backend.pid, backend.key.key));
         registry.remove(backend.pid);
       },
     });
     this.#sessions.add(session);
     this.#rounds.add(session);
     return session;
-  }
-
-  /**
-   * A request that comes before its statement is ignored by the server: so again, until the statement has ended. One that finds the server
-   * waiting for the client to read is ignored as well: PostgreSQL lets only the end of the connection interrupt that.
-   */
-  #cancelRepeatedly(
-    session: Session,
-    backend: { pid: number; key: Buffer } | undefined,
-    needed: () => boolean,
-  ): { readonly done: boolean } {
-    const state = { done: backend === undefined };
-    const began = performance.now();
-    const attempt = async (): Promise<void> => {
-      while (backend !== undefined && needed()) {
-        if (performance.now() - began > STALLED) session.loseIfStalled();
-        await cancelOnServer(this.#options.server, backend.pid, backend.key);
-        if (needed()) await new Promise((resolve) => setTimeout(resolve, CANCEL_INTERVAL));
-      }
-    };
-    void attempt().finally(() => {
-      state.done = true;
-      session.engine.resume();
-    });
-    return state;
   }
 
   #classifier(database: string): Classifier {
@@ -358,10 +338,5 @@ export class Reception {
     return classifier;
   }
 }
-
-/** Milliseconds between cancel requests for one statement. */
-const CANCEL_INTERVAL = 20;
-/** Milliseconds of them in vain after which a session ends whose client does not take what it is sent. */
-const STALLED = 1000;
 
 const keyOf = (pid: number, key: Buffer): string => `${pid} ${key.toString('latin1')}`;

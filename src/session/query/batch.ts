@@ -109,7 +109,7 @@ export class Batch {
   }
 
   *#extended(type: number, bytes: Buffer, start: number, end: number): Procedure {
-    const { statements } = this.#context;
+    const { statements } = this.#context.backend;
     yield* this.#attendReads();
     if (this.#hasFailed) return;
     switch (type) {
@@ -162,7 +162,7 @@ export class Batch {
     const { prepared, replacement } = yield* announceLater(this.#context, bytes, start, end);
     yield* this.#ensureBlock(prepared.kind);
     if (this.#sender.failed) {
-      this.#context.statements.withdraw(prepared);
+      this.#context.backend.statements.withdraw(prepared);
       return;
     }
     this.#sender.open().parses.push(prepared);
@@ -247,7 +247,7 @@ export class Batch {
   *#committingCall(prepared: Prepared, portal: string): Procedure<boolean> {
     const context = this.#context;
     if (this.#block.state !== 'implicit' || this.#hasExecuted) return false;
-    const bind = context.statements.boundBy(portal);
+    const bind = context.backend.statements.boundBy(portal);
     if (!(yield* this.#sender.cut())) return true;
     const call = yield* examineCall(context, 'extended', textOf(prepared).bytes);
     if (call === undefined) return false;
@@ -281,7 +281,8 @@ export class Batch {
   /** A Sync in between would end the portal of BEGIN once it is there. */
   *#beforeBlock(): Procedure {
     const context = this.#context;
-    if (this.#block.state !== 'none' || context.temporary.isOpen || context.ddl.temporaryTables !== true) return;
+    if (this.#block.state !== 'none' || context.backend.temporary.isOpen || context.ddl.temporaryTables !== true)
+      return;
     if (this.#sender.segment !== undefined) yield* this.#sender.cut();
     if (!this.#sender.failed) openTemporarySchema(context, 'extended');
   }
@@ -367,7 +368,8 @@ export class Batch {
     const types = prepared.parameterTypes ?? Buffer.alloc(0);
     return this.#block.lock(statement, {
       forward,
-      askForKeys: () => askForKeys(context, 'extended', statement, { bind: context.statements.boundBy(portal), types }),
+      askForKeys: () =>
+        askForKeys(context, 'extended', statement, { bind: context.backend.statements.boundBy(portal), types }),
       runWithout: (denied) => this.#runWithout(denied, forward),
     });
   }

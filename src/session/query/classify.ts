@@ -143,7 +143,7 @@ function judgeStatements(context: Context, statements: readonly Statement[], tex
   if (!statements.every((statement) => isExecutable(context, statement)))
     return { type: 'refused', error: NOT_BY_EXECUTE };
   if (statements.some((statement) => isMisread(context, statement, text))) return { type: 'refused', error: MISREAD };
-  context.holdsCursors ||= statements.some(({ kind }) => kind.type === 'local' && kind.holdsCursor === true);
+  context.backend.holdsCursors ||= statements.some(({ kind }) => kind.type === 'local' && kind.holdsCursor === true);
   return summarise(statements, text);
 }
 
@@ -166,7 +166,7 @@ function isMisread({ link }: Context, { kind, start, end }: Statement, text: Buf
  */
 function isExecutable(context: Context, { executes }: Statement): boolean {
   if (executes === undefined) return true;
-  const { kind } = context.statements.find(executes);
+  const { kind } = context.backend.statements.find(executes);
   return kind.type === 'write' || kind.type === 'show-read-only' || (isHarmlessLocal(kind) && !changesReads(kind));
 }
 

@@ -412,7 +412,8 @@ export class Dispatcher {
   /** A message of a batch in a block: passed on, unless something must be done before it. */
   #extended(type: number): Dispatched {
     const context = this.#context;
-    const { stream, statements } = context;
+    const { stream } = context;
+    const { statements } = context.backend;
     const { bytes, start, end } = stream;
     // Behind a statement of the same batch that changed how new reads must be.
     if (context.reads.changed && context.link.open !== undefined)

@@ -66,7 +66,7 @@ export class KeptBatch {
       case Frontend.execute: {
         const first = !this.#executed;
         this.#executed = true;
-        const { kind, repeatable } = this.#context.statements.portal(readExecute(bytes, start, end));
+        const { kind, repeatable } = this.#context.backend.statements.portal(readExecute(bytes, start, end));
         this.persists = isPersistent(kind);
         return first && repeatable;
       }

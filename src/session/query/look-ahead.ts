@@ -30,7 +30,7 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
       }
       case Frontend.bind: {
         const name = readBind(bytes, start, end)?.statement ?? '';
-        if (takesSnapshot(kinds.get(name) ?? context.statements.find(name).kind)) found.showsData = true;
+        if (takesSnapshot(kinds.get(name) ?? context.backend.statements.find(name).kind)) found.showsData = true;
         return false;
       }
       case Frontend.describe:

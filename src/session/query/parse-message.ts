@@ -64,7 +64,7 @@ function announce(
       ? isPersistentText(context, bytes, textStart, textEnd)
       : query && setsReads !== true && isRepeatable(context, bytes, textStart, textEnd),
   };
-  context.statements.announce(prepared);
+  context.backend.statements.announce(prepared);
   const instead = replacementText(context, prepared, text);
   if (instead === undefined) return { prepared, replacement: undefined };
   const replacement = parseMessage(

@@ -77,6 +77,6 @@ function* itsTurn(context: Context): Procedure {
 function mayGoOn(context: Context): boolean {
   const { commits, link, stream } = context;
   if (context.cancelled || context.terminated || stream.peek() === Frontend.terminate) return false;
-  if (context.serverLost || link.fatal || link.status !== 'I') return false;
+  if (context.backend.isLost || link.fatal || link.status !== 'I') return false;
   return commits.refusal() === undefined && commits.readRefusal() === undefined;
 }

@@ -241,7 +241,7 @@ export class Script {
     const run = this.#send(segment, this.#sqlToRun(part));
     yield* 'asksReadOnly' in part.kind ? this.#block.withClientsDefault(run) : run;
     if (part.kind.type !== 'local') return;
-    this.#context.statements.forget(part.kind.forgets);
+    this.#context.backend.statements.forget(part.kind.forgets);
     if (part.kind.forgets.what === 'everything') this.#context.advisory.discarded();
   }
 

@@ -8,6 +8,7 @@ import { Engine } from '../../../src/session/engine.ts';
 import type { EngineOptions } from '../../../src/session/engine.ts';
 import type { SessionEvent } from '../../../src/session/context.ts';
 import type { CommitOutcome } from '../../../src/ports/commits.ts';
+import { Backend } from '../../../src/session/backend/backend.ts';
 import { Classifier } from '../../../src/sql/classifier.ts';
 import type { SafetyNames } from '../../../src/sql/names.ts';
 import { describe as lines } from '../../postgres/session-raw.ts';
@@ -123,25 +124,25 @@ export class Bench {
         count: (event) => this.events.push(event),
         traffic: { fromClients: 0, fromServer: 0 },
       },
-      cancel: (needed) => {
-        const request = { done: false };
-        this.cancels = needed;
-        this.cancelArrives = () => {
-          this.#feed(this.server.interrupt(), (part) => this.engine.fromServer(part));
-          // Else there would be another one after a pause, which nothing here lets pass.
-          request.done = !needed();
-          this.engine.resume();
-        };
-        if (!this.cancelsTakeTime) queueMicrotask(() => this.cancelArrives());
-        return request;
-      },
+      backend: new Backend({
+        destroy: () => undefined,
+        cancelWhile: (_key, needed, done) => {
+          this.cancels = needed;
+          this.cancelArrives = () => {
+            this.#feed(this.server.interrupt(), (part) => this.engine.fromServer(part));
+            // Else there would be another one after a pause, which nothing here lets pass.
+            if (needed()) this.#exchange();
+            else done();
+          };
+          if (!this.cancelsTakeTime) queueMicrotask(() => this.cancelArrives());
+        },
+      }),
       onKey: () => undefined,
       run: (step) => {
         step();
         this.#exchange();
       },
       onLost: () => undefined,
-      dropServer: () => undefined,
       retryBytes: 65536,
       statementRetries,
     };

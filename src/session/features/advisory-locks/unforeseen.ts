@@ -16,9 +16,10 @@ export function* followHidden(context: Context): Procedure {
  * undone as after any other conflict. That is rare: what others had when the statement began this PostgreSQL knows to be taken (cluster/advisory-locks/lock-stand-in.ts).
  */
 export function* beginUnforeseen(context: Context): Procedure {
-  const { advisory, link, wake } = context;
+  const { advisory, backend, wake } = context;
   advisory.follow({
-    ...{ backend: link.backend, wake },
+    backend: backend.pid,
+    wake,
     // A deadlock: the statement waits in PostgreSQL, which sees but a part of the circle.
     failed: (error) => context.fail(error),
   });

@@ -1,0 +1,95 @@
+import type { Socket } from 'node:net';
+import { DirectSocket } from '../../runtime/direct-socket.ts';
+import type { Outbox } from '../outbox.ts';
+import { cancelOnServer } from './cancel.ts';
+import type { ServerAddress } from './connect.ts';
+
+/** Milliseconds between cancel requests for one statement. */
+const CANCEL_INTERVAL = 20;
+/** Milliseconds after which cancel requests without effect are reported. */
+const STALLED = 1000;
+
+/** The process ID and the secret key of BackendKeyData. */
+export interface CancelKey {
+  readonly pid: number;
+  readonly key: Buffer;
+}
+
+export interface BackendEvents {
+  /** The bytes are overwritten as soon as the call returns. */
+  readonly data: (chunk: Buffer) => void;
+  readonly drain: () => void;
+  readonly close: () => void;
+  /** Cancel requests have no effect, as happens while the backend waits for its output to be read. */
+  readonly stalled: () => void;
+}
+
+/** The socket to one backend, and the connections that carry cancel requests for it. */
+export class BackendSocket {
+  /** True while the backend has not taken all that was written. */
+  isFull = false;
+  readonly #socket: Socket;
+  readonly #direct: DirectSocket;
+  readonly #address: ServerAddress;
+  #events: BackendEvents | undefined;
+
+  /** The socket is connected to `address`. */
+  constructor(socket: Socket, address: ServerAddress) {
+    this.#socket = socket;
+    this.#direct = new DirectSocket(socket);
+    this.#address = address;
+  }
+
+  /** Sends the StartupMessage and begins to read. */
+  start(startup: Buffer, events: BackendEvents): void {
+    const socket = this.#socket;
+    this.#events = events;
+    socket.write(startup);
+    this.#direct.lend(events.data);
+    socket.on('drain', () => {
+      this.isFull = false;
+      events.drain();
+    });
+    // 'close' follows every error.
+    socket.on('error', () => undefined);
+    socket.on('close', events.close);
+    socket.resume();
+  }
+
+  write(outbox: Outbox): void {
+    if (!outbox.writeTo(this.#direct)) this.isFull = true;
+  }
+
+  pause(): void {
+    this.#socket.pause();
+  }
+
+  resume(): void {
+    this.#socket.resume();
+  }
+
+  /** Closes the connection once the pending bytes are sent. */
+  end(): void {
+    this.#socket.destroySoon();
+  }
+
+  destroy(): void {
+    this.#socket.destroy();
+  }
+
+  /**
+   * Repeats a cancel request while it is `needed`, because the server ignores one that arrives before its statement.
+   * Calls `done` when no request is in flight any more.
+   */
+  cancelWhile(key: CancelKey | undefined, needed: () => boolean, done: () => void): void {
+    const began = performance.now();
+    const repeat = async (): Promise<void> => {
+      while (key !== undefined && needed()) {
+        if (performance.now() - began > STALLED) this.#events?.stalled();
+        await cancelOnServer(this.#address, key.pid, key.key);
+        if (needed()) await new Promise((resolve) => setTimeout(resolve, CANCEL_INTERVAL));
+      }
+    };
+    void repeat().finally(done);
+  }
+}
