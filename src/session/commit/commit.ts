@@ -18,7 +18,7 @@ import { claimExpression, extended, readClaims, tellClaims, valuesLost } from '.
 import type { SequenceClaims } from '../features/sequences.ts';
 import { sessionExpression } from '../features/session-state.ts';
 import { tellSharedObjects } from '../features/shared-objects.ts';
-import { askShort } from './written-call.ts';
+import { askShort } from './probe.ts';
 
 /** Sends the question whether the open transaction wrote; to be given to `commitTransaction`. */
 export function askWhetherWritten(context: Context, style: Style, chain = false): InjectedSegment {

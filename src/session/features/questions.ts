@@ -4,7 +4,7 @@ import { Frontend } from '../../wire/codes.ts';
 import { readBind } from '../../wire/frontend-fields.ts';
 import { answered, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
-import { asksPrepared } from './prepared-view.ts';
+import { asksPrepared } from '../query/prepared-view.ts';
 import { refuseNext } from '../query/fail.ts';
 import { showPrepared } from './two-phase.ts';
 import { literal } from '../../runtime/sql-text.ts';

@@ -29,7 +29,7 @@ import { PassSegment } from '../backend/segments.ts';
 import type { Segment } from '../backend/segments.ts';
 import type { Prepared } from '../backend/statements.ts';
 import { isRepeatable, mayRepeat } from './repeatable.ts';
-import { survey } from '../features/survey.ts';
+import { survey } from './survey.ts';
 
 /** pg_proc.dat: built-in oids never change. */
 const SET_CONFIG = 2077;

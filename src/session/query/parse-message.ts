@@ -3,7 +3,7 @@ import { asParsed, judgeLater, judgeParse } from './classify.ts';
 import type { ParsedText } from './classify.ts';
 import { parseMessage } from '../backend/injected.ts';
 import { isPersistent, isPersistentText, isRepeatable } from './repeatable.ts';
-import { asksPrepared } from '../features/prepared-view.ts';
+import { asksPrepared } from './prepared-view.ts';
 import { checksOf } from '../features/session-state.ts';
 import { asks } from '../features/questions.ts';
 import { UNKNOWN, type Prepared } from '../backend/statements.ts';

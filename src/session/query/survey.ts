@@ -1,8 +1,8 @@
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
 import type { Context } from '../context.ts';
-import { announceParse } from '../query/parse-message.ts';
-import { noteDefaultLevel } from './serializable.ts';
+import { announceParse } from './parse-message.ts';
+import { noteDefaultLevel } from '../features/serializable.ts';
 import { PassSegment } from '../backend/segments.ts';
 import type { Prepared } from '../backend/statements.ts';
 
