@@ -54,8 +54,12 @@ export interface SessionHooks {
  */
 export type Procedure<Result = void> = Generator<void, Result, void>;
 
-/** Isolation level, read only and deferrable, as the settings say them. */
-export type Modes = readonly (string | null)[];
+/** The characteristics of a transaction. */
+export interface Modes {
+  readonly isolation: string;
+  readonly readOnly: boolean;
+  readonly deferrable: boolean;
+}
 
 export interface ContextParts {
   readonly link: ServerLink;

@@ -28,8 +28,8 @@ export class Transaction {
   /** It has run something else than SET, so that it may have written, and may have a snapshot. */
   hasRun = false;
   readonly confinement = new Confinement();
-  /** The question whether it wrote has relied on that. */
-  isAskedAsConfined = false;
+  /** True if the short probe relied on `confinement`. */
+  isProbedOnFastPath = false;
   /** A text looked as if it locked something, or there was what locks rows or tables without any text that shows it. */
   mayHaveLocked = false;
   /** A text may have switched the checks of foreign keys off and on again. */

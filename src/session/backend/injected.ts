@@ -1,4 +1,3 @@
-import { literal } from '../../runtime/sql-text.ts';
 import { FrontendWriter, parameterTypes, parameterValues } from '../../wire/frontend.ts';
 import type { FormattedParameter, Text } from '../../wire/frontend.ts';
 
@@ -91,43 +90,3 @@ export function parseOnly(sql: Buffer): Buffer {
  * transaction into the failed state.
  */
 export const FAIL = 'ROLLBACK TO SAVEPOINT "refused by multimaster"';
-
-/** What the first column of the answer says instead of the position: multimaster.unseen_change. */
-export const SHARED_OBJECTS = 'shared objects';
-/** And nothing else. */
-export const TEMPORARY_TABLES = 'temporary tables';
-/** What it says where nothing was written so far, but a cursor's query may write at COMMIT. */
-export const HOLDABLE_CURSOR = 'holdable cursor';
-
-/** Savepoints end before the query of such a cursor runs, and give the transaction back the mode that it had before them. */
-const HOLDS_CURSOR = `EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable AND creation_time >= pg_catalog.transaction_timestamp())`;
-
-/** Behind the question for the mode that the transaction has had so far. */
-const FROM_NOW_ON_READ_ONLY = `CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NULL THEN pg_catalog.set_config('transaction_read_only', 'on', true) END`;
-
-/**
- * Asks whether the transaction wrote (facts: no transaction id means no), and if so leaves the gid in its WAL, since a prepared
- * transaction may otherwise decode to nothing. Then the commit level, behind what catalog/sql/held.ts says of it, and the
- * isolation level. Where nothing was written nothing may be from here on: COMMIT runs the query of a cursor WITH HOLD that was not
- * fetched to its end. Built-ins only, whatever the search_path. `announced`: see Transaction.sharedRows; `savepoints`: there may be some.
- * `last`: an expression for one more column. `claims`: an expression that is not null where the session has to attend to something first, and is the first column then.
- * `session`: an expression that tells the other nodes what the session is like, and is null (session/features/session-state.ts).
- */
-export function probeSql(
-  gid: string,
-  options: {
-    chain: boolean;
-    announced: string | undefined;
-    savepoints: boolean;
-    last: string | undefined;
-    claims?: string | undefined;
-    session?: string | undefined;
-  },
-): string {
-  const { chain, announced, savepoints, last, claims = 'NULL', session } = options;
-  const modes = ['transaction_read_only', 'transaction_deferrable'];
-  const settings = ['transaction_isolation', ...(chain ? modes : [])];
-  return `SELECT coalesce(${claims}, CASE WHEN pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL THEN coalesce(multimaster.unseen_change(${announced ?? 'NULL'}), ${session === undefined ? '' : `${session}, `}pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', ${literal(gid)})::pg_catalog.text) ${savepoints ? `WHEN ${HOLDS_CURSOR} THEN ${literal(HOLDABLE_CURSOR)} ` : ''}END), pg_catalog.concat(multimaster.held_mark(${savepoints}), pg_catalog.current_setting('synchronous_commit')), ${settings
-    .map((name) => `pg_catalog.current_setting('${name}')`)
-    .join(', ')}, ${FROM_NOW_ON_READ_ONLY}${last === undefined ? '' : `, ${last}`}`;
-}

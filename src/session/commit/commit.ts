@@ -1,57 +1,109 @@
+import type { CommitOutcome } from '../../ports/commits.ts';
 import { PgError } from '../../runtime/errors.ts';
+import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { editError, errorResponse, readSqlState } from '../../wire/backend-messages.ts';
-import { answered, answeredOrLost, awaited, refused, settled, uncancelled } from '../context.ts';
-import type { Context, Procedure } from '../context.ts';
-import { HOLDABLE_CURSOR, probeSql, SHARED_OBJECTS, TEMPORARY_TABLES } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
-import type { CommitOutcome } from '../../ports/commits.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
-import { heldExpression, heldLocks } from '../features/advisory-locks/held.ts';
+import { answered, answeredOrLost, awaited, refused } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
 import { claimLocks } from '../features/advisory-locks/unforeseen.ts';
 import { isToBeHeld, readyToHold } from '../features/held.ts';
-import { claimLateSequences, lastLookExpression } from '../features/last-look.ts';
+import type { HeldBySession } from '../features/held.ts';
+import { claimLateSequences } from '../features/last-look.ts';
 import { dueListening, listenAndHear } from '../features/listening.ts';
 import { parkingRefusal } from '../features/parking-refusal.ts';
 import { reportToken } from '../features/reads.ts';
-import { claimExpression, extended, readClaims, tellClaims, valuesLost } from '../features/sequences.ts';
-import type { SequenceClaims } from '../features/sequences.ts';
-import { sessionExpression } from '../features/session-state.ts';
+import { settleClaims } from '../features/sequences.ts';
+import { admitSerializable } from '../features/serializable.ts';
 import { tellSharedObjects } from '../features/shared-objects.ts';
-import { askShort } from './probe.ts';
+import { readProbe, sendFullProbe } from './probe.ts';
+import type { Probe, ProbeResult, Written } from './probe.ts';
+import { failureOf, abortWith, takeAbort } from './rollback.ts';
+import type { CommitError } from './rollback.ts';
 
-/** Sends the question whether the open transaction wrote; to be given to `commitTransaction`. */
-export function askWhetherWritten(context: Context, style: Style, chain = false): InjectedSegment {
-  if (context.backend.temporary.actsAtCommit && context.transaction.parkAs === undefined)
-    context.transaction.onCommit = context.injectFixed(style, 'SELECT multimaster.end_temporary_tables()');
-  const { sharedRows, savepoints, maySkipChecks } = context.transaction;
-  const isOrdinary = !chain && !savepoints && !maySkipChecks && !context.setsSequences && sharedRows === undefined;
-  const { dependsOnSession, defersTriggers } = context.classifier;
-  if (!isOrdinary || mayHoldUnseen(context) || dependsOnSession !== undefined || defersTriggers !== false)
-    return askClosely(context, style, chain);
-  const { transaction } = context;
-  transaction.isAskedAsConfined = isConfined(context);
-  return askShort(context, style, transaction.isAskedAsConfined ? transaction.confinement.sequences : undefined);
+/**
+ * Ends the open transaction: by COMMIT if it wrote nothing, else by PREPARE TRANSACTION and the coordinator's decision.
+ * The backend is idle afterwards, whatever the outcome.
+ */
+export function* commitTransaction(context: Context, style: Style, probe: Probe): Procedure<CommitError> {
+  yield* answered(probe);
+  if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
+  const result = readProbe(context, probe);
+  if (result.type === 'failed') return yield* abortWith(context, style, result.error);
+  if (result.type !== 'written' && result.type !== 'read-only') return yield* probeAgain(context, style, result);
+  context.setsSequences = false;
+  if (result.type === 'written') {
+    context.isSerializable = result.isSerializable;
+    if (result.isFastPath) context.hooks.count('confined');
+  }
+  let refusal = result.advisoryLocks && (yield* claimLocks(context, style, result.advisoryLocks));
+  if (result.type === 'written') refusal ??= writeRefusal(context, result);
+  if (refusal !== undefined) {
+    context.hooks.count('refused');
+    return yield* abortWith(context, style, errorResponse(refusal));
+  }
+  return yield* result.type === 'written' ? commitWrite(context, style, result) : commitRead(context, style);
 }
 
-/** The proxy does not know what temporary tables do. */
-const isConfined = ({ transaction, classifier, backend }: Context): boolean =>
-  !backend.temporary.any && transaction.confinement.holds(classifier.reach);
+/** Commits a transaction that wrote, on all nodes. */
+function* commitWrite(context: Context, style: Style, written: Written): Procedure<CommitError> {
+  const features = usesFeatures(context, written) ? yield* readyFeatures(context, style, written) : NO_FEATURES;
+  if (Buffer.isBuffer(features)) return yield* abortWith(context, style, features);
+  if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
+  const { held, listening } = features;
+  const { commits, database, locksSince } = context;
+  const { homeTerm, parkAs } = context.transaction;
+  const gid = context.transactionName();
 
-/** Advisory locks, that is. */
-const mayHoldUnseen = ({ advisory, classifier }: Context): boolean =>
-  advisory.isFollowed || classifier.hidesAdvisoryLocks;
+  context.committing = true;
+  if (locksSince !== undefined) context.locks.carry(gid, locksSince);
+  const sql = held === undefined ? `PREPARE TRANSACTION ${literal(gid)}` : yield* held.begin(gid);
+  if (listening.length > 0) commits.holdNotifications?.(database, gid);
+  const pending = commits.begin({ gid, database, level: written.level, serializable: homeTerm, held, parkAs });
+  let outcome: CommitOutcome | undefined;
+  void pending.outcome.then((value) => {
+    outcome = value;
+    context.wake();
+  });
+  if (pending.known !== undefined) yield* awaited(context, pending.known);
 
-/** `claimed`: its sequences have been looked at. */
-function askClosely(context: Context, style: Style, chain = false, claimed = false): InjectedSegment {
-  const hidden = mayHoldUnseen(context) ? `pg_catalog.concat(${literal(HELD_MARK)}, ${heldExpression()})` : undefined;
-  const { sharedRows: announced, savepoints } = context.transaction;
-  const claims = claimed ? undefined : claimExpression(context);
-  const session = `${sessionExpression(context)}, ${lastLookExpression(context)}`;
-  return context.inject(
-    style,
-    probeSql(context.transactionName(), { chain, announced, savepoints, last: hidden, claims, session }),
-  );
+  const prepare = context.inject(style, sql);
+  yield* answeredOrLost(context, prepare);
+  const error = prepareError(context, prepare);
+  pending.prepared(error);
+  if (error !== undefined) {
+    abandonFeatures(context, gid, features);
+    if (!context.backend.isLost) return yield* endUnprepared(context, style, prepare, error);
+  } else if (held !== undefined) yield* held.serve(pending);
+
+  while (outcome === undefined) yield;
+  context.committing = false;
+  context.held = undefined;
+  if (outcome.type === 'committed') {
+    context.noteCommit();
+    context.link.keepReadOnly();
+    if (hasStepsAfterCommit(context)) yield* afterCommit(context, style, gid, outcome.index, listening);
+  } else if (outcome.error.sqlstate === '40001') context.noteLoss();
+  context.forgetTransaction();
+  context.hooks.count(outcome.type);
+  return outcome.type === 'committed' ? undefined : errorResponse(outcome.error);
+}
+
+/** Commits a transaction that wrote nothing, on this node alone. */
+function* commitRead(context: Context, style: Style): Procedure<CommitError> {
+  const due = context.transaction.listens ? yield* dueListening(context, style) : NO_FEATURES.listening;
+  if (Buffer.isBuffer(due)) return yield* abortWith(context, style, failureOf(context, due));
+  if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
+  const listening = due.map((sql) => context.inject(style, sql));
+  const commit = context.injectFixed(style, 'COMMIT');
+  yield* answered(...listening, commit);
+  const failed = listening.find((segment) => segment.failed !== undefined)?.failed;
+  if (failed !== undefined) return yield* abortWith(context, style, failed);
+  if (commit.failed === undefined) context.link.keepReadOnly();
+  context.forgetTransaction();
+  context.hooks.count('read_only');
+  return commit.failed === undefined ? undefined : failureOf(context, commit.failed);
 }
 
 const WITH_HOLDABLE_CURSOR = refused(
@@ -59,242 +111,105 @@ const WITH_HOLDABLE_CURSOR = refused(
   'Declare the cursor in a transaction without savepoints.',
 );
 
-/** Tells that column from the others. */
-const HELD_MARK = 'advisory locks: ';
-
-/** What the transaction did that can't be coordinated, by the answer to the probe. */
-function refusalOf(context: Context, row: readonly (string | null)[]): PgError | undefined {
-  if (row[0] === HOLDABLE_CURSOR) return WITH_HOLDABLE_CURSOR;
-  // In a procedure it is refused for good, on whichever node: multimaster.ready_to_hold().
-  if (!context.isSerializable || context.gate !== undefined || context.transaction.onlyReads) return undefined;
-  const admitted = context.commits.lease.admit(context.link.idleAt);
-  if (admitted instanceof PgError) return admitted;
-  context.transaction.homeTerm = admitted;
-  return undefined;
+/** Returns the reason, if any, why the write cannot be coordinated. */
+function writeRefusal(context: Context, written: Written): PgError | undefined {
+  if (written.hasHoldableCursor) return WITH_HOLDABLE_CURSOR;
+  return (written.isSerializable ? admitSerializable(context) : undefined) ?? context.commits.refusal();
 }
 
-/** Where advisory locks may have been taken unseen, such as by triggers, the last column of the answer tells what the transaction has. */
-function* claimHidden(context: Context, style: Style, row: readonly (string | null)[]): Procedure<PgError | undefined> {
-  const last = row.at(-1) ?? '';
-  return last.startsWith(HELD_MARK)
-    ? yield* claimLocks(context, style, heldLocks(last.slice(HELD_MARK.length)))
-    : undefined;
+/** If the connection broke before the answer, the transaction may be prepared. Class 08 says so to the coordinator. */
+function prepareError(context: Context, prepare: InjectedSegment): PgError | undefined {
+  if (!prepare.done) return new PgError('08006', 'connection to the server was lost during PREPARE TRANSACTION');
+  if (prepare.failed !== undefined) return prepare.error;
+  if (context.held !== undefined || prepare.tag === 'PREPARE TRANSACTION') return undefined;
+  return new PgError('40000', `PREPARE TRANSACTION was answered by ${prepare.tag}`);
 }
-
-/** How a transaction ended: undefined when it is committed, else the ErrorResponse for the client. */
-export type CommitError = Buffer | undefined;
 
 const PREPARE_HINT =
-  'The transaction did something that PREPARE TRANSACTION refuses, such as changing a foreign table of postgres_fdw, or WITH HOLD outside a transaction block. Do that in a transaction of its own that changes no data. For NOTIFY in a function use pg_notify().';
+  'The transaction did something that PREPARE TRANSACTION refuses, such as changing a foreign table of postgres_fdw, ' +
+  'or WITH HOLD outside a transaction block. Do that in a transaction of its own that changes no data. ' +
+  'For NOTIFY in a function use pg_notify().';
 
-/**
- * Ends the open transaction: plainly when it wrote nothing, else by PREPARE TRANSACTION and the coordinator's decision. The
- * server's session is idle afterwards, whatever the end.
- */
-export function* commitTransaction(context: Context, style: Style, asked: InjectedSegment): Procedure<CommitError> {
-  yield* answered(asked);
-  const row = asked.rows.at(0);
-  if (context.aborted !== undefined) return yield* giveUp(context, style, takeAbort(context));
-  if (asked.failed !== undefined || row === undefined)
-    return yield* giveUp(context, style, context.transaction.onCommit?.failed ?? asked.failed);
-  if (row.length === 1) return yield* commitOrdinary(context, style, row[0]);
-  const claims = readClaims(row[0]);
-  if (claims !== undefined) return yield* commitClaims(context, style, claims);
-  if (row[0] === SHARED_OBJECTS) {
-    const error = yield* tellSharedObjects(context, style);
-    if (error !== undefined) return yield* giveUp(context, style, failureOf(context, error));
-    return yield* commitTransaction(context, style, askClosely(context, style, false, true));
-  }
-  context.setsSequences = false;
-  const wrote = row[0] !== null && row[0] !== TEMPORARY_TABLES;
-  if (wrote) context.isSerializable = row[2] === 'serializable';
-  const refusal =
-    (yield* claimHidden(context, style, row)) ??
-    (!wrote ? undefined : (refusalOf(context, row) ?? context.commits.refusal()));
-  if (refusal !== undefined) {
-    context.hooks.count('refused');
-    return yield* giveUp(context, style, errorResponse(refusal));
-  }
-  if (!wrote) return yield* commitRead(context, style);
-  return yield* commitWrite(context, style, row[1]);
-}
-
-/** By the answer to the short question. */
-function* commitOrdinary(context: Context, style: Style, written: string | null): Procedure<CommitError> {
-  if (written === '') return yield* commitRead(context, style);
-  if (written === null || (context.transaction.isAskedAsConfined && !isConfined(context)))
-    return yield* commitTransaction(context, style, askClosely(context, style));
-  if (context.transaction.isAskedAsConfined) context.hooks.count('confined');
-  context.isSerializable = false;
-  const refusal = context.commits.refusal();
-  if (refusal === undefined) return yield* commitWrite(context, style, written);
-  context.hooks.count('refused');
-  return yield* giveUp(context, style, errorResponse(refusal));
-}
-
-/** Something has to be done about the sequences that the transaction has used. */
-function* commitClaims(context: Context, style: Style, { told, lost, due }: SequenceClaims): Procedure<CommitError> {
-  if (lost !== undefined) {
-    context.noteLoss();
-    yield* rollBack(context, style);
-    yield* extended(context, due);
-    context.valuesLost = true;
-    return errorResponse(valuesLost(lost));
-  }
-  const failed = told === undefined ? undefined : yield* tellClaims(context, style, told);
-  if (failed !== undefined) return yield* giveUp(context, style, failureOf(context, failed));
-  // Nobody waits for that: there are enough left.
-  for (const relation of due) void context.ddl.sequences?.extend(context.database, relation);
-  return yield* commitTransaction(context, style, askClosely(context, style, false, true));
-}
-
-/** Another node's transaction may have come first meanwhile. */
-function* listeningOf(context: Context, style: Style): Procedure<readonly string[] | Buffer> {
-  const due = yield* dueListening(context, style);
-  return takeAbort(context) ?? due;
-}
-
-function* commitRead(context: Context, style: Style): Procedure<CommitError> {
-  const due = yield* listeningOf(context, style);
-  if (Buffer.isBuffer(due)) return yield* giveUp(context, style, due);
-  const listening = due.map((sql) => context.inject(style, sql));
-  const commit = context.injectFixed(style, 'COMMIT');
-  yield* answered(...listening, commit);
-  const refused = listening.find(({ failed }) => failed !== undefined)?.failed;
-  if (refused !== undefined) return yield* giveUp(context, style, refused);
-  if (commit.failed === undefined) context.link.keepReadOnly();
-  context.forgetTransaction();
-  context.hooks.count('read_only');
-  return commit.failed === undefined ? undefined : failureOf(context, commit.failed);
-}
-
-/** `written`: synchronous_commit, and whether the transaction has to be held (catalog/sql/held.ts). */
-function* commitWrite(context: Context, style: Style, written: string | null): Procedure<CommitError> {
-  const refusal = parkingRefusal(context);
-  if (refusal !== undefined) return yield* giveUp(context, style, errorResponse(refusal));
-  const { homeTerm, parkAs } = context.transaction;
-  const held = isToBeHeld(context, written) ? yield* readyToHold(context, style) : undefined;
-  if (Buffer.isBuffer(held)) return yield* giveUp(context, style, failureOf(context, held));
-  const listening = yield* listeningOf(context, style);
-  if (Buffer.isBuffer(listening)) return yield* giveUp(context, style, listening);
-  const gid = context.transactionName();
-  const { link, hooks } = context;
-  context.committing = true;
-  const { locksSince } = context;
-  if (locksSince !== undefined) context.locks.carry(gid, locksSince);
-  if (held !== undefined) {
-    // Whatever could hit its COMMIT later has to hit something before.
-    yield* uncancelled(context);
-    while (context.backend.clientCancels > 0) yield;
-    context.held = gid;
-  }
-  const end =
-    held === undefined
-      ? `PREPARE TRANSACTION ${literal(gid)}`
-      : `SELECT multimaster.hold(${literal(context.ddl.held?.(held.xid, gid) ?? '')})`;
-  const level = written?.endsWith('remote_apply') === true ? 'remote_apply' : 'on';
-  if (listening.length > 0) context.commits.holdNotifications?.(context.database, gid);
-  const pending = context.commits.begin({
-    gid,
-    database: context.database,
-    level,
-    serializable: homeTerm,
-    held,
-    parkAs,
-  });
-  let outcome: CommitOutcome | undefined;
-  void pending.outcome.then((value) => {
-    outcome = value;
-    context.wake();
-  });
-  if (pending.known !== undefined) yield* awaited(context, pending.known);
-  const prepare = context.inject(style, end);
-  yield* answeredOrLost(context, prepare);
-  const error = prepareError(context, prepare);
-  pending.prepared(error);
-  if (error !== undefined) held?.lose();
-  if (error !== undefined && listening.length > 0) void context.commits.releaseNotifications?.(context.database, gid);
-  if (error !== undefined && !context.backend.isLost) {
-    context.committing = false;
-    context.held = undefined;
-    context.forgetTransaction();
-    hooks.count('aborted');
-    if (link.status !== 'I') return yield* giveUp(context, style, prepare.failed);
-    const failed = prepare.failed ?? errorResponse(error);
-    return parkAs === undefined ? explained(failed) : failed;
-  }
-  if (held !== undefined && error === undefined) yield* held.serve(pending);
-  while (outcome === undefined) yield;
+/** Ends a transaction that the server refused to prepare. */
+function* endUnprepared(
+  context: Context,
+  style: Style,
+  prepare: InjectedSegment,
+  error: PgError,
+): Procedure<CommitError> {
+  const isClientPrepared = context.transaction.parkAs !== undefined;
   context.committing = false;
   context.held = undefined;
-  if (outcome.type === 'committed') {
-    context.noteCommit();
-    link.keepReadOnly();
-    reportToken(context, outcome.index);
-    if (context.backend.mayListen) yield* listenAndHear(context, style, gid, listening);
-    yield* claimLateSequences(context, style);
-  } else if (outcome.error.sqlstate === '40001') context.noteLoss();
   context.forgetTransaction();
-  hooks.count(outcome.type);
-  return outcome.type === 'committed' ? undefined : errorResponse(outcome.error);
+  context.hooks.count('aborted');
+  if (context.link.status !== 'I') return yield* abortWith(context, style, prepare.failed);
+  const failed = prepare.failed ?? errorResponse(error);
+  if (isClientPrepared || readSqlState(failed) !== '0A000') return failed;
+  return editError(failed, () => undefined, { H: PREPARE_HINT });
 }
 
-/**
- * A connection that breaks before the answer leaves open whether the transaction is prepared: class 08 says so to the
- * coordinator.
- */
-function prepareError(context: Context, prepare: InjectedSegment): PgError | undefined {
-  if (
-    prepare.done &&
-    prepare.error === undefined &&
-    context.held === undefined &&
-    prepare.tag !== 'PREPARE TRANSACTION'
-  ) {
-    return new PgError('40000', `PREPARE TRANSACTION was answered by ${prepare.tag}`);
+// ---- the steps of features, none of which a plain write takes
+
+/** Does what the probe's result asks for, and continues with a full probe. */
+function* probeAgain(
+  context: Context,
+  style: Style,
+  result: Extract<ProbeResult, { type: 'inconclusive' | 'sequences' | 'shared-objects' }>,
+): Procedure<CommitError> {
+  if (result.type === 'sequences') {
+    const error = yield* settleClaims(context, style, result.claims);
+    if (error !== undefined) return error;
+  } else if (result.type === 'shared-objects') {
+    const error = yield* tellSharedObjects(context, style);
+    if (error !== undefined) return yield* abortWith(context, style, failureOf(context, error));
   }
-  if (prepare.done) return prepare.error;
-  return context.backend.isLost
-    ? new PgError('08006', 'connection to the server was lost during PREPARE TRANSACTION')
-    : undefined;
+  const claimed = result.type !== 'inconclusive';
+  return yield* commitTransaction(context, style, sendFullProbe(context, style, { claimed }));
 }
 
-function explained(failed: Buffer): Buffer {
-  return readSqlState(failed) === '0A000' ? editError(failed, () => undefined, { H: PREPARE_HINT }) : failed;
+/** What features add to the commit of a write. */
+interface Features {
+  /** Set if the transaction stays open and unprepared until the outcome is known. */
+  readonly held: HeldBySession | undefined;
+  /** The LISTEN and UNLISTEN statements to run after the commit. */
+  readonly listening: readonly string[];
 }
 
-/** Rolls back what is open and hands the error on. */
-export function* giveUp(context: Context, style: Style, error: CommitError): Procedure<CommitError> {
-  yield* rollBack(context, style);
-  return error ?? errorResponse(new PgError('XX000', 'the server did not tell whether the transaction wrote'));
+const NO_FEATURES: Features = { held: undefined, listening: [] };
+
+function usesFeatures({ gate, transaction }: Context, written: Written): boolean {
+  const { parkAs, renames, mustBeHeld, listens } = transaction;
+  return gate !== undefined || parkAs !== undefined || renames || mustBeHeld || listens || written.mayNotPrepare;
 }
 
-export function* rollBack(context: Context, style: Style): Procedure {
-  const lost = context.aborted?.told === true;
-  if (lost) {
-    context.noteLoss();
-    context.hooks.count('victim');
-  }
-  yield* uncancelled(context);
-  yield* settled(context);
-  while (context.link.status !== 'I' && !context.backend.isLost) {
-    yield* answered(context.injectFixed(style, 'ROLLBACK'));
-    // Who is in another's way may be told so at any time: a cancel request can hit even this.
-    yield* uncancelled(context);
-  }
-  // Not before: until it is rolled back it is in the way, and would be aborted once more.
-  if (lost) context.aborted = undefined;
-  context.forgetTransaction();
+/** Runs before the coordinator learns of the transaction. Returns the ErrorResponse if it must be rolled back. */
+function* readyFeatures(context: Context, style: Style, written: Written): Procedure<Features | Buffer> {
+  const refusal = parkingRefusal(context);
+  if (refusal !== undefined) return errorResponse(refusal);
+  const held = isToBeHeld(context, written.mayNotPrepare) ? yield* readyToHold(context, style) : undefined;
+  if (Buffer.isBuffer(held)) return failureOf(context, held);
+  const listening = context.transaction.listens ? yield* dueListening(context, style) : [];
+  return Buffer.isBuffer(listening) ? failureOf(context, listening) : { held, listening };
 }
 
-/** The error of a lost conflict, for the client, before the transaction is rolled back; undefined where none was lost. */
-export function takeAbort(context: Context): Buffer | undefined {
-  const { aborted } = context;
-  if (aborted === undefined) return undefined;
-  aborted.told = true;
-  return errorResponse(aborted.error);
+/** Runs when PREPARE TRANSACTION, or the statement in its place, has failed. */
+function abandonFeatures(context: Context, gid: Gid, { held, listening }: Features): void {
+  held?.lose();
+  if (listening.length > 0) void context.commits.releaseNotifications?.(context.database, gid);
 }
 
-/** What the client is told where a statement of the session's own has failed, which a lost conflict may be behind. */
-export function failureOf(context: Context, failed: Buffer): Buffer {
-  return takeAbort(context) ?? failed;
+const hasStepsAfterCommit = ({ reads, backend, classifier }: Context): boolean =>
+  reads.level === 'session' || backend.mayListen || classifier.defersTriggers !== false;
+
+/** Runs after the commit, before the client learns of it. */
+function* afterCommit(
+  context: Context,
+  style: Style,
+  gid: Gid,
+  index: LogIndex,
+  listening: readonly string[],
+): Procedure {
+  reportToken(context, index);
+  if (context.backend.mayListen) yield* listenAndHear(context, style, gid, listening);
+  yield* claimLateSequences(context, style);
 }

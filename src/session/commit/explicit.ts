@@ -7,22 +7,25 @@ import { queryMessage } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { PassSegment } from '../backend/segments.ts';
 import { settleLocks } from '../features/advisory-locks/taking.ts';
-import { askWhetherWritten, commitTransaction, failureOf, giveUp } from './commit.ts';
-import type { CommitError } from './commit.ts';
+import { commitTransaction } from './commit.ts';
 import { keepCursors, restoreCursors } from '../features/kept-cursors.ts';
+import { sendProbe, readModes } from './probe.ts';
+import { failureOf, abortWith } from './rollback.ts';
+import type { CommitError } from './rollback.ts';
 
-/** Ends the client's own transaction block. With `chain`, also tells the modes the next one must have. */
+/** Ends the client's own transaction block. With `chain`, a commit also returns the modes for the next one. */
 export function* commitExplicit(
   context: Context,
   style: Style,
   chain: boolean,
-): Procedure<{ error: CommitError; modes: Modes }> {
+): Procedure<{ error: CommitError; modes?: Modes }> {
   const cursors = yield* keepCursors(context, style);
-  if (Buffer.isBuffer(cursors)) return { error: yield* giveUp(context, style, failureOf(context, cursors)), modes: [] };
-  const asked = askWhetherWritten(context, style, chain);
-  const error = yield* commitTransaction(context, style, asked);
-  if (error === undefined) yield* restoreCursors(context, style, cursors);
-  return { error, modes: asked.rows[0]?.slice(2) ?? [] };
+  if (Buffer.isBuffer(cursors)) return { error: yield* abortWith(context, style, failureOf(context, cursors)) };
+  const probe = sendProbe(context, style, chain);
+  const error = yield* commitTransaction(context, style, probe);
+  if (error !== undefined) return { error };
+  yield* restoreCursors(context, style, cursors);
+  return chain ? { error, modes: readModes(probe) } : { error };
 }
 
 /** The new transaction of COMMIT AND CHAIN. */
@@ -31,8 +34,8 @@ export function* beginChained(context: Context, style: Style, modes: Modes): Pro
   context.chained = modes;
 }
 
-const modesSql = ([isolation, readOnly, deferrable]: Modes): string =>
-  `ISOLATION LEVEL ${isolation ?? 'READ COMMITTED'}, ${readOnly === 'on' ? 'READ ONLY' : 'READ WRITE'}, ${deferrable === 'on' ? 'DEFERRABLE' : 'NOT DEFERRABLE'}`;
+const modesSql = ({ isolation, readOnly, deferrable }: Modes): string =>
+  `ISOLATION LEVEL ${isolation}, ${readOnly ? 'READ ONLY' : 'READ WRITE'}, ${deferrable ? '' : 'NOT '}DEFERRABLE`;
 
 /**
  * After a failed transaction, the server's AND CHAIN begins one with the default modes, as the failure has undone those that came with BEGIN.

@@ -9,7 +9,10 @@ import type { Context, Procedure } from '../context.ts';
 import { Gate } from './gate.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Mailbox } from '../../ports/schema.ts';
-import { askWhetherWritten, commitTransaction, rollBack, takeAbort, type CommitError } from '../commit/commit.ts';
+import { commitTransaction } from '../commit/commit.ts';
+import { sendProbe } from '../commit/probe.ts';
+import { rollBack, takeAbort } from '../commit/rollback.ts';
+import type { CommitError } from '../commit/rollback.ts';
 import { rearm } from '../query/fail.ts';
 
 /** All procedures that one name may mean. */
@@ -159,7 +162,7 @@ function* attend(context: Context, gate: Gate, options: CallOptions): Procedure<
     error = takeAbort(context) ?? (canceled && errorResponse(canceled));
     if (error !== undefined) break;
     if (gate.at === 'begins') gate.inject('COMMIT');
-    else error = yield* commitTransaction(context, style, askWhetherWritten(context, style));
+    else error = yield* commitTransaction(context, style, sendProbe(context, style));
   }
   if (gate.failed !== undefined) error ??= takeAbort(context) ?? gate.failed;
   yield* rollBack(context, style);

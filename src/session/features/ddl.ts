@@ -12,7 +12,7 @@ import type { AnnouncedDdl } from '../../ports/schema.ts';
 import { sessionValues } from '../../sql/session-values.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import type { ClientText } from '../backend/statements.ts';
-import { failureOf } from '../commit/commit.ts';
+import { failureOf } from '../commit/rollback.ts';
 import { tellSharedObjects } from './shared-objects.ts';
 import { concernsTemporary, enterForSequence, leaveAfterSequence } from './temporary-tables.ts';
 

@@ -5,8 +5,10 @@ import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
-import { askWhetherWritten, commitTransaction, rollBack, takeAbort } from '../commit/commit.ts';
-import type { CommitError } from '../commit/commit.ts';
+import { commitTransaction } from '../commit/commit.ts';
+import { sendProbe } from '../commit/probe.ts';
+import { rollBack, takeAbort } from '../commit/rollback.ts';
+import type { CommitError } from '../commit/rollback.ts';
 import { announceDdl, endDdl } from './ddl.ts';
 
 /** A statement that locks whole tables, alone in its Query. */
@@ -98,7 +100,7 @@ function* begin(context: Context, { text, isDdl }: ExclusiveStatement): Procedur
 }
 
 function* commit(context: Context, segment: ClientSegment): Procedure<Attempt> {
-  const error = yield* commitTransaction(context, 'simple', askWhetherWritten(context, 'simple'));
+  const error = yield* commitTransaction(context, 'simple', sendProbe(context, 'simple'));
   if (error !== undefined && readSqlState(error) === '40001') return { done: false, lost: error };
   if (error === undefined) segment.release();
   else context.client.push(error);

@@ -1,7 +1,8 @@
 import { PgError } from '../../runtime/errors.ts';
 import { formatLsn } from '../../runtime/ids.ts';
+import type { Gid } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import { answered, answeredOrLost } from '../context.ts';
+import { answered, answeredOrLost, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { HeldTransaction, LentOrigin, PendingCommit } from '../../ports/commits.ts';
@@ -15,14 +16,12 @@ interface Asked {
   readonly failed: (error: Error) => void;
 }
 
-/** `written`: what the probe has said of the transaction (catalog/sql/held.ts). */
-export function isToBeHeld({ gate, transaction, isSerializable, commits }: Context, written: string | null): boolean {
+/** True if the transaction is to stay unprepared. `mayNotPrepare` is the probe's finding. */
+export function isToBeHeld({ gate, transaction, isSerializable, commits }: Context, mayNotPrepare: boolean): boolean {
   if (gate !== undefined) return true;
   if (transaction.parkAs !== undefined) return false;
   // These signs may be wrong: where nothing can be held PREPARE TRANSACTION is worth a try.
-  return (
-    (transaction.mustBeHeld || written?.startsWith('held ') === true) && !isSerializable && commits.canHold?.() === true
-  );
+  return (transaction.mustBeHeld || mayNotPrepare) && !isSerializable && commits.canHold?.() === true;
 }
 
 /** Runs what is deferred, as PREPARE TRANSACTION would. Answers the transaction, or the error that has ended it. */
@@ -46,6 +45,15 @@ export class HeldBySession implements HeldTransaction {
     this.#context = context;
     this.#style = style;
     this.xid = xid;
+  }
+
+  /** Waits until no cancel request can hit the later COMMIT. Returns the statement to run in place of PREPARE. */
+  *begin(gid: Gid): Procedure<string> {
+    const context = this.#context;
+    yield* uncancelled(context);
+    while (context.backend.clientCancels > 0) yield;
+    context.held = gid;
+    return `SELECT multimaster.hold(${literal(context.ddl.held?.(this.xid, gid) ?? '')})`;
   }
 
   confirm(isOpen: () => void): void {

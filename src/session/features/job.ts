@@ -5,7 +5,7 @@ import { answered, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { ClientText } from '../backend/statements.ts';
-import { failureOf } from '../commit/commit.ts';
+import { failureOf } from '../commit/rollback.ts';
 import { describeDdl } from './ddl.ts';
 import { vacuumInParallel } from './parallel-vacuum.ts';
 import { awaitJob } from './job-wait.ts';

@@ -11,7 +11,6 @@ const ASK = `SELECT pg_catalog.current_setting('${LISTENING}', true)`;
 
 /** LISTEN and UNLISTEN of the transaction in progress, which savepoints may have undone: they are to be run when it ends well. Or the error, which has ended it. */
 export function* dueListening(context: Context, style: Style): Procedure<readonly string[] | Buffer> {
-  if (!context.transaction.listens) return [];
   context.backend.mayListen = true;
   const asked = context.injectFixed(style, ASK);
   yield* answered(asked);

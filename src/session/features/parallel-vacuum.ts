@@ -3,7 +3,7 @@ import type { JobStatement } from '../../sql/jobs.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
-import { failureOf } from '../commit/commit.ts';
+import { failureOf } from '../commit/rollback.ts';
 
 /**
  * VACUUM (PARALLEL) of named tables, on this server only. PostgreSQL takes no workers for a temporary table and says so,

@@ -1,8 +1,10 @@
 import { PgError } from '../../runtime/errors.ts';
-import { readErrorFields } from '../../wire/backend-messages.ts';
+import { errorResponse, readErrorFields } from '../../wire/backend-messages.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
+import { failureOf, abortWith, rollBack } from '../commit/rollback.ts';
+import type { CommitError } from '../commit/rollback.ts';
 
 /** What multimaster.claim_values() found in the sequences that the transaction has used (catalog/sql/sequence-blocks.ts). */
 export interface SequenceClaims {
@@ -36,8 +38,28 @@ export function claimExpression({ ddl, setsSequences }: Context): string | undef
     : `multimaster.claim_values(${setsSequences}, '{${ddl.sequences.nodes.join(',')}}')`;
 }
 
+/** Acts on the claims that the probe found. Returns the ErrorResponse if the transaction has been rolled back. */
+export function* settleClaims(
+  context: Context,
+  style: Style,
+  { told, lost, due }: SequenceClaims,
+): Procedure<CommitError> {
+  if (lost !== undefined) {
+    context.noteLoss();
+    yield* rollBack(context, style);
+    yield* extended(context, due);
+    context.valuesLost = true;
+    return errorResponse(valuesLost(lost));
+  }
+  const failed = told === undefined ? undefined : yield* sendClaims(context, style, told);
+  if (failed !== undefined) return yield* abortWith(context, style, failureOf(context, failed));
+  // Enough values are left, so the commit does not wait for more.
+  for (const relation of due) void context.ddl.sequences?.extend(context.database, relation);
+  return undefined;
+}
+
 /** Leaves the claims in the transaction's WAL. Answers the error, if any. */
-export function* tellClaims(context: Context, style: Style, claims: string): Procedure<Buffer | undefined> {
+function* sendClaims(context: Context, style: Style, claims: string): Procedure<Buffer | undefined> {
   const content = context.ddl.sequences?.carry(context.transactionName(), claims) ?? '';
   const hex = Buffer.from(content).toString('hex');
   const told = context.inject(
@@ -49,7 +71,7 @@ export function* tellClaims(context: Context, style: Style, claims: string): Pro
 }
 
 /** Waits until the sequences have new values, so that the next attempt finds them. */
-export function* extended(context: Context, due: readonly number[]): Procedure {
+function* extended(context: Context, due: readonly number[]): Procedure {
   const { ddl, database, wake } = context;
   let left = due.length;
   for (const relation of due)

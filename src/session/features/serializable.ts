@@ -1,8 +1,9 @@
+import { PgError } from '../../runtime/errors.ts';
 import { serializesOf, type StatementKind } from '../../sql/kinds.ts';
 import { answered, atHome } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
-import { failureOf } from '../commit/commit.ts';
+import { failureOf } from '../commit/rollback.ts';
 
 /** A statement comes next, which may make the session's later transactions SERIALIZABLE. */
 export function noteDefaultLevel(context: Context, kind: StatementKind): void {
@@ -27,5 +28,15 @@ export function* becomeSerializable(context: Context, style: Style): Procedure<B
     if (shown.rows.at(0)?.at(0) === 'serializable') return undefined;
   }
   yield* atHome(context);
+  return undefined;
+}
+
+/** Checks the lease for a SERIALIZABLE transaction that wrote. Returns the reason, if any, why it must not commit. */
+export function admitSerializable({ commits, gate, link, transaction }: Context): PgError | undefined {
+  // In a procedure, multimaster.ready_to_hold() refuses it on every node.
+  if (gate !== undefined || transaction.onlyReads) return undefined;
+  const admitted = commits.lease.admit(link.idleAt);
+  if (admitted instanceof PgError) return admitted;
+  transaction.homeTerm = admitted;
   return undefined;
 }

@@ -4,7 +4,7 @@ import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { ClientText } from '../backend/statements.ts';
-import { failureOf } from '../commit/commit.ts';
+import { failureOf } from '../commit/rollback.ts';
 
 const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 'COMMIT'];
 

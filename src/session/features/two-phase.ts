@@ -6,8 +6,10 @@ import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered, awaited, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
-import { askWhetherWritten, commitTransaction, failureOf, giveUp } from '../commit/commit.ts';
-import type { CommitError } from '../commit/commit.ts';
+import { commitTransaction } from '../commit/commit.ts';
+import { sendProbe } from '../commit/probe.ts';
+import { failureOf, abortWith } from '../commit/rollback.ts';
+import type { CommitError } from '../commit/rollback.ts';
 import { fromHex, inUtf8 } from './ddl.ts';
 import { reportToken } from './reads.ts';
 
@@ -21,9 +23,9 @@ const nameAndRole = (name: string): string =>
 export function* prepareTransaction(context: Context, style: Style, name: string): Procedure<CommitError> {
   const { commits, transaction } = context;
   const { twoPhase } = commits;
-  if (twoPhase === undefined) return yield* giveUp(context, style, errorResponse(NO_CLUSTER));
+  if (twoPhase === undefined) return yield* abortWith(context, style, errorResponse(NO_CLUSTER));
   const refusal = commits.refusal() ?? twoPhase.refusal();
-  if (refusal !== undefined) return yield* giveUp(context, style, errorResponse(refusal));
+  if (refusal !== undefined) return yield* abortWith(context, style, errorResponse(refusal));
   const ready = `multimaster.ready_to_park(${plainLiteral(name)}, ${twoPhase.known().length}, ${transaction.listens})`;
   const asked = context.inject(style, `SELECT ${nameAndRole(name)}, ${ready}, multimaster.unclaimed_sequences()`);
   yield* answered(asked);
@@ -31,13 +33,13 @@ export function* prepareTransaction(context: Context, style: Style, name: string
     // Without the CONTEXT of a function that the client has not called.
     const { sqlstate, message, detail, hint } = asked.error;
     const failed = errorResponse(new PgError(sqlstate, message, { detail, hint }));
-    return yield* giveUp(context, style, failureOf(context, failed));
+    return yield* abortWith(context, style, failureOf(context, failed));
   }
   const [hexName, hexRole, wrote, unclaimed] = asked.rows[0];
   transaction.parkAs = { name: fromHex(hexName ?? ''), owner: fromHex(hexRole ?? '') };
   transaction.onlyReads = wrote === 'f';
   if (unclaimed !== null && !context.setsSequences) yield* claimApart(context, style, unclaimed.split(',').map(Number));
-  return yield* commitTransaction(context, style, askWhetherWritten(context, style));
+  return yield* commitTransaction(context, style, sendProbe(context, style));
 }
 
 /** A claim in the transaction itself would keep this node's other users of the sequence waiting while it is parked. */

@@ -3,9 +3,9 @@ import { Frontend } from '../../wire/codes.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { SYNC } from '../backend/injected.ts';
-import { failureOf } from '../commit/commit.ts';
 import { ClientSegment, PassSegment } from '../backend/segments.ts';
 import type { InjectedSegment, Segment, Skip } from '../backend/segments.ts';
+import { failureOf } from '../commit/rollback.ts';
 
 /** A batch that was passed on as a read and is repeated as a write. */
 export interface Repetition {

@@ -18,7 +18,9 @@ import type { ClientText, Prepared } from '../backend/statements.ts';
 import { ALREADY_IN_TRANSACTION, Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import type { Forward } from './block.ts';
 import { examineCall, runCall } from '../features/call.ts';
-import { askWhetherWritten, commitTransaction, failureOf, rollBack } from '../commit/commit.ts';
+import { commitTransaction } from '../commit/commit.ts';
+import { sendProbe } from '../commit/probe.ts';
+import { failureOf, rollBack } from '../commit/rollback.ts';
 import { poison } from './fail.ts';
 import { attendReads } from '../features/reads.ts';
 import { isToldBefore, tellBeforeExecute } from '../features/session-state.ts';
@@ -29,7 +31,7 @@ import { isTemporary, noteOfSession, openTemporarySchema } from '../features/tem
 
 /**
  * Extended-protocol messages up to a Sync, taken one by one ("Extended Query", "Pipelining"). Outside a block they form one implicit
- * transaction: the session's BEGIN goes before the first that may need one, the question whether it wrote after the client's Sync.
+ * transaction: the session's BEGIN goes before the first that may need one, the probe after the client's Sync.
  * Where something must be done between two messages, a Sync of the session's own cuts the batch there: inside a block that
  * ends nothing. After an error the rest is skipped here, as the server would.
  */
@@ -299,19 +301,18 @@ export class Batch {
     const context = this.#context;
     const segment = this.#sender.close();
     // Sent along with the client's Sync: answered by an error when the batch failed.
-    const asked =
-      this.#block.state === 'implicit' && !this.#sender.failed ? askWhetherWritten(context, 'extended') : undefined;
+    const probe = this.#block.state === 'implicit' && !this.#sender.failed ? sendProbe(context, 'extended') : undefined;
     if (segment !== undefined) {
       yield* answered(segment);
       this.#sender.finished(segment);
     }
-    if (asked !== undefined) yield* answered(asked);
+    if (probe !== undefined) yield* answered(probe);
     if (this.#sender.failed) {
       if (this.#block.state === 'implicit') yield* rollBack(context, 'extended');
       return;
     }
-    if (asked !== undefined) {
-      const error = yield* commitTransaction(context, 'extended', asked);
+    if (probe !== undefined) {
+      const error = yield* commitTransaction(context, 'extended', probe);
       // PostgreSQL has completed the statements when a deferred constraint fails at the Sync.
       if (error !== undefined && isViolation(error)) this.#sender.releaseHeld();
       if (error !== undefined) this.#sender.held = [error];

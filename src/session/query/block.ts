@@ -9,9 +9,9 @@ import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 import type { ClientText } from '../backend/statements.ts';
-import { failureOf, rollBack } from '../commit/commit.ts';
 import { announceDdl, endDdl } from '../features/ddl.ts';
 import { beginChained, commitExplicit, endDoomed, keepModes } from '../commit/explicit.ts';
+import { failureOf, rollBack } from '../commit/rollback.ts';
 import { failTransaction, undo } from './fail.ts';
 import { runJob } from '../features/job.ts';
 import { finishPrepared, prepareTransaction } from '../features/two-phase.ts';
@@ -109,7 +109,7 @@ export class Block {
     }
     const { error, modes } = yield* commitExplicit(context, protocol.style, chain);
     if (error === undefined) {
-      if (chain) yield* beginChained(context, protocol.style, modes);
+      if (modes !== undefined) yield* beginChained(context, protocol.style, modes);
       context.sendComplete(tag);
     } else {
       protocol.fail(error);

@@ -23,7 +23,9 @@ import { queryMessage, queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
 import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import { examineCall, runCall } from '../features/call.ts';
-import { askWhetherWritten, commitTransaction, rollBack } from '../commit/commit.ts';
+import { commitTransaction } from '../commit/commit.ts';
+import { sendProbe } from '../commit/probe.ts';
+import { rollBack } from '../commit/rollback.ts';
 import { exclusive } from '../features/exclusive.ts';
 import { failTransaction } from './fail.ts';
 import { attendReads } from '../features/reads.ts';
@@ -148,7 +150,7 @@ export class Script {
       yield* settleLocks(context, 'simple');
       return;
     }
-    const error = yield* commitTransaction(context, 'simple', askWhetherWritten(context, 'simple'));
+    const error = yield* commitTransaction(context, 'simple', sendProbe(context, 'simple'));
     yield* settleLocks(context, 'simple');
     if (error === undefined) this.#last?.release();
     else context.client.push(error);

@@ -6,7 +6,10 @@ import type { Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import type { ClientSegment, Skip } from '../backend/segments.ts';
 import { settleLocks } from '../features/advisory-locks/taking.ts';
-import { askWhetherWritten, commitTransaction, failureOf, rollBack } from '../commit/commit.ts';
+import { commitTransaction } from '../commit/commit.ts';
+import { sendProbe } from '../commit/probe.ts';
+import type { Probe } from '../commit/probe.ts';
+import { failureOf, rollBack } from '../commit/rollback.ts';
 import { undo } from './fail.ts';
 import { maySkipChecks, noteSkippedChecks } from '../features/session-state.ts';
 
@@ -27,7 +30,7 @@ export interface WrappedMessage {
 
 /**
  * An implicit transaction of the client's that may write, as one transaction of the session's: BEGIN, the client's message as it
- * is, and the question whether it wrote go out in one piece. The last CommandComplete waits for the outcome.
+ * is, and the probe go out in one piece. The last CommandComplete waits for the outcome.
  */
 export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   const { message, style, certain, copyIn, skip } = parts;
@@ -50,10 +53,10 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   const statement = context.clientSegment({ after: begin, skip });
   statement.closed = true;
   context.link.add(statement, message);
-  // While it waits for CopyData the server would take the question for a protocol violation.
-  const asked = copyIn ? undefined : askWhetherWritten(context, style);
+  // While it waits for CopyData the server would take the probe for a protocol violation.
+  const probe = copyIn ? undefined : sendProbe(context, style);
   yield* withCopyData(context, statement);
-  yield* concludeImplicit(context, style, { begin, statement, asked });
+  yield* concludeImplicit(context, style, { begin, statement, probe });
   context.sendReady();
 }
 
@@ -81,10 +84,10 @@ export function* lockingCall(context: Context, message: Buffer): Procedure {
 function* concludeImplicit(
   context: Context,
   style: Style,
-  parts: { begin?: InjectedSegment; statement: ClientSegment | undefined; asked: InjectedSegment | undefined },
+  parts: { begin?: InjectedSegment; statement: ClientSegment | undefined; probe: Probe | undefined },
 ): Procedure {
-  const { begin, statement, asked } = parts;
-  if (asked !== undefined) yield* answered(asked);
+  const { begin, statement, probe } = parts;
+  if (probe !== undefined) yield* answered(probe);
   const failed = begin?.failed ?? statement?.failed;
   if (failed !== undefined) {
     if (begin?.failed !== undefined) context.client.push(failureOf(context, begin.failed));
@@ -95,7 +98,7 @@ function* concludeImplicit(
     // Nothing that is wrapped can end a transaction block; if something does, it must not go unnoticed.
     context.hooks.log.error({ database: context.database }, 'a statement ended the transaction it was wrapped in');
   }
-  const error = yield* commitTransaction(context, style, asked ?? askWhetherWritten(context, style));
+  const error = yield* commitTransaction(context, style, probe ?? sendProbe(context, style));
   if (error === undefined) statement?.release();
   else context.client.push(error);
 }

@@ -10,8 +10,8 @@ import { statementWith } from '../../backend/injected.ts';
 import type { Style } from '../../backend/injected.ts';
 import { readParameterTypes, readParameters } from '../../../wire/frontend-fields.ts';
 import { InjectedSegment } from '../../backend/segments.ts';
-import { failureOf } from '../../commit/commit.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
+import { failureOf } from '../../commit/rollback.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 import { beginUnforeseen, giveBackDisowned } from './unforeseen.ts';
 
