@@ -110,7 +110,8 @@ export class Context implements ContextParts {
   readonly retryBytes: number;
   readonly wake: () => void;
   readonly reads: ReadState;
-  readonly advisory: SessionLocks;
+  /** Undefined until `advisory` is first used. The plain path reads only this. */
+  advisoryIfUsed: SessionLocks | undefined;
   readonly onLost: (error: PgError) => void;
   readonly fail: (error: PgError) => void;
   /** The transaction in progress has lost a conflict and has not been rolled back yet; `told`: the client knows. */
@@ -167,7 +168,10 @@ export class Context implements ContextParts {
     this.reads = new ReadState(parts.commits.reads.level);
     this.onLost = parts.onLost;
     this.fail = parts.fail;
-    this.advisory = new SessionLocks(parts.commits.advisoryLocks, parts.database, parts.onLost);
+  }
+
+  get advisory(): SessionLocks {
+    return (this.advisoryIfUsed ??= new SessionLocks(this.commits.advisoryLocks, this.database, this.onLost));
   }
 
   get client(): ClientOutbox {
@@ -228,7 +232,7 @@ export class Context implements ContextParts {
     if (revealed && gid !== undefined) this.commits.withdraw(gid);
     this.link.undoReadOnly();
     this.reads.transactionEnded();
-    this.advisory.transactionEnded();
+    this.advisoryIfUsed?.transactionEnded();
     this.transaction = new Transaction();
     if (this.link.status !== 'T') this.chained = undefined;
     // What comes next can lose a conflict of its own, also where it follows in the same batch, or AND CHAIN.
@@ -262,7 +266,7 @@ export class Context implements ContextParts {
   /** SAVEPOINT and its relatives come next. */
   savepoint(): void {
     this.transaction.savepoints = true;
-    this.advisory.rolledBackToSavepoint();
+    this.advisoryIfUsed?.rolledBackToSavepoint();
   }
 
   /** A statement that locks whole tables comes next: the transaction has its name, and with it its priority, from here on. */
@@ -369,7 +373,10 @@ export function* settled(context: Context): Procedure {
 }
 
 /** Before a block begins: whether it is SERIALIZABLE and may write, as far as that can be foreseen. */
-export function needsHome({ isSerializable }: Context, begin: { readonly serializable: boolean | undefined }): boolean {
+export function needsHome(
+  { isSerializable }: Pick<Context, 'isSerializable'>,
+  begin: { readonly serializable: boolean | undefined },
+): boolean {
   return begin.serializable ?? isSerializable;
 }
 

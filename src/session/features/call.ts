@@ -3,7 +3,7 @@ import { GrammarFailure } from '../../sql/grammar.ts';
 import { ProcedureText, type Gating } from '../../sql/procedure-text.ts';
 import { editError, errorResponse } from '../../wire/backend-messages.ts';
 import { settleLocks } from './advisory-locks/taking.ts';
-import { beginUnforeseen, followHidden } from './advisory-locks/unforeseen.ts';
+import { beginUnforeseen } from './advisory-locks/unforeseen.ts';
 import { answered, CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { Gate } from './gate.ts';
@@ -14,6 +14,7 @@ import { sendProbe } from '../commit/probe.ts';
 import { rollBack, takeAbort } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
 import { rearm } from '../query/fail.ts';
+import { mayTakeHiddenLocks } from '../query/route.ts';
 
 /** All procedures that one name may mean. */
 type Overloads = readonly { readonly id: string; readonly name: string; readonly text: ProcedureText }[];
@@ -144,7 +145,7 @@ function* locally(context: Context, style: Style, statements: readonly string[])
 function* beginTransaction(context: Context, { style, locks, takesLocks }: CallOptions): Procedure {
   context.forgetTransaction();
   yield* settleLocks(context, style);
-  yield* takesLocks ? beginUnforeseen(context) : followHidden(context);
+  if (takesLocks || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
   context.willRun(locks);
 }
 

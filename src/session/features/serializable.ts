@@ -1,21 +1,12 @@
 import { PgError } from '../../runtime/errors.ts';
-import { serializesOf, type StatementKind } from '../../sql/kinds.ts';
 import { answered, atHome } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf } from '../commit/rollback.ts';
 
-/** A statement comes next, which may make the session's later transactions SERIALIZABLE. */
-export function noteDefaultLevel(context: Context, kind: StatementKind): void {
-  context.isSerializable ||= serializesOf(kind) === 'session';
-}
-
-/** Whether a statement makes the open transaction SERIALIZABLE. */
-export const asksForHome = ({ kind }: { readonly kind: StatementKind }): boolean =>
-  serializesOf(kind) === 'transaction';
-
 /**
- * Before such a statement, with nothing under way. A transaction that has another level so far gets this one only while
+ * Runs before a statement that makes the transaction SERIALIZABLE, with nothing in progress.
+ * A transaction that has another level so far gets this one only while
  * it has no snapshot: so it can still wait until this node takes such transactions, as one does that says so in its
  * BEGIN. Answers the error, if any.
  */

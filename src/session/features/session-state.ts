@@ -1,5 +1,5 @@
 import { literal } from '../../runtime/sql-text.ts';
-import { isSetting, switchesChecks, type StatementKind } from '../../sql/kinds.ts';
+import { switchesChecks, type StatementKind } from '../../sql/kinds.ts';
 import { namesCheckSetting } from '../backend/check-setting.ts';
 import type { Context } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
@@ -61,14 +61,6 @@ export function checksOf(kind: StatementKind, text: Buffer): Prepared['checks'] 
   if (kind.type !== 'write' || kind.certain) return undefined;
   if (namesCheckSetting(text)) return maySkipChecks(text) ? 'may skip' : 'switches';
   return SETS_BY_PARAMETER.test(text.toString('latin1')) ? 'by parameter' : undefined;
-}
-
-/** Whether the other nodes must be told something before a prepared statement runs, wherever in its batch that is. */
-export function isToldBefore({ classifier, transaction }: Context, { kind, checks }: Prepared): boolean {
-  if (checks === 'may skip') return true;
-  return (
-    transaction.hasRun && (checks === 'switches' || (isSetting(kind) && classifier.dependsOnSession !== undefined))
-  );
 }
 
 /** Between two parts of a batch. */

@@ -18,8 +18,6 @@ export function openTemporarySchema(context: Context, style: Style): void {
   context.backend.temporary.opened = opened;
 }
 
-export const isTemporary = (kind: StatementKind): boolean => kind.type === 'write' && kind.temporary !== undefined;
-
 /** Such a statement comes next, which the end of the transaction has to attend to. */
 export function noteOfSession(context: Context, kind: Extract<StatementKind, { type: 'write' }>): void {
   const { temporary } = context.backend;

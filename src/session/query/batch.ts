@@ -7,7 +7,7 @@ import { readBind, readExecute, readParse, readStatementName } from '../../wire/
 import { answered, atHome, needsHome, refused, settled, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { askForKeys, setDenied, settleLocks } from '../features/advisory-locks/taking.ts';
-import { followHidden } from '../features/advisory-locks/unforeseen.ts';
+import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { boundStatement } from '../backend/injected.ts';
 import { announceLater } from './parse-message.ts';
 import { ClientSegment, PassSegment } from '../backend/segments.ts';
@@ -23,11 +23,13 @@ import { sendProbe } from '../commit/probe.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { poison } from './fail.ts';
 import { attendReads } from '../features/reads.ts';
-import { isToldBefore, tellBeforeExecute } from '../features/session-state.ts';
+import { tellBeforeExecute } from '../features/session-state.ts';
 import { KeptBatch } from './kept-batch.ts';
-import { asksForHome, becomeSerializable, noteDefaultLevel } from '../features/serializable.ts';
+import { becomeSerializable } from '../features/serializable.ts';
 import { repeated } from './repeated.ts';
-import { isTemporary, noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
+import { noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
+import { recordDefaultLevel } from './effects.ts';
+import { makesSerializable, isTemporary, needsSettingsReport, mayTakeHiddenLocks } from './route.ts';
 
 /**
  * Extended-protocol messages up to a Sync, taken one by one ("Extended Query", "Pipelining"). Outside a block they form one implicit
@@ -178,12 +180,12 @@ export class Batch {
     this.#sender.setFlushing(false);
     if (needsTransaction(kind)) yield* this.#ensureBlock(kind);
     if (mayCommit(kind) && (yield* this.#committingCall(prepared, readExecute(bytes, start, end)))) return;
-    if (this.#block.state !== 'none' && isToldBefore(this.#context, prepared)) {
+    if (this.#block.state !== 'none' && needsSettingsReport(this.#context, prepared)) {
       if (!(yield* this.#sender.cut())) return;
       if (this.#context.link.status === 'T') tellBeforeExecute(this.#context, prepared);
     }
-    noteDefaultLevel(this.#context, kind);
-    if (asksForHome(prepared) && !(yield* this.#becomeSerializable())) return;
+    recordDefaultLevel(this.#context, kind);
+    if (makesSerializable(prepared) && !(yield* this.#becomeSerializable())) return;
     this.#hasExecuted = true;
     this.#context.willRun(prepared.locks, isSetting(kind), prepared.words);
     if (prepared.setsReads) this.#context.reads.touch();
@@ -273,7 +275,7 @@ export class Batch {
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     context.hooks.count('wrapped');
     if (isTemporary(kind)) openTemporarySchema(context, 'extended');
-    yield* followHidden(context);
+    if (mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
     this.#sender.begin = context.injectBegin('extended');
     this.#block.state = 'implicit';
     this.#hasExecuted = false;

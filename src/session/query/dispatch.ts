@@ -1,15 +1,13 @@
-import { LOCK_OIDS } from '../../sql/advisory.ts';
-import { LARGE_OBJECT_OIDS } from '../../sql/names.ts';
 import { SETVAL_OIDS } from '../../sql/setval.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readStatementName } from '../../wire/frontend-fields.ts';
 import type { Statement } from '../../sql/classify.ts';
-import { atHome, needsHome, refused, settled } from '../context.ts';
+import { atHome, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { parseOnly, queryMessage } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
-import { judge, judgeLater } from './classify.ts';
-import type { Judged } from './classify.ts';
+import { classify } from './classify.ts';
+import type { Classification, Classified, Plain } from './classify.ts';
 import { isExtended, isStatement, lookAhead, runsSomething } from './look-ahead.ts';
 import { announceParse } from './parse-message.ts';
 import { Batch, repeatableBatch } from './batch.ts';
@@ -17,38 +15,38 @@ import { commitQuery } from '../commit/explicit.ts';
 import { repeated } from './repeated.ts';
 import { failDoomed, refuseNext, refuseQuery } from './fail.ts';
 import { attendReads } from '../features/reads.ts';
-import { isToldBefore, tellBeforeChange, tellBeforeParse } from '../features/session-state.ts';
+import { tellBeforeChange, tellBeforeParse } from '../features/session-state.ts';
 import { openTemporarySchema } from '../features/temporary-tables.ts';
-import { asksForHome, becomeSerializable, noteDefaultLevel } from '../features/serializable.ts';
+import { becomeSerializable } from '../features/serializable.ts';
 import { Script } from './script.ts';
 import { checkOnly, lockingCall, wrapped } from './wrapped.ts';
+import type { WrappedMessage } from './wrapped.ts';
 import { Questions } from '../features/questions.ts';
-import { changesReads, isBeginOrCommit, isSetting, locksTables, serializesOf } from '../../sql/kinds.ts';
-import type { StatementKind } from '../../sql/kinds.ts';
+import { isSetting, locksTables } from '../../sql/kinds.ts';
 import { PassSegment } from '../backend/segments.ts';
 import type { Segment } from '../backend/segments.ts';
-import type { Prepared } from '../backend/statements.ts';
+import { classifyLater } from './classify-later.ts';
+import { recordInBlock, recordSettings, recordText } from './effects.ts';
 import { isRepeatable, mayRepeat } from './repeatable.ts';
+import { routeExecute, routeFunctionCall, routeQuery } from './route.ts';
+import type { Route, Begin } from './route.ts';
 import { survey } from './survey.ts';
 
 /** pg_proc.dat: built-in oids never change. */
 const SET_CONFIG = 2077;
-const PG_NOTIFY = 3036;
-
-type Begin = Extract<StatementKind, { type: 'begin' }>;
 
 /** What became of the client's next message: passed on, nothing to take or not now, or a procedure for it. */
 export type Dispatched = 'passed' | 'wait' | Procedure;
 
-/** Decides about each message of the client's while no procedure is at work. */
+/** Takes the client's messages while no procedure is running, and carries out the route of each (route.ts). */
 export class Dispatcher {
   readonly #context: Context;
   readonly #retryBytes: number;
   readonly #questions = new Questions();
   /** The client's next message, or the batch that it begins, has waited for what it must show. */
   #attended = false;
-  /** What the Query is that comes next, where that took time to tell; by its number in the stream. */
-  #judged: { readonly message: number; readonly judgement: Judged } | undefined;
+  /** The classification of the next Query, if another thread made it, with the message's number in the stream. */
+  #classified: { readonly message: number; readonly query: Classified } | undefined;
 
   constructor(context: Context, retryBytes: number) {
     this.#context = context;
@@ -57,7 +55,7 @@ export class Dispatcher {
 
   next(): Dispatched {
     const { stream, link } = this.#context;
-    // While transaction control is under way nobody knows whether what follows stands in a block.
+    // While transaction control is in progress it is unknown whether what follows is in a block.
     if (link.controlInFlight > 0) return 'wait';
     const type = stream.peek();
     if (type === undefined) return 'wait';
@@ -116,7 +114,8 @@ export class Dispatcher {
 
   /** A read that turned out to write: once more, in a transaction. */
   repeat(segment: PassSegment): Procedure {
-    const { context, message } = { context: this.#context, message: segment.retained ?? Buffer.alloc(0) };
+    const context = this.#context;
+    const message = segment.retained ?? Buffer.alloc(0);
     context.hooks.count('retried');
     const skip = { left: segment.forwarded, notices: segment.notices };
     if (message[0] === Frontend.query) {
@@ -158,28 +157,69 @@ export class Dispatcher {
   }
 
   #query(): Dispatched {
-    const { stream, link } = this.#context;
-    const { bytes, start, end, taken } = stream;
-    const known = this.#judged?.message === taken ? this.#judged.judgement : undefined;
-    this.#judged = undefined;
-    const judgement = known ?? judge(this.#context, bytes, start + 5, end - 1);
-    if (judgement.type === 'later') {
-      stream.putBack();
-      return this.#judgeFirst(taken, bytes.subarray(start + 5, end - 1));
+    const context = this.#context;
+    const { bytes, start, end, taken } = context.stream;
+    let query: Classification | undefined = this.#classified?.message === taken ? this.#classified.query : undefined;
+    this.#classified = undefined;
+    if (query === undefined) {
+      query = classify(context, bytes, start + 5, end - 1);
+      recordText(context, query, bytes, start + 5, end - 1);
     }
-    // One text and its end, or PostgreSQL refuses the message: only it may get to see what is in another one.
-    if (judgement.type !== 'read' && judgement.type !== 'plain' && bytes.indexOf(0, start + 5) !== end - 1) {
+    if (query.type === 'later') {
+      context.stream.putBack();
+      return this.#classifyFirst(taken, bytes.subarray(start + 5, end - 1));
+    }
+    // PostgreSQL refuses a message that is not exactly one terminated text, so the proxy must not act on its content.
+    if (query.type !== 'read' && query.type !== 'plain' && bytes.indexOf(0, start + 5) !== end - 1) {
       this.#passQuery({});
       return 'passed';
     }
-    if (changesReadsAtOnce(judgement)) this.#context.reads.touch();
-    if (judgement.type === 'local' || judgement.type === 'single' || judgement.type === 'several') {
-      const statements = judgement.type === 'several' ? judgement.statements : [judgement.statement];
-      for (const { kind } of statements) noteDefaultLevel(this.#context, kind);
-      const hasBlock = link.status !== 'I' || statements.length > 1;
-      if (hasBlock && statements.some(asksForHome)) return this.#serializable(this.#sql, statements);
+    recordSettings(context, query);
+    const route = routeQuery(context, query);
+    if (context.link.status !== 'I' && route.type !== 'serializable') {
+      tellBeforeChange(context, this.#sql);
+      recordInBlock(context, query);
     }
-    return link.status === 'I' ? this.#idleQuery(judgement) : this.#blockQuery(judgement);
+    return this.#follow(route);
+  }
+
+  /** Carries out the route of the exposed Query. */
+  #follow(route: Route): Dispatched {
+    const context = this.#context;
+    switch (route.type) {
+      case 'read':
+        context.hooks.count('read');
+        this.#passQuery({ implicit: true, retain: !context.link.clientReadOnly });
+        return 'passed';
+      case 'pass': {
+        const segment = this.#passQuery(route);
+        if (route.forgets !== undefined) segment.forgets.push(route.forgets);
+        if (route.forgets?.what === 'everything' && context.link.status === 'I') context.advisoryIfUsed?.discarded();
+        return 'passed';
+      }
+      case 'wrap':
+        return this.#wrappedQuery(route.write);
+      case 'begin':
+        if (route.needsLease) return this.#beginWithLease(route.kind);
+        this.#begin(route.kind);
+        return 'passed';
+      case 'savepoint':
+        context.savepoint();
+        this.#passQuery({});
+        return 'passed';
+      case 'commit':
+        return commitQuery(context, this.#sql);
+      case 'script':
+        return this.#script(route);
+      case 'serializable':
+        return this.#serializable(this.#sql, route.statements);
+      case 'locking':
+        return this.#lockingQuery(route.write);
+      case 'check':
+        return checkOnly(context, parseOnly(this.#sql));
+      case 'refuse':
+        return refuseQuery(context, route.error);
+    }
   }
 
   *#serializable(text: Buffer, statements: readonly Statement[]): Procedure {
@@ -191,10 +231,10 @@ export class Dispatcher {
     context.sendReady();
   }
 
-  /** What takes longer than others may be kept waiting, before the message is taken for good. */
-  *#judgeFirst(message: number, text: Buffer): Procedure {
+  /** Classifies the text in another thread. The message is then taken again. */
+  *#classifyFirst(message: number, text: Buffer): Procedure {
     yield* settled(this.#context);
-    this.#judged = { message, judgement: yield* judgeLater(this.#context, text, 0, text.length) };
+    this.#classified = { message, query: yield* classifyLater(this.#context, text, 0, text.length) };
   }
 
   get #message(): Buffer {
@@ -207,75 +247,21 @@ export class Dispatcher {
     return stream.bytes.subarray(stream.start + 5, stream.end - 1);
   }
 
-  #idleQuery(judgement: Judged): Dispatched {
-    const context = this.#context;
-    const { link } = context;
-    switch (judgement.type) {
-      case 'read':
-        context.hooks.count('read');
-        this.#passQuery({ implicit: true, retain: !link.clientReadOnly });
-        return 'passed';
-      case 'plain':
-        return this.#wrappedQuery(judgement);
-      case 'local':
-        if (judgement.statement.kind.type === 'local') {
-          this.#passQuery({ control: true }).forgets.push(judgement.statement.kind.forgets);
-          if (judgement.statement.kind.forgets.what === 'everything') context.advisory.discarded();
-        }
-        return 'passed';
-      case 'single':
-        return this.#idleSingle(judgement);
-      case 'several':
-        return this.#idleSeveral(judgement);
-      case 'syntax-error':
-        if (judgement.mayControl) return checkOnly(context, parseOnly(this.#sql));
-        return wrapped(context, {
-          message: this.#message,
-          ...{ style: 'simple', certain: false, copyIn: false, locks: true },
-        });
-      case 'refused':
-        return refuseQuery(context, judgement.error);
-    }
-  }
-
-  #wrappedQuery({ certain, copyIn, locks, query, setsReads }: Extract<Judged, { type: 'plain' }>): Procedure {
+  #wrappedQuery({ certain, copyIn, locks, query, setsReads }: Plain): Procedure {
     const context = this.#context;
     const { bytes, start, end } = context.stream;
-    const attempt = () =>
-      wrapped(context, { message: bytes.subarray(start, end), style: 'simple', certain, copyIn, locks });
+    const parts: WrappedMessage = { message: this.#message, style: 'simple', certain, copyIn, locks };
     const repeatable = query && setsReads !== true && isRepeatable(context, bytes, start, end);
-    return repeatable ? repeated(context, attempt) : attempt();
+    return repeatable ? repeated(context, () => wrapped(context, parts)) : wrapped(context, parts);
   }
 
-  /** Migrations and applications that make their tables when they start, on two nodes at once, send them so. */
-  #idleSeveral({ statements, text }: Extract<Judged, { type: 'several' }>): Procedure {
+  #script({ statements, repeat }: Extract<Route, { type: 'script' }>): Procedure {
     const context = this.#context;
     const { bytes, start, end } = context.stream;
-    const attempt = () => new Script(context, text, statements).run();
-    const isTransaction = statements.every(
-      ({ kind, query, setsReads }) => !setsReads && (query || kind.type === 'ddl'),
-    );
-    return isTransaction && isRepeatable(context, bytes, start, end) ? repeated(context, attempt) : attempt();
-  }
-
-  #idleSingle({ statement, text }: Extract<Judged, { type: 'single' }>): Dispatched {
-    const context = this.#context;
-    const { kind } = statement;
-    switch (kind.type) {
-      case 'begin':
-        if (needsHome(context, kind)) return this.#beginAtHome(kind);
-        this.#begin(kind);
-        return 'passed';
-      case 'commit':
-      case 'rollback':
-      case 'savepoint':
-        this.#passQuery({ control: true });
-        return 'passed';
-      case 'locking':
-        return repeated(context, () => new Script(context, text, [statement]).run());
-      default:
-        return new Script(context, text, [statement]).run();
-    }
+    const text = this.#sql;
+    const attempt = (): Procedure => new Script(context, text, statements).run();
+    const repeats = repeat === 'always' || (repeat === 'if repeatable' && isRepeatable(context, bytes, start, end));
+    return repeats ? repeated(context, attempt) : attempt();
   }
 
   #begin({ unchanged, readWrite }: Begin): void {
@@ -288,50 +274,14 @@ export class Dispatcher {
     context.link.add(segment, queryMessage(context.link.clientReadOnly ? unchanged : readWrite));
   }
 
-  *#beginAtHome(kind: Begin): Procedure {
+  *#beginWithLease(kind: Begin): Procedure {
     yield* settled(this.#context);
     yield* atHome(this.#context);
     this.#begin(kind);
   }
 
-  #blockQuery(judgement: Judged): Dispatched {
-    const context = this.#context;
-    const { bytes, start, end } = context.stream;
-    tellBeforeChange(context, bytes.subarray(start + 5, end - 1));
-    const sets = judgement.type === 'local' && isSetting(judgement.statement.kind);
-    const isControl = judgement.type === 'single' && isBeginOrCommit(judgement.statement.kind);
-    const words = isControl ? [] : context.classifier.words(bytes, start + 5, end - 1, context.link);
-    context.willRun(mayLock(judgement), sets, words);
-    switch (judgement.type) {
-      case 'plain': {
-        const refusal = judgement.certain && context.link.status === 'T' ? context.commits.refusal() : undefined;
-        if (refusal !== undefined) return refuseQuery(context, refusal);
-        if (context.link.status === 'T' && context.classifier.firesAdvisoryLocks) return this.#lockingQuery(judgement);
-        this.#passQuery({});
-        return 'passed';
-      }
-      case 'read':
-        this.#passQuery({});
-        return 'passed';
-      case 'local':
-        if (judgement.statement.kind.type === 'local')
-          this.#passQuery({}).forgets.push(judgement.statement.kind.forgets);
-        return 'passed';
-      case 'single':
-        return this.#blockSingle(judgement);
-      case 'several':
-        return new Script(context, judgement.text, judgement.statements).run();
-      case 'syntax-error':
-        if (judgement.mayControl) return checkOnly(context, parseOnly(this.#sql));
-        this.#passQuery({ control: true });
-        return 'passed';
-      case 'refused':
-        return refuseQuery(context, judgement.error);
-    }
-  }
-
   /** Triggers and the like may take advisory locks. */
-  #lockingQuery({ locks, query, setsReads = false }: Extract<Judged, { type: 'plain' }>): Procedure {
+  #lockingQuery({ locks, query, setsReads = false }: Plain): Procedure {
     const text = this.#sql;
     const kind = { type: 'locking', byOid: false } as const;
     return new Script(this.#context, text, [
@@ -339,56 +289,32 @@ export class Dispatcher {
     ]).run();
   }
 
-  #blockSingle({ statement, text }: Extract<Judged, { type: 'single' }>): Dispatched {
-    const context = this.#context;
-    const { kind } = statement;
-    switch (kind.type) {
-      case 'savepoint':
-        context.savepoint();
-        this.#passQuery({});
-        return 'passed';
-      case 'begin':
-        this.#passQuery({});
-        return 'passed';
-      case 'rollback':
-        // Others may have what it lets go of when the client hears of it.
-        if (kind.chain || context.advisory.any) return new Script(context, text, [statement]).run();
-        this.#passQuery({ control: true });
-        return 'passed';
-      case 'commit':
-        if (kind.chain) return new Script(context, text, [statement]).run();
-        return commitQuery(context, this.#sql);
-      case 'prepare-transaction':
-        return new Script(context, text, [statement]).run();
-      default:
-        // In a failed block PostgreSQL refuses everything else itself.
-        if (context.link.status === 'T') return new Script(context, text, [statement]).run();
-        this.#passQuery({});
-        return 'passed';
-    }
-  }
-
   #functionCall(): Dispatched {
-    const { stream, link } = this.#context;
+    const context = this.#context;
+    const { stream, link } = context;
     const oid = stream.end - stream.start >= 9 ? stream.bytes.readUInt32BE(stream.start + 5) : 0;
-    if (oid === SET_CONFIG) this.#context.reads.touch();
-    if (SETVAL_OIDS.has(oid)) this.#context.setsSequences = true;
-    if (oid === PG_NOTIFY)
-      return refuseQuery(
-        this.#context,
-        refused('pg_notify() is not supported in a FunctionCall', 'Call it in a SELECT.'),
-      );
-    const takesLocks = this.#context.commits.advisoryLocks !== undefined && LOCK_OIDS.has(oid);
-    if (link.status === 'I' && (takesLocks || !link.clientReadOnly || LARGE_OBJECT_OIDS.has(oid))) {
-      return wrapped(this.#context, {
-        message: this.#message,
-        ...{ style: 'extended', certain: false, copyIn: false, locks: false, takesLocks },
-      });
+    if (oid === SET_CONFIG) context.reads.touch();
+    if (SETVAL_OIDS.has(oid)) context.setsSequences = true;
+    const route = routeFunctionCall(context, oid);
+    switch (route.type) {
+      case 'pass':
+        context.willRun(false);
+        this.#passQuery({ implicit: link.status === 'I' });
+        return 'passed';
+      case 'wrap':
+        return wrapped(context, {
+          message: this.#message,
+          style: 'extended',
+          certain: false,
+          copyIn: false,
+          locks: false,
+          takesLocks: route.takesLocks,
+        });
+      case 'locking':
+        return lockingCall(context, this.#message);
+      case 'refuse':
+        return refuseQuery(context, route.error);
     }
-    if (takesLocks && link.status === 'T') return lockingCall(this.#context, this.#message);
-    this.#context.willRun(false);
-    this.#passQuery({ implicit: link.status === 'I' });
-    return 'passed';
   }
 
   /** A batch outside a block, of which nothing has been sent: passed on only when it is known to be a read up to its Sync. */
@@ -435,8 +361,7 @@ export class Dispatcher {
       }
       case Frontend.execute: {
         const prepared = statements.portal(readExecute(bytes, start, end));
-        if (needsAttention(context, prepared) || isToldBefore(context, prepared))
-          return new Batch(context, context.link.open).run(true);
+        if (routeExecute(context, prepared) === 'batch') return new Batch(context, context.link.open).run(true);
         context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
         if (locksTables(prepared.kind)) context.stand();
         if (prepared.kind.type === 'local') this.#openSegment().forgets.push(prepared.kind.forgets);
@@ -465,43 +390,5 @@ export class Dispatcher {
   #sync(): Dispatched {
     this.#openSegment().closed = true;
     return this.#pass();
-  }
-}
-
-/** Inside a block, where it is one message; several statements that are taken one by one are asked one by one. */
-function mayLock(judgement: Judged): boolean {
-  switch (judgement.type) {
-    case 'plain':
-      return judgement.locks;
-    case 'local':
-    case 'single':
-      return judgement.statement.locks;
-    default:
-      return judgement.type === 'syntax-error';
-  }
-}
-
-/** What the session need not watch going on: other texts are taken statement by statement. */
-function changesReadsAtOnce(judgement: Judged): boolean {
-  if (judgement.type === 'plain') return judgement.setsReads === true;
-  return judgement.type === 'local' && changesReads(judgement.statement.kind);
-}
-
-/** Inside a block. */
-function needsAttention(context: Context, { kind }: Prepared): boolean {
-  if (serializesOf(kind) !== undefined) return true;
-  switch (kind.type) {
-    case 'read':
-    case 'savepoint':
-    case 'local':
-    case 'show-read-only':
-      return false;
-    case 'write':
-      if (kind.copyIn || kind.instead !== undefined || kind.temporary !== undefined) return true;
-      if (kind.asksReadOnly === true || kind.prelude !== undefined || context.classifier.firesAdvisoryLocks)
-        return true;
-      return kind.certain && context.commits.refusal() !== undefined;
-    default:
-      return true;
   }
 }

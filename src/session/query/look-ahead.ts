@@ -3,7 +3,7 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readParse } from '../../wire/frontend-fields.ts';
 import type { Context } from '../context.ts';
-import { judge, judgeParse, showsData } from './classify.ts';
+import { asParsed, classify, showsData } from './classify.ts';
 
 /** What the client's next message is, or the batch that it begins. `whole`: up to its end, or to where the client waits. */
 export function lookAhead(context: Context): { whole: boolean; extended: boolean; showsData: boolean } {
@@ -14,7 +14,7 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
     switch (type) {
       case Frontend.query:
         found.extended = false;
-        found.showsData ||= showsData(judge(context, bytes, start + 5, end - 1));
+        found.showsData ||= showsData(classify(context, bytes, start + 5, end - 1));
         return true;
       case Frontend.functionCall:
         found.showsData = true;
@@ -22,7 +22,8 @@ export function lookAhead(context: Context): { whole: boolean; extended: boolean
       case Frontend.parse: {
         const fields = readParse(bytes, start, end);
         if (fields === undefined) return false;
-        const kind = judgeParse(context, bytes, fields.textStart, fields.textEnd)?.kind ?? MAYBE;
+        const query = classify(context, bytes, fields.textStart, fields.textEnd);
+        const kind = query.type === 'later' ? MAYBE : asParsed(query).kind;
         kinds.set(fields.name, kind);
         // Under REPEATABLE READ even that may take the snapshot of the transaction.
         if (inBlock && takesSnapshot(kind)) found.showsData = true;

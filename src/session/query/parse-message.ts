@@ -1,5 +1,5 @@
 import type { Context, Procedure } from '../context.ts';
-import { asParsed, judgeLater, judgeParse } from './classify.ts';
+import { asParsed, classify } from './classify.ts';
 import type { ParsedText } from './classify.ts';
 import { parseMessage } from '../backend/injected.ts';
 import { isPersistent, isPersistentText, isRepeatable } from './repeatable.ts';
@@ -11,6 +11,8 @@ import { readParse } from '../../wire/frontend-fields.ts';
 import type { ParseFields } from '../../wire/frontend-fields.ts';
 import { withDenials } from '../../sql/advisory.ts';
 import { changesReads, insteadOf, isBeginOrCommit, mayCommit } from '../../sql/kinds.ts';
+import { classifyLater } from './classify-later.ts';
+import { recordText } from './effects.ts';
 
 export interface Announced {
   readonly prepared: Prepared;
@@ -19,15 +21,16 @@ export interface Announced {
 }
 
 /**
- * Judges a Parse and remembers the statement under its name. BEGIN is prepared as READ WRITE, since the server's default is
- * the other way round; SHOW of the hidden setting as a query for the client's value. Undefined, and nothing done, where that takes longer than
- * others may be kept waiting: then `announceLater`.
+ * Classifies a Parse and records the statement under its name. BEGIN is prepared as READ WRITE, since the server's
+ * default is read-only; SHOW of that setting is prepared as a query for the client's value. Returns undefined if
+ * parsing would delay other sessions; see `announceLater`.
  */
 export function announceParse(context: Context, bytes: Buffer, start: number, end: number): Announced | undefined {
   const fields = readParse(bytes, start, end);
   if (fields === undefined) return { prepared: UNKNOWN, replacement: undefined };
-  const judged = judgeParse(context, bytes, fields.textStart, fields.textEnd);
-  return judged === undefined ? undefined : announce(context, bytes, { start, end, fields }, judged);
+  const query = classify(context, bytes, fields.textStart, fields.textEnd);
+  recordText(context, query, bytes, fields.textStart, fields.textEnd);
+  return query.type === 'later' ? undefined : announce(context, bytes, { start, end, fields }, asParsed(query));
 }
 
 /** The same of any Parse. */
@@ -35,8 +38,8 @@ export function* announceLater(context: Context, bytes: Buffer, start: number, e
   const known = announceParse(context, bytes, start, end);
   const fields = readParse(bytes, start, end);
   if (known !== undefined || fields === undefined) return known ?? { prepared: UNKNOWN, replacement: undefined };
-  const judged = asParsed(yield* judgeLater(context, bytes, fields.textStart, fields.textEnd));
-  return announce(context, bytes, { start, end, fields }, judged);
+  const parsed = asParsed(yield* classifyLater(context, bytes, fields.textStart, fields.textEnd));
+  return announce(context, bytes, { start, end, fields }, parsed);
 }
 
 function announce(

@@ -18,7 +18,7 @@ import { errorResponse, textRow } from '../../wire/backend-messages.ts';
 import { atHome, needsHome, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { askForKeys, settleLocks } from '../features/advisory-locks/taking.ts';
-import { followHidden } from '../features/advisory-locks/unforeseen.ts';
+import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { queryMessage, queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
 import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
@@ -31,7 +31,8 @@ import { failTransaction } from './fail.ts';
 import { attendReads } from '../features/reads.ts';
 import { withCopyData } from './wrapped.ts';
 import { maySkipChecks, noteSkippedChecks, tellBeforeChange, tellBeforeReset } from '../features/session-state.ts';
-import { isTemporary, noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
+import { noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
+import { isTemporary, mayTakeHiddenLocks } from './route.ts';
 
 const IN_FAILED_TRANSACTION = new PgError(
   '25P02',
@@ -91,7 +92,7 @@ export class Script {
   *run(): Procedure {
     const context = this.#context;
     yield* settled(context);
-    yield* followHidden(context);
+    if (mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
     this.#block.followServer();
     if (this.#block.state === 'none' && this.#parts.some(({ kind }) => kind.type === 'begin' || isTemporary(kind)))
       openTemporarySchema(context, 'simple');

@@ -2,9 +2,9 @@ import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
 import type { Context } from '../context.ts';
 import { announceParse } from './parse-message.ts';
-import { noteDefaultLevel } from '../features/serializable.ts';
 import { PassSegment } from '../backend/segments.ts';
 import type { Prepared } from '../backend/statements.ts';
+import { recordDefaultLevel } from './effects.ts';
 
 /** A batch that can be passed on whole: a range of the client's stream, and the segment it makes. */
 interface Whole {
@@ -69,7 +69,7 @@ function isHarmless(
       const prepared = statements.portal(readExecute(bytes, start, end));
       segment.executes.push(prepared);
       segment.setsReads = prepared.setsReads;
-      noteDefaultLevel(context, prepared.kind);
+      recordDefaultLevel(context, prepared.kind);
       return isPassable(prepared);
     }
     case Frontend.close:

@@ -1,5 +1,5 @@
 import { Frontend } from '../../wire/codes.ts';
-import { beginUnforeseen, claimUnforeseen, followHidden } from '../features/advisory-locks/unforeseen.ts';
+import { beginUnforeseen, claimUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { answered, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
@@ -12,6 +12,7 @@ import type { Probe } from '../commit/probe.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { undo } from './fail.ts';
 import { maySkipChecks, noteSkippedChecks } from '../features/session-state.ts';
+import { mayTakeHiddenLocks } from './route.ts';
 
 export interface WrappedMessage {
   /** A Query or a FunctionCall, unchanged. */
@@ -43,8 +44,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
     return;
   }
   context.hooks.count('wrapped');
-  if (parts.takesLocks === true) yield* beginUnforeseen(context);
-  else yield* followHidden(context);
+  if (parts.takesLocks === true || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
   const begin = context.injectBegin(style);
   if (maySkipChecks(message.subarray(5))) noteSkippedChecks(context);
   const isQuery = message[0] === Frontend.query;

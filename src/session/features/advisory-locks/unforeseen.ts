@@ -5,11 +5,6 @@ import type { Style } from '../../backend/injected.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 
-/** Before a statement whose text says nothing of locks, but which may run a trigger that takes some. */
-export function* followHidden(context: Context): Procedure {
-  if (context.classifier.hidesAdvisoryLocks && !context.link.clientReadOnly) yield* beginUnforeseen(context);
-}
-
 /**
  * Advisory locks that a statement takes where its text does not show which: in a function or a trigger, in a WHERE clause, for each row. PostgreSQL gives
  * them to it, and they are claimed from the cluster before the client is answered. Where another node has one, the transaction is

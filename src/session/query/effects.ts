@@ -1,0 +1,51 @@
+import { Needle } from '../../runtime/needle.ts';
+import { changesReads, isBeginOrCommit, isSetting, serializesOf } from '../../sql/kinds.ts';
+import type { StatementKind } from '../../sql/kinds.ts';
+import { mentionsSetval } from '../../sql/setval.ts';
+import type { Context } from '../context.ts';
+import type { Classification, Classified } from './classify.ts';
+
+const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
+
+/** Records what the text of a Query or Parse means for a later commit. */
+export function recordText(context: Context, query: Classification, bytes: Buffer, start: number, end: number): void {
+  if (mentionsSetval(bytes, start, end)) context.setsSequences = true;
+  if (context.link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0)
+    context.transaction.mustBeHeld = true;
+  if (query.holdsCursor === true) context.backend.holdsCursors = true;
+}
+
+/** Records the settings that a Query may change. A `Script` does so for the read level statement by statement. */
+export function recordSettings(context: Context, query: Classified): void {
+  if (query.type === 'plain' ? query.setsReads === true : query.type === 'local' && changesReads(query.statement.kind))
+    context.reads.touch();
+  if (query.type === 'local' || query.type === 'single') recordDefaultLevel(context, query.statement.kind);
+  else if (query.type === 'several') for (const { kind } of query.statements) recordDefaultLevel(context, kind);
+}
+
+/** Records whether a statement makes the session's later transactions SERIALIZABLE. */
+export function recordDefaultLevel(context: Context, kind: StatementKind): void {
+  context.isSerializable ||= serializesOf(kind) === 'session';
+}
+
+/** Records that the exposed Query is about to run in the open transaction block. */
+export function recordInBlock(context: Context, query: Classified): void {
+  const { bytes, start, end } = context.stream;
+  const sets = query.type === 'local' && isSetting(query.statement.kind);
+  const isControl = query.type === 'single' && isBeginOrCommit(query.statement.kind);
+  const words = isControl ? [] : context.classifier.words(bytes, start + 5, end - 1, context.link);
+  context.willRun(mayLock(query), sets, words);
+}
+
+/** A `Script` checks each of several statements itself. */
+function mayLock(query: Classified): boolean {
+  switch (query.type) {
+    case 'plain':
+      return query.locks;
+    case 'local':
+    case 'single':
+      return query.statement.locks;
+    default:
+      return query.type === 'syntax-error';
+  }
+}

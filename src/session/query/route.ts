@@ -1,0 +1,193 @@
+import type { PgError } from '../../runtime/errors.ts';
+import { LOCK_OIDS } from '../../sql/advisory.ts';
+import type { Statement } from '../../sql/classify.ts';
+import { isSetting, serializesOf } from '../../sql/kinds.ts';
+import type { Forgets, StatementKind } from '../../sql/kinds.ts';
+import { LARGE_OBJECT_OIDS } from '../../sql/names.ts';
+import type { Prepared } from '../backend/statements.ts';
+import { needsHome, refused } from '../context.ts';
+import type { Context } from '../context.ts';
+import type { Classified, Plain } from './classify.ts';
+
+/** The state on which a route depends. `Context` provides it; no function in this file changes it. */
+export interface RouteState {
+  readonly link: Readonly<Pick<Context['link'], 'status' | 'clientReadOnly'>>;
+  readonly classifier: Pick<Context['classifier'], 'firesAdvisoryLocks' | 'hidesAdvisoryLocks' | 'dependsOnSession'>;
+  readonly commits: Pick<Context['commits'], 'refusal' | 'advisoryLocks'>;
+  readonly transaction: { readonly hasRun: boolean };
+  readonly advisoryIfUsed: { readonly any: boolean } | undefined;
+  readonly isSerializable: boolean;
+}
+
+export type Begin = Extract<StatementKind, { type: 'begin' }>;
+
+/** What a Query needs before it runs. */
+export type Route =
+  /** Nothing: outside a block it runs read-only, and is repeated as a write if it turns out to be one. */
+  | { readonly type: 'read' }
+  /** Nothing. With `control`, later messages wait for its answer, which may change the transaction status. */
+  | { readonly type: 'pass'; readonly control: boolean; readonly forgets?: Forgets }
+  /** A transaction block of the session's own, so that the commit can be coordinated. */
+  | { readonly type: 'wrap'; readonly write: Plain }
+  | { readonly type: 'begin'; readonly kind: Begin; readonly needsLease: boolean }
+  | { readonly type: 'savepoint' }
+  | { readonly type: 'commit' }
+  /** Its statements are run one by one. `repeat`: whether it may be run again after a conflict. */
+  | { readonly type: 'script'; readonly statements: readonly Statement[]; readonly repeat: Repeat }
+  /** The same, once this node has the lease for SERIALIZABLE transactions. */
+  | { readonly type: 'serializable'; readonly statements: readonly Statement[] }
+  /** A check for advisory locks that triggers take. */
+  | { readonly type: 'locking'; readonly write: Plain }
+  /** The server only parses it, because it may contain transaction control that the proxy does not understand. */
+  | { readonly type: 'check' }
+  | { readonly type: 'refuse'; readonly error: PgError };
+
+type Repeat = 'never' | 'if repeatable' | 'always';
+
+const READ: Route = { type: 'read' };
+const PASS = { type: 'pass', control: false } as const;
+const PASS_CONTROL: Route = { type: 'pass', control: true };
+const SAVEPOINT: Route = { type: 'savepoint' };
+const COMMIT: Route = { type: 'commit' };
+const CHECK: Route = { type: 'check' };
+/** A text that the proxy cannot parse may do anything. */
+const UNKNOWN_WRITE: Plain = { type: 'plain', certain: false, copyIn: false, locks: true, query: false };
+
+const script = (statements: readonly Statement[], repeat: Repeat = 'never'): Route => ({
+  type: 'script',
+  statements,
+  repeat,
+});
+
+export function routeQuery(state: RouteState, query: Classified): Route {
+  const inBlock = state.link.status !== 'I';
+  switch (query.type) {
+    case 'read':
+      return inBlock ? PASS : READ;
+    case 'plain':
+      return inBlock ? routeWriteInBlock(state, query) : { type: 'wrap', write: query };
+    case 'local':
+    case 'single':
+      return inBlock ? routeInBlock(state, query.statement) : routeOutsideBlock(state, query.statement);
+    case 'several': {
+      const { statements } = query;
+      if (statements.some(makesSerializable)) return { type: 'serializable', statements };
+      // Migrations that run on two nodes at once send their schema statements like this.
+      const isTransaction = statements.every((one) => !one.setsReads && (one.query || one.kind.type === 'ddl'));
+      return script(statements, !inBlock && isTransaction ? 'if repeatable' : 'never');
+    }
+    case 'syntax-error':
+      if (query.mayControl) return CHECK;
+      return inBlock ? PASS_CONTROL : { type: 'wrap', write: UNKNOWN_WRITE };
+    case 'refused':
+      return { type: 'refuse', error: query.error };
+  }
+}
+
+function routeWriteInBlock({ link, commits, classifier }: RouteState, write: Plain): Route {
+  if (link.status !== 'T') return PASS;
+  const error = write.certain ? commits.refusal() : undefined;
+  if (error !== undefined) return { type: 'refuse', error };
+  return classifier.firesAdvisoryLocks ? { type: 'locking', write } : PASS;
+}
+
+function routeOutsideBlock(state: RouteState, statement: Statement): Route {
+  const { kind } = statement;
+  switch (kind.type) {
+    case 'local':
+      return { type: 'pass', control: true, forgets: kind.forgets };
+    case 'begin':
+      return { type: 'begin', kind, needsLease: needsHome(state, kind) };
+    case 'commit':
+    case 'rollback':
+    case 'savepoint':
+      return PASS_CONTROL;
+    case 'locking':
+      return script([statement], 'always');
+    default:
+      return script([statement]);
+  }
+}
+
+function routeInBlock(state: RouteState, statement: Statement): Route {
+  if (makesSerializable(statement)) return { type: 'serializable', statements: [statement] };
+  const { kind } = statement;
+  switch (kind.type) {
+    case 'local':
+      return { type: 'pass', control: false, forgets: kind.forgets };
+    case 'savepoint':
+      return SAVEPOINT;
+    case 'begin':
+      return PASS;
+    case 'rollback':
+      // Other sessions must be able to take its advisory locks by the time the client is answered.
+      return kind.chain || state.advisoryIfUsed?.any === true ? script([statement]) : PASS_CONTROL;
+    case 'commit':
+      return kind.chain ? script([statement]) : COMMIT;
+    case 'prepare-transaction':
+      return script([statement]);
+    default:
+      // In a failed block PostgreSQL refuses everything else itself.
+      return state.link.status === 'T' ? script([statement]) : PASS;
+  }
+}
+
+/** What a FunctionCall needs before it runs. */
+export type CallRoute =
+  | { readonly type: 'pass' }
+  | { readonly type: 'wrap'; readonly takesLocks: boolean }
+  | { readonly type: 'locking' }
+  | { readonly type: 'refuse'; readonly error: PgError };
+
+/** From pg_proc.dat; the OIDs of built-in functions never change. */
+const PG_NOTIFY = 3036;
+
+export function routeFunctionCall({ link, commits }: RouteState, oid: number): CallRoute {
+  if (oid === PG_NOTIFY)
+    return { type: 'refuse', error: refused('pg_notify() is not supported in a FunctionCall', 'Call it in a SELECT.') };
+  const takesLocks = commits.advisoryLocks !== undefined && LOCK_OIDS.has(oid);
+  if (link.status === 'I' && (takesLocks || !link.clientReadOnly || LARGE_OBJECT_OIDS.has(oid)))
+    return { type: 'wrap', takesLocks };
+  return takesLocks && link.status === 'T' ? { type: 'locking' } : PASS;
+}
+
+/** Whether an Execute in a block is passed on, or the rest of its batch is taken message by message. */
+export function routeExecute(state: RouteState, prepared: Prepared): 'pass' | 'batch' {
+  return needsAttention(state, prepared.kind) || needsSettingsReport(state, prepared) ? 'batch' : 'pass';
+}
+
+function needsAttention({ classifier, commits }: RouteState, kind: StatementKind): boolean {
+  if (serializesOf(kind) !== undefined) return true;
+  switch (kind.type) {
+    case 'read':
+    case 'savepoint':
+    case 'local':
+    case 'show-read-only':
+      return false;
+    case 'write':
+      if (kind.copyIn || kind.instead !== undefined || kind.temporary !== undefined) return true;
+      if (kind.asksReadOnly === true || kind.prelude !== undefined || classifier.firesAdvisoryLocks) return true;
+      return kind.certain && commits.refusal() !== undefined;
+    default:
+      return true;
+  }
+}
+
+/** True if the other nodes must be sent the session's settings before a prepared statement runs. */
+export function needsSettingsReport({ classifier, transaction }: RouteState, { kind, checks }: Prepared): boolean {
+  if (checks === 'may skip') return true;
+  return (
+    transaction.hasRun && (checks === 'switches' || (isSetting(kind) && classifier.dependsOnSession !== undefined))
+  );
+}
+
+/** True if a statement may run a trigger or function that takes advisory locks, whatever its text says. */
+export const mayTakeHiddenLocks = ({ classifier, link }: RouteState): boolean =>
+  classifier.hidesAdvisoryLocks && !link.clientReadOnly;
+
+/** True if a statement makes the open transaction SERIALIZABLE. */
+export const makesSerializable = ({ kind }: { readonly kind: StatementKind }): boolean =>
+  serializesOf(kind) === 'transaction';
+
+/** True if a statement creates a temporary table. */
+export const isTemporary = (kind: StatementKind): boolean => kind.type === 'write' && kind.temporary !== undefined;

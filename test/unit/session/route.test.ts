@@ -1,0 +1,105 @@
+import { beforeAll, describe, expect, it } from 'vitest';
+import { PgError } from '../../../src/runtime/errors.ts';
+import { Statements, UNKNOWN } from '../../../src/session/backend/statements.ts';
+import { asParsed, classify } from '../../../src/session/query/classify.ts';
+import type { Classified } from '../../../src/session/query/classify.ts';
+import { routeExecute, routeFunctionCall, routeQuery } from '../../../src/session/query/route.ts';
+import type { RouteState } from '../../../src/session/query/route.ts';
+import { Classifier } from '../../../src/sql/classifier.ts';
+import { loadParser } from '../../../src/sql/parser.ts';
+import type { TransactionStatus } from '../../../src/wire/codes.ts';
+
+beforeAll(loadParser);
+
+const NO_QUORUM = new PgError('57P03', 'no quorum');
+const UPDATE = 'UPDATE t SET n = 1';
+
+function classified(sql: string): Classified {
+  const classifier = new Classifier(() => ({
+    volatileNames: new Set(),
+    taintedRelations: new Set(),
+    hidesLocks: false,
+  }));
+  const link = { encoding: 'UTF8', standardStrings: true };
+  const query = classify(
+    { classifier, link, backend: { statements: new Statements() } },
+    Buffer.from(sql),
+    0,
+    sql.length,
+  );
+  if (query.type === 'later') throw new Error(`"${sql}" was not classified at once`);
+  return query;
+}
+
+/** Frozen, so that a route that changes it throws. */
+const stateOf = (status: TransactionStatus, more: Partial<RouteState> = {}): RouteState =>
+  Object.freeze({
+    link: Object.freeze({ status, clientReadOnly: false }),
+    classifier: { firesAdvisoryLocks: false, hidesAdvisoryLocks: false, dependsOnSession: undefined },
+    commits: { refusal: () => undefined },
+    transaction: Object.freeze({ hasRun: true }),
+    advisoryIfUsed: undefined,
+    isSerializable: false,
+    ...more,
+  });
+
+const REFUSING = { commits: { refusal: () => NO_QUORUM } };
+const TRIGGERS = { classifier: { firesAdvisoryLocks: true, hidesAdvisoryLocks: true, dependsOnSession: undefined } };
+
+describe('what a Query needs before it runs', () => {
+  it.each<[TransactionStatus, string, object, Partial<RouteState>?]>([
+    ['I', 'SELECT 1', { type: 'read' }],
+    ['I', UPDATE, { type: 'wrap', write: { certain: true, query: true } }],
+    ['I', 'BEGIN', { type: 'begin', needsLease: false }],
+    ['I', 'BEGIN', { type: 'begin', needsLease: true }, { isSerializable: true }],
+    ['I', 'BEGIN ISOLATION LEVEL SERIALIZABLE', { type: 'begin', needsLease: true }],
+    ['I', 'COMMIT', { type: 'pass', control: true }],
+    ['I', 'DISCARD ALL', { type: 'pass', control: true, forgets: { what: 'everything' } }],
+    ['I', 'CREATE TABLE u (n int)', { type: 'script', repeat: 'never' }],
+    ['I', `CREATE TABLE u (n int); ${UPDATE}`, { type: 'script', repeat: 'if repeatable' }],
+    ['I', `BEGIN; ${UPDATE}; COMMIT`, { type: 'script', repeat: 'never' }],
+    ['I', 'FROBNICATE t', { type: 'wrap', write: { certain: false, locks: true, query: false } }],
+    ['I', 'FROBNICATE t; COMMIT', { type: 'check' }],
+    ['T', 'SELECT 1', { type: 'pass', control: false }],
+    ['T', UPDATE, { type: 'pass', control: false }],
+    ['T', UPDATE, { type: 'refuse', error: NO_QUORUM }, REFUSING],
+    ['T', UPDATE, { type: 'locking' }, TRIGGERS],
+    ['T', 'SET TRANSACTION ISOLATION LEVEL SERIALIZABLE', { type: 'serializable' }],
+    ['T', `CREATE TABLE u (n int); ${UPDATE}`, { type: 'script', repeat: 'never' }],
+    ['T', 'SAVEPOINT s', { type: 'savepoint' }],
+    ['T', 'COMMIT', { type: 'commit' }],
+    ['T', 'COMMIT AND CHAIN', { type: 'script' }],
+    ['T', 'ROLLBACK', { type: 'pass', control: true }],
+    ['T', 'ROLLBACK', { type: 'script' }, { advisoryIfUsed: { any: true } }],
+    ['E', UPDATE, { type: 'pass' }, REFUSING],
+    ['E', 'CREATE TABLE u (n int)', { type: 'pass' }],
+  ])('in status %s, %s: %j', (status, sql, route, more = {}) => {
+    expect(routeQuery(stateOf(status, more), classified(sql))).toMatchObject(route);
+  });
+});
+
+describe('what an Execute in a block needs before it runs', () => {
+  it.each<[string, string, Partial<RouteState>?]>([
+    [UPDATE, 'pass'],
+    [UPDATE, 'batch', REFUSING],
+    [UPDATE, 'batch', TRIGGERS],
+    ['SELECT 1', 'pass', REFUSING],
+    ['COMMIT', 'batch'],
+  ])('%s: %s', (sql, route, more = {}) => {
+    expect(routeExecute(stateOf('T', more), { ...UNKNOWN, kind: asParsed(classified(sql)).kind })).toBe(route);
+  });
+});
+
+describe('what a FunctionCall needs before it runs', () => {
+  const [INT4PL, PG_NOTIFY] = [177, 3036];
+
+  it('needs a transaction block unless the client has one or is read-only', () => {
+    expect(routeFunctionCall(stateOf('I'), INT4PL)).toEqual({ type: 'wrap', takesLocks: false });
+    expect(routeFunctionCall(stateOf('T'), INT4PL).type).toBe('pass');
+    expect(routeFunctionCall(stateOf('I', { link: { status: 'I', clientReadOnly: true } }), INT4PL).type).toBe('pass');
+  });
+
+  it('is refused for pg_notify()', () => {
+    expect(routeFunctionCall(stateOf('T'), PG_NOTIFY)).toMatchObject({ type: 'refuse', error: { sqlstate: '0A000' } });
+  });
+});
