@@ -174,6 +174,11 @@ export class Context implements ContextParts {
     return (this.advisoryIfUsed ??= new SessionLocks(this.commits.advisoryLocks, this.database, this.onLost));
   }
 
+  /** True if the backend may have released advisory locks that the cluster still grants to this session. */
+  get hasLocksToSettle(): boolean {
+    return this.advisoryIfUsed?.dirty === true;
+  }
+
   get client(): ClientOutbox {
     return this.link.toClient;
   }
@@ -231,7 +236,6 @@ export class Context implements ContextParts {
     const { revealed, gid } = this.transaction;
     if (revealed && gid !== undefined) this.commits.withdraw(gid);
     this.link.undoReadOnly();
-    this.reads.transactionEnded();
     this.advisoryIfUsed?.transactionEnded();
     this.transaction = new Transaction();
     if (this.link.status !== 'T') this.chained = undefined;

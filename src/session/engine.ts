@@ -160,9 +160,9 @@ export class Engine implements ConflictVictim {
 
   fromClient(chunk: Buffer): void {
     // After a pause, before anyone could say so.
-    const { advisory } = this.#context;
-    if (!advisory.isSure) return this.#options.onLost(LOCKS_LOST);
-    advisory.resume();
+    const advisory = this.#context.advisoryIfUsed;
+    if (advisory?.isSure === false) return this.#options.onLost(LOCKS_LOST);
+    advisory?.resume();
     this.#stream.push(chunk);
     if (this.#hasTooMuch) return this.#options.onLost(INPUT_TOO_LARGE);
     this.#pump();
@@ -192,7 +192,7 @@ export class Engine implements ConflictVictim {
     this.#context.reads.cancel();
     this.#context.endTurn('other');
     this.#context.forgetTransaction();
-    this.#context.advisory.close();
+    this.#context.advisoryIfUsed?.close();
     this.#context.closeMailbox();
   }
 
@@ -215,7 +215,7 @@ export class Engine implements ConflictVictim {
       context.job.cancel();
       return true;
     }
-    if (!context.waitsToRepeat) return context.reads.cancel() || context.advisory.cancel();
+    if (!context.waitsToRepeat) return context.reads.cancel() || context.advisoryIfUsed?.cancel() === true;
     this.#wake();
     return true;
   }
@@ -337,10 +337,10 @@ export class Engine implements ConflictVictim {
       context.doomed = undefined;
       if (!this.#hasTurn) context.endTurn('other');
       if (context.transaction.revealed || context.transaction.stands) context.forgetTransaction();
-      context.advisory.transactionEnded();
-      context.advisory.unfollow();
+      context.advisoryIfUsed?.transactionEnded();
+      context.advisoryIfUsed?.unfollow();
     }
-    if (context.advisory.dirty && this.#link.status !== 'E' && !context.backend.isLost)
+    if (context.hasLocksToSettle && this.#link.status !== 'E' && !context.backend.isLost)
       return settleLocks(context, 'extended');
     if (context.duplicateIn !== undefined && this.#link.status === 'I' && !context.backend.isLost)
       return leftDuplicates(context);

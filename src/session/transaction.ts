@@ -27,6 +27,8 @@ export class Transaction {
   runsSince: Lsn | undefined;
   /** It has run something else than SET, so that it may have written, and may have a snapshot. */
   hasRun = false;
+  /** True if it keeps the snapshot that it has taken; undefined while its isolation level is not known. */
+  keepsSnapshot: boolean | undefined;
   readonly confinement = new Confinement();
   /** True if the short probe relied on `confinement`. */
   isProbedOnFastPath = false;

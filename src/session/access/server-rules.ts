@@ -111,8 +111,12 @@ export async function readFacts(
     readOnly: readBoolean(readOnly ?? '') ?? false,
     serializable: isolation?.toLowerCase() === 'serializable',
     applicant: {
-      ...{ user, database, physical, roles: namesIn(roles) },
-      ...{ databasePatterns: namesIn(databasePatterns), userPatterns: namesIn(userPatterns) },
+      user,
+      database,
+      physical,
+      roles: namesIn(roles),
+      databasePatterns: namesIn(databasePatterns),
+      userPatterns: namesIn(userPatterns),
     },
   };
 }

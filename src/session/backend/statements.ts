@@ -1,4 +1,5 @@
 import { namesCheckSetting } from './check-setting.ts';
+import type { Checks } from './check-setting.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
 import { MAYBE } from '../../sql/kinds.ts';
 import type { Words } from '../../sql/reach.ts';
@@ -26,8 +27,7 @@ export interface Prepared {
   readonly asksPrepared?: boolean;
   /** It may change how new the session's reads must be. */
   readonly setsReads: boolean;
-  /** It may switch the checks of foreign keys off or on; or off and on again, with rows in between; or its Bind says which setting it changes. */
-  readonly checks?: 'switches' | 'may skip' | 'by parameter' | undefined;
+  readonly checks?: Checks | undefined;
   /** Of a statement that locks or calls: the types of its parameters, as in its Parse. */
   readonly parameterTypes?: Buffer | undefined;
   /** As the whole of an implicit transaction it may be run again; see repeatable.ts. */

@@ -71,7 +71,7 @@ export function* commitQuery(context: Context, sql: Buffer): Procedure {
   }
   context.hooks.count('explicit');
   const { error } = yield* commitExplicit(context, 'simple', false);
-  yield* settleLocks(context, 'simple');
+  if (context.hasLocksToSettle) yield* settleLocks(context, 'simple');
   if (error === undefined) context.sendComplete('COMMIT');
   else context.client.push(error);
   context.sendReady();

@@ -64,8 +64,8 @@ function needsFullProbe(context: Context): boolean {
 }
 
 /** True if a trigger or function may have taken advisory locks. */
-const mayHoldHiddenLocks = ({ advisory, classifier }: Context): boolean =>
-  advisory.isFollowed || classifier.hidesAdvisoryLocks;
+const mayHoldHiddenLocks = ({ advisoryIfUsed, classifier }: Context): boolean =>
+  advisoryIfUsed?.isFollowed === true || classifier.hidesAdvisoryLocks;
 
 /** Side-effect analysis does not cover temporary tables. */
 const isFastPath = ({ transaction, classifier, backend }: Context): boolean =>

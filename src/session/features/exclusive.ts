@@ -71,7 +71,8 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { n
     return { done: true };
   }
   const segment = context.clientSegment({
-    ...{ offset: statement.offset, repeatable: true },
+    offset: statement.offset,
+    repeatable: true,
     skip: { left: 0, notices: told.notices },
   });
   segment.closed = true;

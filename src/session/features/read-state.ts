@@ -19,11 +19,10 @@ export class ReadState {
   changed = true;
   /** The same, or it has been asked in a transaction that may undo the change yet. */
   unsettled = true;
-  /** The transaction in progress keeps the snapshot that it has taken; undefined where its isolation level is not known. */
-  keepsSnapshot: boolean | undefined;
   /** What a read waits for at this moment. */
   wait: ReadWait | undefined;
-  #level: ReadLevel;
+  /** Changed only by `told`. */
+  level: ReadLevel;
   #after: LogIndex | undefined;
   /** The highest index that was waited for. */
   #reached = 0;
@@ -31,12 +30,8 @@ export class ReadState {
   #texts: readonly [level: string, after: string];
 
   constructor(level: ReadLevel) {
-    this.#level = level;
+    this.level = level;
     this.#texts = [level, ''];
-  }
-
-  get level(): ReadLevel {
-    return this.#level;
   }
 
   get texts(): readonly [level: string, after: string] {
@@ -55,13 +50,9 @@ export class ReadState {
     if (this.unsettled) this.changed = true;
   }
 
-  transactionEnded(): void {
-    this.keepsSnapshot = undefined;
-  }
-
   /** What the next read must wait for; undefined for nothing. */
   get needs(): ReadNeeds | undefined {
-    const strict = this.#level === 'strict';
+    const strict = this.level === 'strict';
     return strict || this.#after !== undefined ? { strict, after: this.#after } : undefined;
   }
 
@@ -72,7 +63,7 @@ export class ReadState {
     const index = after === '' ? undefined : reads.parseToken(after);
     if (after !== '' && index === undefined)
       return invalid(AFTER_SETTING, after, 'Give it what multimaster.token() answers on another node of this cluster.');
-    this.#level = known;
+    this.level = known;
     this.#after = index !== undefined && index > this.#reached ? index : undefined;
     this.#texts = [level, after];
     this.changed = false;

@@ -28,13 +28,13 @@ export function* attendReads(context: Context, style: Style): Procedure<PgError 
   yield* settled(context);
   const { reads, link } = context;
   if (link.status === 'E') return undefined;
-  if (link.status === 'I') reads.transactionEnded();
+  if (link.status === 'I') context.transaction.keepsSnapshot = undefined;
   if (reads.unsettled) {
     const error = yield* ask(context, style);
     if (error !== undefined) return error;
   }
   const { needs } = reads;
-  if (needs === undefined || reads.keepsSnapshot === true) return undefined;
+  if (needs === undefined || context.transaction.keepsSnapshot === true) return undefined;
   const wait = context.commits.reads.wait(needs, context.wake);
   reads.wait = wait;
   if (link.status === 'T') yield* learnIsolation(context, style);
@@ -48,11 +48,10 @@ export function* attendReads(context: Context, style: Style): Procedure<PgError 
 }
 
 function* learnIsolation(context: Context, style: Style): Procedure {
-  const { reads } = context;
-  if (reads.keepsSnapshot !== undefined) return;
+  if (context.transaction.keepsSnapshot !== undefined) return;
   const shown = context.injectFixed(style, SHOW_ISOLATION);
   yield* answered(shown);
-  reads.keepsSnapshot = shown.rows.at(0)?.[0] !== 'read committed';
+  context.transaction.keepsSnapshot = shown.rows.at(0)?.[0] !== 'read committed';
 }
 
 /** A transaction of this session was committed. */

@@ -1,6 +1,6 @@
 import { literal } from '../../runtime/sql-text.ts';
-import { switchesChecks, type StatementKind } from '../../sql/kinds.ts';
-import { namesCheckSetting } from '../backend/check-setting.ts';
+import { type StatementKind } from '../../sql/kinds.ts';
+import { maySkipChecks, namesCheckSetting, resetsAll } from '../backend/check-setting.ts';
 import type { Context } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { Prepared } from '../backend/statements.ts';
@@ -39,28 +39,9 @@ const CHANGES_SETTINGS = /(?:^|[;\n]|\*\/)\s*(?:set|reset|discard)\b|set_config/
 const TELL_CHECKS = `pg_catalog.pg_logical_emit_message(true, CASE WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
   THEN 'pgmm:unchecked' ELSE 'pgmm:checked' END, '')::pg_catalog.text`;
 
-/** What can change a setting twice within one text. */
-const SETS_WITHIN = /(?:^|[;\n]|\*\/)\s*do\b|set_config/i;
-
-/** Whether a text may switch off the checks of foreign keys, and on again before anybody asks. */
-export const maySkipChecks = (message: Buffer): boolean =>
-  namesCheckSetting(message) && SETS_WITHIN.test(message.toString('latin1'));
-
-/** Before such a text, within its transaction. Told at COMMIT: a question now would take a snapshot. */
+/** Records that a text may skip foreign key checks. It is sent at COMMIT, as a query now would take a snapshot. */
 export function noteSkippedChecks({ transaction }: Context): void {
   transaction.maySkipChecks = true;
-}
-
-const resetsAll = (kind: StatementKind): boolean => kind.type === 'set-read-only' && kind.sql === 'RESET ALL';
-
-const SETS_BY_PARAMETER = /set_config\s*\(\s*\$/i;
-
-/** What a statement that is being prepared may do to the checks of foreign keys. */
-export function checksOf(kind: StatementKind, text: Buffer): Prepared['checks'] {
-  if (switchesChecks(kind) || resetsAll(kind)) return 'switches';
-  if (kind.type !== 'write' || kind.certain) return undefined;
-  if (namesCheckSetting(text)) return maySkipChecks(text) ? 'may skip' : 'switches';
-  return SETS_BY_PARAMETER.test(text.toString('latin1')) ? 'by parameter' : undefined;
 }
 
 /** Between two parts of a batch. */

@@ -69,7 +69,8 @@ export function planStartup(
   );
   return {
     type: 'session',
-    ...{ who, database: coordinated },
+    who,
+    database: coordinated,
     parameters: forServer,
     readOnly: value === undefined ? undefined : (readBoolean(value) ?? false),
     serializable: isolation === undefined ? undefined : isolation.toLowerCase() === 'serializable',

@@ -223,7 +223,7 @@ export class Batch {
         return yield* this.#block.locking(false, this.#write(kind, forward));
       case 'local':
         this.#sender.open().forgets.push(kind.forgets);
-        if (kind.forgets.what === 'everything') this.#context.advisory.discarded();
+        if (kind.forgets.what === 'everything') this.#context.advisoryIfUsed?.discarded();
         break;
       case 'savepoint':
         if (this.#block.state === 'implicit') return yield* this.#block.refuse(onlyInBlock(kind.command));
@@ -258,7 +258,9 @@ export class Batch {
     this.#sender.releaseHeld();
     yield* rollBack(context, 'extended');
     this.#sender.failed = yield* runCall(context, call, {
-      ...{ style: 'extended', locks: prepared.locks, takesLocks: prepared.kind.type === 'locking' },
+      style: 'extended',
+      locks: prepared.locks,
+      takesLocks: prepared.kind.type === 'locking',
       messages: (sql) => boundStatement(sql, prepared.parameterTypes ?? Buffer.alloc(2), bind),
     });
     this.#block.followServer();
@@ -293,7 +295,7 @@ export class Batch {
 
   *#sync(): Procedure {
     yield* this.#conclude();
-    yield* settleLocks(this.#context, 'extended');
+    if (this.#context.hasLocksToSettle) yield* settleLocks(this.#context, 'extended');
     this.#context.sendReady();
     this.#over = true;
   }
@@ -406,7 +408,7 @@ export class Batch {
     const refusal = kind.certain && link.status === 'T' ? commits.refusal() : undefined;
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     if (locksTables(kind)) this.#context.stand();
-    noteOfSession(this.#context, kind);
+    if (kind.listens === true || isTemporary(kind)) noteOfSession(this.#context, kind);
     if (kind.prelude !== undefined && !(yield* this.#block.prelude(kind.prelude))) return;
     if (kind.instead !== undefined) yield* this.#alone(forward);
     else if (kind.asksReadOnly === true) yield* this.#block.withClientsDefault(this.#alone(forward));

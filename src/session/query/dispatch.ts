@@ -21,12 +21,14 @@ import { becomeSerializable } from '../features/serializable.ts';
 import { Script } from './script.ts';
 import { checkOnly, lockingCall, wrapped } from './wrapped.ts';
 import type { WrappedMessage } from './wrapped.ts';
-import { Questions } from '../features/questions.ts';
+import { answerQuestions } from '../features/questions.ts';
 import { isSetting, locksTables } from '../../sql/kinds.ts';
 import { PassSegment } from '../backend/segments.ts';
 import type { Segment } from '../backend/segments.ts';
 import { classifyLater } from './classify-later.ts';
 import { recordInBlock, recordSettings, recordText } from './effects.ts';
+import { findQuestions, SEARCHED } from './find-questions.ts';
+import type { Questions } from './find-questions.ts';
 import { isRepeatable, mayRepeat } from './repeatable.ts';
 import { routeExecute, routeFunctionCall, routeQuery } from './route.ts';
 import type { Route, Begin } from './route.ts';
@@ -42,7 +44,8 @@ export type Dispatched = 'passed' | 'wait' | Procedure;
 export class Dispatcher {
   readonly #context: Context;
   readonly #retryBytes: number;
-  readonly #questions = new Questions();
+  /** True if the proxy has supplied the answers that the client's next messages ask for. */
+  #answered = false;
   /** The client's next message, or the batch that it begins, has waited for what it must show. */
   #attended = false;
   /** The classification of the next Query, if another thread made it, with the message's number in the stream. */
@@ -63,7 +66,7 @@ export class Dispatcher {
     if (link.open === undefined && isStatement(type)) {
       const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
       if (refusal !== undefined) return refuseNext(this.#context, refusal);
-      const first = this.#attendReads() ?? this.#questions.next(this.#context);
+      const first = this.#attendReads() ?? this.#attendQuestions();
       if (first !== undefined) return first;
       this.#attended = false;
     }
@@ -110,6 +113,19 @@ export class Dispatcher {
     if (context.aborted !== undefined) return;
     if (error === undefined) this.#attended = true;
     else yield* refuseNext(context, error);
+  }
+
+  /** What must be done before messages that ask something of the proxy. */
+  #attendQuestions(): Procedure | 'wait' | undefined {
+    const context = this.#context;
+    const questions = this.#answered || context.link.status === 'E' ? undefined : findQuestions(context);
+    this.#answered = false;
+    if (questions === undefined) return undefined;
+    return !questions.whole && context.stream.buffered < SEARCHED ? 'wait' : this.#answer(questions);
+  }
+
+  *#answer(questions: Questions): Procedure {
+    this.#answered = yield* answerQuestions(this.#context, questions);
   }
 
   /** A read that turned out to write: once more, in a transaction. */

@@ -4,15 +4,15 @@ import type { ParsedText } from './classify.ts';
 import { parseMessage } from '../backend/injected.ts';
 import { isPersistent, isPersistentText, isRepeatable } from './repeatable.ts';
 import { asksPrepared } from './prepared-view.ts';
-import { checksOf } from '../features/session-state.ts';
-import { asks } from '../features/questions.ts';
 import { UNKNOWN, type Prepared } from '../backend/statements.ts';
 import { readParse } from '../../wire/frontend-fields.ts';
 import type { ParseFields } from '../../wire/frontend-fields.ts';
 import { withDenials } from '../../sql/advisory.ts';
 import { changesReads, insteadOf, isBeginOrCommit, mayCommit } from '../../sql/kinds.ts';
+import { checksOf } from '../backend/check-setting.ts';
 import { classifyLater } from './classify-later.ts';
 import { recordText } from './effects.ts';
+import { asks } from './find-questions.ts';
 
 export interface Announced {
   readonly prepared: Prepared;

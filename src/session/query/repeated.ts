@@ -38,7 +38,7 @@ export function* repeated(
     const { sqlstate = '', reports } = client.heldAnswer;
     // PREPARE TRANSACTION makes settings of the session final: a second run would start from others than the first.
     if (reports || sqlstate === '') break;
-    const lostLock = context.advisory.takeUndone() || persists();
+    const lostLock = context.advisoryIfUsed?.takeUndone() === true || persists();
     if (lostLock && tries > 0 && sqlstate === '40001') tries--;
     else if (moves > 0 && (yield* valuesMoved(context))) moves--;
     else if (left > 0 && MAY_SUCCEED.has(sqlstate)) left--;

@@ -15,6 +15,7 @@ import {
 } from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, textRow } from '../../wire/backend-messages.ts';
+import { maySkipChecks } from '../backend/check-setting.ts';
 import { atHome, needsHome, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { askForKeys, settleLocks } from '../features/advisory-locks/taking.ts';
@@ -30,7 +31,7 @@ import { exclusive } from '../features/exclusive.ts';
 import { failTransaction } from './fail.ts';
 import { attendReads } from '../features/reads.ts';
 import { withCopyData } from './wrapped.ts';
-import { maySkipChecks, noteSkippedChecks, tellBeforeChange, tellBeforeReset } from '../features/session-state.ts';
+import { noteSkippedChecks, tellBeforeChange, tellBeforeReset } from '../features/session-state.ts';
 import { noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
 import { isTemporary, mayTakeHiddenLocks } from './route.ts';
 

@@ -1,4 +1,5 @@
 import { Frontend } from '../../wire/codes.ts';
+import { maySkipChecks } from '../backend/check-setting.ts';
 import { beginUnforeseen, claimUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { answered, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
@@ -11,7 +12,7 @@ import { sendProbe } from '../commit/probe.ts';
 import type { Probe } from '../commit/probe.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { undo } from './fail.ts';
-import { maySkipChecks, noteSkippedChecks } from '../features/session-state.ts';
+import { noteSkippedChecks } from '../features/session-state.ts';
 import { mayTakeHiddenLocks } from './route.ts';
 
 export interface WrappedMessage {
