@@ -35,7 +35,7 @@ const named = (answer: string): string =>
 
 /**
  * What every transaction is asked before it is prepared, in one short call: an empty text when it wrote nothing but temporary tables, which it may not from here on; else
- * synchronous_commit, behind what held.ts says of it, and the transaction's name stands in its WAL. Null when the session has to look closer (session/backend/injected.ts, `probeSql`): it did what must be attended
+ * synchronous_commit, behind what held.ts says of it, and the transaction's name stands in its WAL. Null when the session has to look closer (session/commit/probe.ts): it did what must be attended
  * to, or has used a sequence out of the range in which nothing is to be done.
  *
  * Sessions call `probe`, which starts no query for a confined transaction (sql/reach.ts), but one for each sequence of
