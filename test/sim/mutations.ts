@@ -127,6 +127,12 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
+    name: 'takes its own stall for the silence of the members',
+    because: 'a needless exclusion breaks no rule',
+    noticedBy: 'test/unit/cluster-core/leader-duties.test.ts',
+    edits: [[DUTIES, 'if (stall <= 0) return;', 'return;']],
+  },
+  {
     name: 'counts a vote whatever its epoch',
     because: 'only a clone takes away what was voted for, seldom while it is undecided',
     noticedBy: 'test/unit/commit',

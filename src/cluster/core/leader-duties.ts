@@ -43,6 +43,8 @@ export class LeaderDuties {
   /** The protocol that each node said it can read, since this leader leads. */
   readonly #versions: Map<NodeId, number>;
   #born: number;
+  /** When this leader last checked for silent members. */
+  #checked: number;
   /** When this leader first saw that an epoch had ended in which sessions hold locks. */
   readonly #orphanedAt = new Map<string, number>();
   /** When the SERIALIZABLE transactions last went to another node, and when the last of them was committed. */
@@ -55,6 +57,7 @@ export class LeaderDuties {
     this.term = term;
     this.#overlay = applied.clone();
     this.#born = former === undefined ? now : former.#born;
+    this.#checked = former === undefined ? now : former.#checked;
     this.#proposed = former === undefined ? new Map<string, never>() : former.#proposed;
     this.#lastGood = former === undefined ? new Map<NodeId, number>() : former.#lastGood;
     this.#versions =
@@ -128,6 +131,7 @@ export class LeaderDuties {
    * `heartbeat.timeout`. The reason is for operators.
    */
   overdue(now: number): { node: NodeId; epoch: Epoch; reason: string }[] {
+    this.#discountStall(now);
     const overdue: { node: NodeId; epoch: Epoch; reason: string }[] = [];
     for (const [node, epoch] of this.#overlay.members) {
       const silent = now - Math.max(this.#lastGood.get(node) ?? 0, this.#born);
@@ -136,6 +140,18 @@ export class LeaderDuties {
       }
     }
     return overdue;
+  }
+
+  /**
+   * A leader whose process or machine was stalled has not read the heartbeats of that time, so the stall is not the
+   * members' silence. The longest time between two ticks of a leader that runs is a third of `heartbeat.timeout`.
+   */
+  #discountStall(now: number): void {
+    const stall = now - this.#checked - this.#settings.heartbeatTimeout / 3;
+    this.#checked = now;
+    if (stall <= 0) return;
+    this.#born = Math.min(now, this.#born + stall);
+    for (const [node, at] of this.#lastGood) this.#lastGood.set(node, Math.min(now, at + stall));
   }
 
   /**

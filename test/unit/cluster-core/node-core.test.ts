@@ -322,8 +322,8 @@ test('a node that has lost its leader takes writes for the next one, until that 
 
 test('a leader that is no working member of its own cluster is excluded as any other node is', () => {
   const excluded = (story: Story) =>
-    [story.tick(), story.tick(2000)]
-      .flat()
+    [0, 300, 300, 300, 300]
+      .flatMap((milliseconds) => story.tick(milliseconds))
       .filter((effect) => effect.type === 'append' && effect.command.type === 'exclude');
   const leads: NodeEvent = { type: 'leadership', leader: one, term: 2, ready: true };
   // Its log holds the admission of an earlier run, and what it lacks is to be had nowhere.

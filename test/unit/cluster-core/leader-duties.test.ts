@@ -1,0 +1,32 @@
+import { describe, expect, it } from 'vitest';
+import { LeaderDuties } from '../../../src/cluster/core/leader-duties.ts';
+import { LogState } from '../../../src/commit/core/log-state.ts';
+import type { Epoch, LogIndex, NodeId } from '../../../src/runtime/ids.ts';
+
+const [LEADER, MEMBER] = [1, 2] as NodeId[];
+const TIMEOUT = 3000;
+
+/** The time of the first of these ticks at which the leader excludes a member that it last heard at time 0. */
+function excludedAt(ticks: readonly number[]): number | undefined {
+  const log = new LogState();
+  log.apply(1 as LogIndex, { type: 'admit', node: MEMBER, previous: 0 as Epoch, time: 0 });
+  const settings = { self: LEADER, voters: [LEADER, MEMBER], heartbeatTimeout: TIMEOUT, minimumMembers: 1 };
+  const duties = new LeaderDuties(settings, 1, log, 0);
+  return ticks.find((now) => duties.overdue(now).length > 0);
+}
+
+const every = (interval: number, from: number): number[] => Array.from({ length: 50 }, (_, i) => from + i * interval);
+
+describe('a silent member', () => {
+  it.each([100, TIMEOUT / 3])('is excluded after heartbeat.timeout by a leader that ticks every %d ms', (interval) => {
+    expect(excludedAt(every(interval, 0))).toBe(TIMEOUT);
+  });
+
+  it('has two thirds of the timeout to be heard after a stall of the leader', () => {
+    expect(excludedAt(every(100, 60_000))).toBe(62_000);
+  });
+
+  it('is excluded by a leader that stalls again and again', () => {
+    expect(excludedAt(every(10_000, 10_000))).toBe(30_000);
+  });
+});
