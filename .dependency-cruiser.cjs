@@ -1,6 +1,19 @@
+/** The layers of src/, from the top. A folder may import from its own layer and from those below it. */
+const LAYERS = [
+  ['main\\.ts', 'cli/', 'proxy/'],
+  ['admin/', 'reclone/', 'sequences/', 'subscriptions/', 'workers/', 'jobs/', 'backup/'],
+  ['cluster/'],
+  ['session/'],
+  ['replication/'],
+  ['catalog/', 'postgres/'],
+  ['ports/'],
+  ['commit/', 'consensus/', 'config/', 'sql/', 'wire/', 'runtime/'],
+];
+const pathOf = (layers) => `^src/(${layers.flat().join('|')})`;
+
 /**
- * The direction in which data and knowledge flow (docs: CONTRIBUTING.md). `npm run lint:dependencies` runs these and
- * fails as well when no module was read, which a version mismatch with the compiler would otherwise turn into success.
+ * The dependency rules of CONTRIBUTING.md. `npm run lint:dependencies` runs them, and also fails when no module was
+ * read, which a version mismatch with the compiler would otherwise turn into success.
  *
  * @type {import('dependency-cruiser').IConfiguration}
  */
@@ -8,10 +21,10 @@ module.exports = {
   forbidden: [
     {
       name: 'no-cycles',
-      comment: 'Two modules that need each other are one module, or hide a third. Types alone may point both ways.',
+      comment: 'Two modules that need each other are one module, or hide a third.',
       severity: 'error',
       from: {},
-      to: { circular: true, viaOnly: { dependencyTypesNot: ['type-only'] } },
+      to: { circular: true },
     },
     {
       name: 'core-is-pure',
@@ -44,12 +57,18 @@ module.exports = {
       from: { path: '^src/admin/' },
       to: { path: '^src/', pathNot: ['^src/admin/', '^src/runtime/'], dependencyTypesNot: ['type-only'] },
     },
-    {
-      name: 'only-the-root-knows-everything',
-      comment: 'main.ts, cli and proxy compose the parts; no part knows them.',
+    ...LAYERS.slice(1).map((layer, above) => ({
+      name: `no-upward-imports-from-${layer[0].slice(0, -1)}`,
+      comment: 'A folder never imports from a layer above it, not even types.',
       severity: 'error',
-      from: { path: '^src/', pathNot: ['^src/main\\.ts$', '^src/(cli|proxy)/'] },
-      to: { path: ['^src/main\\.ts$', '^src/(cli|proxy)/'] },
+      from: { path: pathOf([layer]) },
+      to: { path: pathOf(LAYERS.slice(0, above + 1)) },
+    })),
+    {
+      name: 'every-folder-has-a-layer',
+      severity: 'error',
+      from: {},
+      to: { path: '^src/', pathNot: pathOf(LAYERS) },
     },
     {
       name: 'no-test-code-in-src',
