@@ -51,30 +51,37 @@ const SCHEMA_STATEMENTS = 1000;
 const LOADING = {
   copy: ({ rows, file }) => ({
     what: `COPY of ${rows} rows into a table with a primary key`,
-    ...{ before: [DROP, TABLE], command: `\\copy loaded from '${file}'`, besides: true },
+    before: [DROP, TABLE],
+    command: `\\copy loaded from '${file}'`,
+    besides: true,
   }),
   insert: ({ rows }) => ({
     what: `INSERT … SELECT of ${rows} rows`,
-    ...{ before: [DROP, TABLE], besides: true },
+    before: [DROP, TABLE],
+    besides: true,
     command: `INSERT INTO loaded ${ROW} FROM generate_series(1, ${rows}) i`,
   }),
   update: ({ rows }) => ({
     what: `UPDATE of ${rows} rows by one statement`,
     before: [DROP, TABLE, `INSERT INTO loaded ${ROW} FROM generate_series(1, ${rows}) i`, 'VACUUM ANALYZE loaded'],
-    ...{ command: 'UPDATE loaded SET kind = kind + 1', besides: true },
+    command: 'UPDATE loaded SET kind = kind + 1',
+    besides: true,
   }),
   delete: ({ rows }) => ({
     what: `DELETE of ${rows} rows by one statement`,
     before: [DROP, TABLE, `INSERT INTO loaded ${ROW} FROM generate_series(1, ${rows}) i`, 'VACUUM ANALYZE loaded'],
-    ...{ command: 'DELETE FROM loaded', besides: true },
+    command: 'DELETE FROM loaded',
+    besides: true,
   }),
   script: () => ({
     what: `${SINGLE_INSERTS} INSERTs in one transaction, simple protocol`,
-    ...{ before: [DROP, TABLE], script: { text: inserts(), args: ['-M', 'simple'] } },
+    before: [DROP, TABLE],
+    script: { text: inserts(), args: ['-M', 'simple'] },
   }),
   'script-extended': () => ({
     what: `${SINGLE_INSERTS} INSERTs in one transaction, extended protocol`,
-    ...{ before: [DROP, TABLE], script: { text: inserts(), args: ['-M', 'extended'] } },
+    before: [DROP, TABLE],
+    script: { text: inserts(), args: ['-M', 'extended'] },
   }),
   schema: () => ({
     what: `${SCHEMA_STATEMENTS} schema statements one after the other`,
@@ -91,7 +98,8 @@ const LOADING = {
   }),
   'keyless-delete': ({ rows }) => ({
     what: `DELETE of ${rows / 20} rows of ${rows / 10} in a table without a key`,
-    ...{ before: [DROP, KEYLESS, fillKeyless(rows / 10)], command: 'DELETE FROM keyless WHERE id % 2 = 0' },
+    before: [DROP, KEYLESS, fillKeyless(rows / 10)],
+    command: 'DELETE FROM keyless WHERE id % 2 = 0',
   }),
   'copy-out': ({ rows }) => ({
     what: `COPY of ${rows} rows to the client`,

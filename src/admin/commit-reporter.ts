@@ -59,7 +59,10 @@ export class CommitReporter {
     const isSampled = this.#traces !== undefined && this.#count++ % config.telemetry.sampleEvery === 0;
     if (skipped === undefined && !isSampled) return;
     const report: CommitReport = {
-      ...{ course, database: nameOf(course.database), outcome: outcome.type, sqlstate: error?.sqlstate },
+      course,
+      database: nameOf(course.database),
+      outcome: outcome.type,
+      sqlstate: error?.sqlstate,
       steps: stepsOf(course, { at, self: config.node, leader: leader(), winner: error && winnerOf(error) }),
     };
     const traceId = this.#traces?.record(report);

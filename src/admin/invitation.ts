@@ -72,8 +72,15 @@ export class Invitations {
     if (nonce.length < 16 || !isSame(asked.get('proof') ?? '', proofOf(cluster.secret, 'new node', nonce)))
       return undefined;
     const content: Invitation = {
-      ...{ node, cluster: cluster.name, nodes, databases, advisoryLocks, stride: sequences.stride },
-      ...{ peerTls: peerTls?.mode, adminAccess: admin.access, hasReferee: referee !== undefined },
+      node,
+      cluster: cluster.name,
+      nodes,
+      databases,
+      advisoryLocks,
+      stride: sequences.stride,
+      peerTls: peerTls?.mode,
+      adminAccess: admin.access,
+      hasReferee: referee !== undefined,
       challenge: admin.join === 'automatic' ? this.#challenge : undefined,
     };
     const invitation = JSON.stringify(content);

@@ -48,7 +48,11 @@ async function firstConfig(options: Options): Promise<string> {
   const postgres = postgresOf(options);
   const { user, port } = postgres;
   return configText({
-    ...{ node: 1, cluster: options.cluster, secret: randomBytes(32).toString('hex'), dataDir: options.dataDir, own },
+    node: 1,
+    cluster: options.cluster,
+    secret: randomBytes(32).toString('hex'),
+    dataDir: options.dataDir,
+    own,
     databases: options.database ?? (await ownDatabases(postgres)),
     postgres: { host: postgres.host, port, user },
     passwordFile: absolute(options.postgresPasswordFile),

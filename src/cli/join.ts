@@ -49,7 +49,10 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   // A third node follows a second one, and should not cost it another restart of PostgreSQL.
   const planned = Math.max(config.nodes.length, replaces ? 0 : 3);
   const needsRestart = await prepareServer(config, planned, {
-    ...{ alter: alterSystem, dryRun, awaitsCopy: true, print },
+    alter: alterSystem,
+    dryRun,
+    awaitsCopy: true,
+    print,
   });
   const { dataDir, postgres } = config;
   const isNewNode = (new IdentityFile(dataDir).current?.postgres ?? null) === null;

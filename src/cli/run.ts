@@ -69,7 +69,10 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     log.warn(`whoever reaches admin.host ${host} can read status and metrics: set admin.access to token`);
   try {
     const reloader = new Reloader({
-      ...{ file, config, log, reloaded: () => proxy?.reloaded() },
+      file,
+      config,
+      log,
+      reloaded: () => proxy?.reloaded(),
       objection: (node, leaves) => (proxy === undefined ? 'the proxy has yet to start' : proxy.objection(node, leaves)),
     });
     const invitations = new Invitations(config, (entry) => reloader.addNode(entry));

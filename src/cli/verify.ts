@@ -62,7 +62,9 @@ export function verifyCommand(print: (line: string) => void = console.log): Comm
     .option('--json', 'print JSON')
     .action(async (uris: string[], options: CommandOptions, command: Command) => {
       const report = await verify(chooseTargets(uris, options, command), {
-        ...{ waitMs: options.wait, maxSlotLag: options.maxSlotLag, rowLimit: options.rows },
+        waitMs: options.wait,
+        maxSlotLag: options.maxSlotLag,
+        rowLimit: options.rows,
       });
       if (options.json) print(JSON.stringify(report, null, 2));
       else for (const line of formatReport(report)) print(line);

@@ -70,12 +70,20 @@ export class InDoubtList {
   list(now: number): readonly InDoubt[] {
     const { coordinator, participant } = this.#core();
     const own = coordinator.list().map(({ gid, database, phase, begun, waitsFor }) => ({
-      ...{ gid, database, origin: this.#self, state: OWN_STATES[phase] },
-      ...{ ageMs: Math.round(now - begun), waitsFor: [waitsFor] },
+      gid,
+      database,
+      origin: this.#self,
+      state: OWN_STATES[phase],
+      ageMs: Math.round(now - begun),
+      waitsFor: [waitsFor],
     }));
     const foreign = participant.list().map(({ gid, database, state, waitsFor }) => ({
-      ...{ gid, database, origin: parseGid(gid)?.node ?? this.#self, state: FOREIGN_STATES[state] },
-      ...{ ageMs: Math.round(now - (this.#since.get(gid) ?? now)), waitsFor: [waitsFor] },
+      gid,
+      database,
+      origin: parseGid(gid)?.node ?? this.#self,
+      state: FOREIGN_STATES[state],
+      ageMs: Math.round(now - (this.#since.get(gid) ?? now)),
+      waitsFor: [waitsFor],
     }));
     return [...own, ...foreign];
   }

@@ -51,8 +51,11 @@ export const DEFAULTS = {
    */
   session: {
     workers: 'auto',
-    ...{ max_connections: 80, retry_buffer: '64kB', statement_retries: 100 },
-    ...{ statement_cache: 5000, startup_timeout: '60s' },
+    max_connections: 80,
+    retry_buffer: '64kB',
+    statement_retries: 100,
+    statement_cache: 5000,
+    startup_timeout: '60s',
   },
   /** As large as a segment of PostgreSQL's WAL; 100,000 commits are a few megabytes. */
   raft: { segment_size: '16MB', retain_entries: 100_000 },

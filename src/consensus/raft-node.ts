@@ -186,8 +186,18 @@ export class RaftNode {
     const { firstIndex, lastIndex, lastTerm, snapshot } = this.#core;
     const snapshotIndex = snapshot?.index ?? (0 as LogIndex);
     return {
-      ...{ id, role, term, leader, ready, commitIndex, deliveredIndex, durableIndex },
-      ...{ firstIndex, lastIndex, lastTerm, snapshotIndex },
+      id,
+      role,
+      term,
+      leader,
+      ready,
+      commitIndex,
+      deliveredIndex,
+      durableIndex,
+      firstIndex,
+      lastIndex,
+      lastTerm,
+      snapshotIndex,
     };
   }
 

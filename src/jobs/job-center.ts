@@ -233,8 +233,11 @@ export class JobCenter implements ClusterJobs {
   get status(): readonly JobStatus[] {
     return [...this.#known].flatMap(([database, jobs]) =>
       jobs.map(({ number, command, origin, goal, reports }) => ({
-        ...{ database: command.job.shared?.name ?? this.#options.nameOf(database), number },
-        ...{ statement: command.statement, origin, goal },
+        database: command.job.shared?.name ?? this.#options.nameOf(database),
+        number,
+        statement: command.statement,
+        origin,
+        goal,
         nodes: reports
           .filter((report) => report.goal === goal)
           .map(({ node, failure }) => ({ node, error: failure?.message ?? null })),
@@ -262,7 +265,14 @@ export class JobCenter implements ClusterJobs {
     if (queue === undefined) {
       const { self, registry, members, log, objects: server } = this.#options;
       queue = new JobQueue({
-        ...{ name: database, database, self, registry, server, members, log, writer: this.#writer(database) },
+        name: database,
+        database,
+        self,
+        registry,
+        server,
+        members,
+        log,
+        writer: this.#writer(database),
         connect: (purpose, job) => this.#connect(this.#workplaceOf(database, job), purpose),
         awaited: () => [...this.#waiting].filter(([, one]) => one.database === database).map(([id]) => id),
         looked: (jobs) => this.#looked(database, jobs),
@@ -286,7 +296,9 @@ function toError({ sqlstate, message, detail, hint, fields, position, node }: Jo
   const from = node === undefined ? undefined : `This is what node ${node} says.`;
   return new PgError(sqlstate, message, {
     detail: [detail, from].filter((part) => part !== undefined).join(' ') || undefined,
-    ...{ hint, position, fields: fields ?? {} },
+    hint,
+    position,
+    fields: fields ?? {},
   });
 }
 

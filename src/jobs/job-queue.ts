@@ -164,7 +164,11 @@ export class JobQueue {
     const { connect, registry, server, log, notice, self } = this.#options;
     log.info({ job: job.number, statement: job.command.statement, goal: job.goal }, 'a job begins');
     const work = new Work(job, {
-      ...{ registry, server, table, log, connect: () => connect('job', job) },
+      registry,
+      server,
+      table,
+      log,
+      connect: () => connect('job', job),
       notice: (message) => {
         if (job.origin === self) notice(job.id, message);
       },

@@ -50,11 +50,13 @@ export class JobTable {
       outcome: read(row.outcome) as JobFailure | undefined,
       ended: row.ended,
       reports: row.reports.map(({ node, goal, failure }) => ({
-        ...{ node: nodeId(node), goal },
+        node: nodeId(node),
+        goal,
         failure: read(failure) as JobFailure | undefined,
       })),
       state: {
-        ...{ note: read(row.note) as JobNote | undefined, goal: row.reached ?? undefined },
+        note: read(row.note) as JobNote | undefined,
+        goal: row.reached ?? undefined,
         failure: read(row.failure) as JobFailure | undefined,
       },
     }));

@@ -7,7 +7,10 @@ import type { PostgresConfig } from '../config/schema.ts';
 export function clientConfig(postgres: PostgresConfig, database = postgres.database): ClientConfig {
   const { host, port, user, password } = postgres;
   return {
-    ...{ host, port, user, database },
+    host,
+    port,
+    user,
+    database,
     ...(password !== undefined && { password }),
     ...(postgres.ssl !== 'disable' && { ssl: tlsOptions(postgres) }),
     application_name: 'pgmm',

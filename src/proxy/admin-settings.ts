@@ -9,7 +9,9 @@ import { TlsFiles } from '../runtime/tls-files.ts';
 export function adminSettings(config: Config, log: Logger): Pick<AdminOptions, 'host' | 'port' | 'token' | 'tls'> {
   const { host, port, tls } = config.admin;
   return {
-    ...{ host, port, token: () => demandedToken(config) },
+    host,
+    port,
+    token: () => demandedToken(config),
     tls: tls && new TlsFiles(adminTlsFiles(tls), {}, (problem) => log.error(problem)),
   };
 }

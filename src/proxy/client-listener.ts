@@ -38,7 +38,13 @@ export function createClientListener(config: Config, { log, metrics, failed }: O
   const count = workerCount(config.session.workers);
   if (count > 0)
     return new WorkerPool({
-      ...{ count, program: WORKER, listen, tls, ports, log, failed },
+      count,
+      program: WORKER,
+      listen,
+      tls,
+      ports,
+      log,
+      failed,
       settings: () => ({ config, nodes: dataNodes(config).map(({ id }) => id) }),
       metrics: {
         ...counted,
@@ -47,7 +53,10 @@ export function createClientListener(config: Config, { log, metrics, failed }: O
       },
     });
   return createListener({
-    ...{ ...ports, listen, tls, log },
+    ...ports,
+    listen,
+    tls,
+    log,
     server: sessionServer(config, log),
     ddl: { ...ports.ddl, ...signedMessages(config.cluster.secret) },
     safety: (database) => ports.knownSafety(database) ?? NOTHING_KNOWN,

@@ -11,7 +11,9 @@ import { ServerConnection } from '../postgres/connection.ts';
 /** What judges clients by the setting `access` and this node's pg_hba.conf. */
 export function createDoorkeeper(config: Config, log: Logger): HbaDoorkeeper {
   return new HbaDoorkeeper({
-    ...{ connect: () => connectToAsk(config), unlisted: unlistedClients(config), log },
+    connect: () => connectToAsk(config),
+    unlisted: unlistedClients(config),
+    log,
     ownRules: () => config.access,
     encryptsSessions: encryptsSessions(config),
     changed: () => {
@@ -54,15 +56,18 @@ export async function adviseOnAccess(config: Config): Promise<Advice[]> {
 async function connectToAsk({ postgres, keepalive }: Config): Promise<ServerConnection> {
   const { password, ssl } = clientConfig(postgres);
   const connection = await ServerConnection.connect({
-    ...{ host: postgres.host, port: postgres.port, user: postgres.user, database: postgres.database },
-    ...{
-      password: typeof password === 'string' ? password : undefined,
-      ssl,
-      keepalive,
-      applicationName: 'pgmm access',
-    },
+    host: postgres.host,
+    port: postgres.port,
+    user: postgres.user,
+    database: postgres.database,
+
+    password: typeof password === 'string' ? password : undefined,
+    ssl,
+    keepalive,
+    applicationName: 'pgmm access',
     settings: {
-      ...{ standard_conforming_strings: 'on', client_min_messages: 'error' },
+      standard_conforming_strings: 'on',
+      client_min_messages: 'error',
       statement_timeout: '10s',
     },
   });

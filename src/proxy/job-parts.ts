@@ -41,8 +41,14 @@ export interface JobParts {
 
 export function createJobs(config: Config, { node, commits, registry, databases, log }: JobParts): JobCenter {
   return new JobCenter({
-    ...{ objects: databases, home: homeDatabase(config), nameOf: (key: string) => databases.nameOf(key) },
-    ...{ self: config.node, server: localServer(config), commits, registry, log },
+    objects: databases,
+    home: homeDatabase(config),
+    nameOf: (key: string) => databases.nameOf(key),
+    self: config.node,
+    server: localServer(config),
+    commits,
+    registry,
+    log,
     messages: new DdlMessages(config.cluster.secret),
     members: () => new Set(node.core.logState.members.keys()),
     version: () => node.core.logState.version,
@@ -54,7 +60,9 @@ export function createSubscriptions(
   { node, databases, ...parts }: JobParts & Pick<SubscriptionsOptions, 'jobs' | 'sequences'>,
 ): Subscriptions {
   return new Subscriptions({
-    ...{ ...parts, server: localServer(config), objects: databases },
+    ...parts,
+    server: localServer(config),
+    objects: databases,
     nameOf: (key) => databases.nameOf(key),
     find: () => databases.subscriptions(),
     isSubscriber: () =>

@@ -228,7 +228,10 @@ export function createDeparture(
   { node, raft, links }: { readonly node: ClusterNode; readonly raft: RaftNode; readonly links: PeerLinks },
 ): Departure {
   return new Departure({
-    ...{ node, raft, log, isUp: (id) => links.isUp(id) },
+    node,
+    raft,
+    log,
+    isUp: (id) => links.isUp(id),
     get others() {
       return otherNodes(config);
     },
@@ -248,7 +251,11 @@ export function createReferee(
   const other = config.nodes.find(({ id }) => id !== node);
   if (referee === undefined || other === undefined) return undefined;
   return new Referee({
-    ...{ self: node, other: other.id, cluster, server: referee, log },
+    self: node,
+    other: other.id,
+    cluster,
+    server: referee,
+    log,
     directory: config.dataDir,
     electionTimeout: election.timeout,
     position: () => raft().status,
@@ -286,7 +293,10 @@ export function createNodeList(
 ): NodeList {
   const { voters, node, raft, links } = parts;
   return new NodeList({
-    ...{ self: config.node, voters, raft, log },
+    self: config.node,
+    voters,
+    raft,
+    log,
     configured: () => config.nodes.map(({ id }) => id),
     heardOf: (id) => node.heardOf(id),
     isUp: (id) => links.isUp(id),

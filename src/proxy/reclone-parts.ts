@@ -57,9 +57,15 @@ export function createCloneServer(config: Config, replica: LocalReplica, databas
     if (missing.length > 0) throw new Error(`node ${node} does not have database ${missing.join(', ')}`);
     const given = known.filter(({ key }) => all === true || wanted.includes(key));
     return LogicalCopy.begin({
-      ...{ server, node, rate: reclone.maxRate, forMajor: major ?? 0, former: [...former] },
-      ...{ databases: given.map(({ name }) => name), keys: given.map(({ key }) => key) },
-      ...{ toolsDirectory: reclone.toolsDirectory, environment: libpqEnvironment(config) },
+      server,
+      node,
+      rate: reclone.maxRate,
+      forMajor: major ?? 0,
+      former: [...former],
+      databases: given.map(({ name }) => name),
+      keys: given.map(({ key }) => key),
+      toolsDirectory: reclone.toolsDirectory,
+      environment: libpqEnvironment(config),
       hold: (limit, look) => replica.holdCommits(limit, look),
     });
   });
@@ -76,7 +82,8 @@ function serverOptions({ postgres, keepalive }: Config): TargetServer['server'] 
     port: port ?? postgres.port,
     user: user ?? postgres.user,
     password: typeof password === 'string' ? password : undefined,
-    ...{ ssl, keepalive },
+    ssl,
+    keepalive,
   };
 }
 
@@ -153,7 +160,10 @@ export function createRecloner(config: Config, parts: RecloneParts): Recloner {
     get others() {
       return otherNodes(config);
     },
-    ...{ client, log, complete, directory: config.dataDir },
+    client,
+    log,
+    complete,
+    directory: config.dataDir,
     hopeless: () => catchUp.hopeless,
     isMember: () => node.core.state === 'member',
     worthKeeping: () => worthKeeping(parts),

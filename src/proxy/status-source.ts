@@ -91,7 +91,8 @@ export class NodeStatusSource implements StatusSource {
     if (leader === null) return unknown(NO_LEADER);
     const elsewhere = dataNodes(config).map(({ id }) => node.heardOf(id)?.committed ?? 0);
     return {
-      ...{ node: config.node, reason: null },
+      node: config.node,
+      reason: null,
       lag: Math.max(0, commitIndex - node.core.committed, ...elsewhere.map((index) => index - node.core.committed)),
     };
   }

@@ -102,13 +102,21 @@ export class Witness {
     this.#events = new EventLog(config.node);
     this.#peerLogs = new PeerLogs(this.#own.peers);
     this.#links = createLinks(config, log, {
-      ...{ peerLogs: this.#peerLogs, node: () => this.#node, raft: () => this.#raft, ownLog: memory.name },
+      peerLogs: this.#peerLogs,
+      node: () => this.#node,
+      raft: () => this.#raft,
+      ownLog: memory.name,
       wentBack: (had, reason) => void this.#onWentBack(had, reason, over),
     });
     const voters = startingVoters(config, memory, restored);
     this.#raft = createRaft(config, {
       voters,
-      ...{ restored, memory, storage: store, links: this.#links, node: () => this.#node, failed },
+      restored,
+      memory,
+      storage: store,
+      links: this.#links,
+      node: () => this.#node,
+      failed,
       installed: (snapshot) => this.#compaction.installed(snapshot),
       durable: (seconds) => this.#metrics.raftFsync.observe(seconds),
     });
@@ -150,7 +158,9 @@ export class Witness {
       raft: decisionLog(raft),
       links,
       donor: new Donor({
-        ...{ self: config.node, replica: NO_DATA, cloneServer: new CloneServer(noCopy) },
+        self: config.node,
+        replica: NO_DATA,
+        cloneServer: new CloneServer(noCopy),
         sendBulk: (to, message) => links.sendBulk(to, message),
       }),
       outcomes: new Outcomes({
@@ -280,14 +290,21 @@ export class Witness {
     const { role, term, leader, lastIndex, commitIndex } = this.#raft.status;
     const { logState } = this.#node.core;
     return {
-      ...{ version: VERSION, cluster: this.#config.cluster.name, ...this.#readiness(), term, leader },
+      version: VERSION,
+      cluster: this.#config.cluster.name,
+      ...this.#readiness(),
+      term,
+      leader,
       role: role === 'leader' ? 'leader' : role === 'follower' ? 'follower' : 'candidate',
       log: { last: lastIndex, committed: commitIndex },
       nodes: dataNodes(this.#config).map(({ id, client }) => {
         const committed = this.#node.heardOf(id)?.committed ?? null;
         const epoch = logState.lastEpoch(id);
         return {
-          ...{ id, epoch, committed, reachable: this.#links.isUp(id) },
+          id,
+          epoch,
+          committed,
+          reachable: this.#links.isUp(id),
           state: logState.members.has(id) ? 'member' : epoch === 0 ? 'unknown' : 'excluded',
           lag: committed === null ? null : Math.max(0, commitIndex - committed),
           client: client === undefined ? null : `${client.host}:${client.port}`,

@@ -221,12 +221,13 @@ class LockReader {
     if (range?.args.length !== count) return undefined;
     return {
       effect: all !== undefined ? 'unlock all' : unlock !== undefined ? 'unlock' : tries !== undefined ? 'try' : 'lock',
-      ...{ shared: shared !== undefined, transaction: xact !== undefined, name },
+      shared: shared !== undefined,
+      transaction: xact !== undefined,
+      name,
       key: range.args,
-      ...{
-        start: this.#offset(range.start),
-        end: this.#offset(range.end),
-      },
+
+      start: this.#offset(range.start),
+      end: this.#offset(range.end),
     };
   }
 

@@ -20,7 +20,9 @@ const NOT_REPLAYABLE = /"ParamRef"|"[ifs]val":"?\d{5,}\b|"(Insert|Update|Delete|
 export const STATISTICS: readonly string[] = ['reltuples', 'relpages', 'relallvisible', 'relallfrozen'];
 /** It may set them in pg_class, also through a view, and then does so on its own node only. */
 const SETS_STATISTICS: StatementKind = {
-  ...{ type: 'write', certain: true, copyIn: false },
+  type: 'write',
+  certain: true,
+  copyIn: false,
   prelude: `SELECT multimaster.explain_locks('{pg_catalog.pg_class}')`,
 };
 

@@ -79,7 +79,11 @@ class LongText {
     const writes = FIRST_WORD.test(this.#text.toString('latin1', start, start + 8));
     return {
       // A read that turned out to write could not be repeated, being so long.
-      ...{ kind: writes ? WRITE : MAYBE, locks: verdict === 'locking', query: true, start, end },
+      kind: writes ? WRITE : MAYBE,
+      locks: verdict === 'locking',
+      query: true,
+      start,
+      end,
       setsReads: this.#text.subarray(start, end).includes(READ_SETTING),
     };
   }
@@ -106,7 +110,10 @@ class LongText {
     this.#found[this.#found.length - 1] = {
       kind: isCertain(last) || isCertain(statement) ? WRITE : MAYBE,
       locks: last.locks || statement.locks,
-      ...{ query: false, setsReads: false, start: last.start, end: statement.end },
+      query: false,
+      setsReads: false,
+      start: last.start,
+      end: statement.end,
     };
   }
 

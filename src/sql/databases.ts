@@ -12,14 +12,18 @@ export function createDatabaseJob(node: Node): JobStatement {
   // DEFAULT has no value.
   const named = template === undefined ? '' : text(child(child(template, 'arg'), 'String'), 'sval');
   return {
-    ...{ action: 'create-database', tag: 'CREATE DATABASE', inBlocks: false },
+    action: 'create-database',
+    tag: 'CREATE DATABASE',
+    inBlocks: false,
     shared: { name: text(node, 'dbname'), template: named === '' ? 'template1' : named },
   };
 }
 
 export function dropDatabaseJob(node: Node): JobStatement {
   return {
-    ...{ action: 'drop-database', tag: 'DROP DATABASE', inBlocks: false },
+    action: 'drop-database',
+    tag: 'DROP DATABASE',
+    inBlocks: false,
     shared: {
       name: text(node, 'dbname'),
       ifExists: flag(node, 'missing_ok'),
@@ -31,7 +35,9 @@ export function dropDatabaseJob(node: Node): JobStatement {
 /** In a block it meets the proxy's own sessions, and PostgreSQL refuses it. */
 export function renameDatabaseJob(node: Node): JobStatement {
   return {
-    ...{ action: 'change-database', tag: 'ALTER DATABASE', inBlocks: true },
+    action: 'change-database',
+    tag: 'ALTER DATABASE',
+    inBlocks: true,
     shared: { name: text(node, 'subname'), newName: text(node, 'newname') },
   };
 }
@@ -40,21 +46,27 @@ export function renameDatabaseJob(node: Node): JobStatement {
 export function moveDatabaseJob(node: Node): JobStatement | undefined {
   if (!options(node).some((option) => text(option, 'defname') === 'tablespace')) return undefined;
   return {
-    ...{ action: 'change-database', tag: 'ALTER DATABASE', inBlocks: false },
+    action: 'change-database',
+    tag: 'ALTER DATABASE',
+    inBlocks: false,
     shared: { name: text(node, 'dbname') },
   };
 }
 
 export function createTablespaceJob(node: Node): JobStatement {
   return {
-    ...{ action: 'create-tablespace', tag: 'CREATE TABLESPACE', inBlocks: false },
+    action: 'create-tablespace',
+    tag: 'CREATE TABLESPACE',
+    inBlocks: false,
     shared: { name: text(node, 'tablespacename'), location: text(node, 'location') },
   };
 }
 
 export function dropTablespaceJob(node: Node): JobStatement {
   return {
-    ...{ action: 'drop-tablespace', tag: 'DROP TABLESPACE', inBlocks: false },
+    action: 'drop-tablespace',
+    tag: 'DROP TABLESPACE',
+    inBlocks: false,
     shared: { name: text(node, 'tablespacename'), ifExists: flag(node, 'missing_ok') },
   };
 }

@@ -153,7 +153,9 @@ export function unsupported(reason: string, hint: string): Extract<StatementKind
 
 /** A schema statement about what only the session has. */
 export const OF_SESSION: StatementKind = {
-  ...{ type: 'write', certain: false, copyIn: false },
+  type: 'write',
+  certain: false,
+  copyIn: false,
   temporary: { actsAtCommit: false },
 };
 

@@ -25,7 +25,9 @@ const callOf = (node: Node): string =>
 
 /** Only pg_notify() reaches the other nodes, and lets its transaction be prepared: catalog/sql/notifications.ts. */
 export const notify = (node: Node): StatementKind => ({
-  ...{ type: 'write', certain: true, copyIn: false },
+  type: 'write',
+  certain: true,
+  copyIn: false,
   instead: { sql: `DO ${plainLiteral(`BEGIN PERFORM ${callOf(node)}; END`)}`, tag: 'NOTIFY' },
 });
 

@@ -45,7 +45,9 @@ function drop(node: Node, source: Source, start: number, statement: string): Sta
 function instead(verb: 'create' | 'drop', values: readonly string[], tag: string): StatementKind {
   const call = `multimaster.${verb}_temporary_function(${values.map(plainLiteral).join(', ')})`;
   return {
-    ...{ type: 'write', certain: true, copyIn: false },
+    type: 'write',
+    certain: true,
+    copyIn: false,
     instead: { sql: `DO ${plainLiteral(`BEGIN PERFORM ${call}; END`)}`, tag },
     temporary: { actsAtCommit: false },
   };

@@ -131,7 +131,9 @@ function make(
   const counts = tag === COUNTED;
   const body = `BEGIN PERFORM multimaster.create_temporary_${kind}(${values}); ${counts ? TELL_COUNT : ''}END`;
   return {
-    ...{ type: 'write', certain: true, copyIn: false },
+    type: 'write',
+    certain: true,
+    copyIn: false,
     instead: { sql: `DO ${plainLiteral(body)}`, tag, own: { before, length: charactersOf(words) } },
     temporary: { actsAtCommit },
   };

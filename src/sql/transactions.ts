@@ -136,7 +136,8 @@ const READ_LEVELS = ['local', 'session', 'strict'];
 function classifyReadLevel(kind: string, value: string): StatementKind {
   if (kind !== 'VAR_SET_VALUE' || value === '' || READ_LEVELS.includes(value.toLowerCase())) return READ_SETTING;
   return {
-    ...{ type: 'unsupported', sqlstate: '22023' },
+    type: 'unsupported',
+    sqlstate: '22023',
     reason: `invalid value for parameter "multimaster.read_level": "${value}"`,
     hint: `Available values: ${READ_LEVELS.join(', ')}.`,
   };

@@ -24,7 +24,11 @@ export function readConninfo(conninfo: string, applicationName: string): Connect
   const { hostaddr, host = hostaddr, port = '5432', user = 'postgres', dbname = user, password } = parameters;
   if (host === undefined || host.includes(',')) throw refused('the connection string must name exactly one host');
   const server = {
-    ...{ host: hostaddr ?? host, port: Number(port), user, password, database: dbname },
+    host: hostaddr ?? host,
+    port: Number(port),
+    user,
+    password,
+    database: dbname,
     applicationName: parameters['application_name'] ?? applicationName,
     connectTimeout: 1000 * Number(parameters['connect_timeout'] ?? 10),
   };

@@ -62,7 +62,9 @@ export class SubscriberSession implements ConflictVictim {
     work: (session: SubscriberSession) => Promise<T>,
   ): Promise<T> {
     const connection = await connectForText({
-      ...{ ...node.server, database: node.nameOf(database), settings: SETTINGS },
+      ...node.server,
+      database: node.nameOf(database),
+      settings: SETTINGS,
       applicationName: `${APPLICATION_NAME} subscription`,
     });
     const session = new SubscriberSession(connection, node, database, end);

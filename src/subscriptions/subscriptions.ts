@@ -74,7 +74,9 @@ export class Subscriptions implements ClusterJobs {
     if (refusal !== undefined) throw refusal;
     const [database, applicationName] = [node.nameOf(order.database), `${APPLICATION_NAME} subscription`];
     const session = await WorkSession.open({
-      ...{ command, registry: node.registry, server: node.objects },
+      command,
+      registry: node.registry,
+      server: node.objects,
       connect: () => new ControlClient({ ...node.server, database, applicationName }),
       // PostgreSQL warns that it has not connected, which the proxy does in its place.
       notice: () => undefined,

@@ -133,7 +133,12 @@ export class WorkerPool implements Listener {
     const { program, ports, log, metrics } = this.#options;
     if (program.isReplaced) throw new Error('pgmm has been installed anew since it was started: restart it');
     const worker = new WorkerProcess({
-      ...{ program: program.path, ports, log, state: this.#state.calls, stamp: this.#stamp, places: this.#places },
+      program: program.path,
+      ports,
+      log,
+      state: this.#state.calls,
+      stamp: this.#stamp,
+      places: this.#places,
       report: (report) => this.#count(report),
       routeCancel: (pid, key) => this.#routeCancel(pid, key),
     });

@@ -131,7 +131,11 @@ describe('the outcome of a transaction', () => {
       `SELECT gid, origin, database, state, age > '0' AND age < '10min' AS plausible, waits_for FROM multimaster.transactions`,
     );
     expect(doubts.rows).toContainEqual({
-      ...{ gid, origin: 3, database: 'postgres', state: 'voting', plausible: true },
+      gid,
+      origin: 3,
+      database: 'postgres',
+      state: 'voting',
+      plausible: true,
       waits_for: 'the votes of nodes 1, 2',
     });
     // Once node 3 is excluded, the others know that it is over.

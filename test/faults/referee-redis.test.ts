@@ -25,7 +25,9 @@ const SETUP: readonly RefereeCommand[] = [
 ];
 
 const serverOf = (redis: TestRedis, more: Partial<RefereeServer> = {}): RefereeServer => ({
-  ...{ url: redis.url, timeout: 5000, trustSettings: false },
+  url: redis.url,
+  timeout: 5000,
+  trustSettings: false,
   ...more,
 });
 
@@ -238,8 +240,12 @@ describe.runIf(has('redis-server'))('a Redis with a password and TLS', () => {
     writeFileSync(key, pem.private);
     const tlsPort = await freePort();
     const redis = await TestRedis.start({
-      ...{ requirepass: 'pass word', 'tls-port': String(tlsPort), 'tls-cert-file': cert, 'tls-key-file': key },
-      ...{ 'tls-ca-cert-file': cert, 'tls-auth-clients': 'no' },
+      requirepass: 'pass word',
+      'tls-port': String(tlsPort),
+      'tls-cert-file': cert,
+      'tls-key-file': key,
+      'tls-ca-cert-file': cert,
+      'tls-auth-clients': 'no',
     });
     try {
       const url = `rediss://127.0.0.1:${tlsPort}/3`;

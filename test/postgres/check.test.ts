@@ -279,8 +279,14 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
 describe.each(BOTH_VERSIONS)('pgmm check on $name without settings of its own', ({ postgresBin: bin }) => {
   it('names each setting and its cure', async () => {
     const settings = {
-      ...{ wal_level: 'replica', max_prepared_transactions: '0', max_wal_senders: '1', max_replication_slots: '2' },
-      ...{ max_connections: '20', fsync: 'off', synchronous_standby_names: 'other', synchronous_commit: 'local' },
+      wal_level: 'replica',
+      max_prepared_transactions: '0',
+      max_wal_senders: '1',
+      max_replication_slots: '2',
+      max_connections: '20',
+      fsync: 'off',
+      synchronous_standby_names: 'other',
+      synchronous_commit: 'local',
     };
     const server = await startPostgres({ bin, settings });
     if (server.major >= 18) {

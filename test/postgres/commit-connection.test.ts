@@ -28,7 +28,10 @@ beforeAll(async () => {
   connection = await ServerConnection.connect(options);
   await holdOrigin(connection, control, ORIGIN);
   committer = new OriginCommitConnection({
-    ...{ connection, origin: ORIGIN, held: new HeldTransactions(), originLost: () => expect.unreachable() },
+    connection,
+    origin: ORIGIN,
+    held: new HeldTransactions(),
+    originLost: () => expect.unreachable(),
     helpers: () => helpers(),
   });
   await control.ask('CREATE TABLE t (name text)');
@@ -45,8 +48,14 @@ async function prepare(name: Gid): Promise<void> {
 }
 
 const entry = (index: number, names: readonly Gid[], time = 1000): DueCommit => ({
-  ...{ index: logIndex(index), gid: 'group' as Gid, members, names },
-  ...{ database: 'postgres', time, dependsOn: logIndex(0), notify: false },
+  index: logIndex(index),
+  gid: 'group' as Gid,
+  members,
+  names,
+  database: 'postgres',
+  time,
+  dependsOn: logIndex(0),
+  notify: false,
 });
 
 const position = async (): Promise<unknown> =>
@@ -77,14 +86,18 @@ it('its members are committed by idle apply sessions, all at the time of the dec
   };
   const pool = await ApplyPool.connect({
     connection: options,
-    ...{ sessions: 2, statementCache: 1, originPrefix: 'pgmm_apply_1_' },
+    sessions: 2,
+    statementCache: 1,
+    originPrefix: 'pgmm_apply_1_',
     holdOrigin: (session, origin) => holdOrigin(session, control, origin),
     statements: { ddl: unused, nestedDdl: unused, sequences: unused },
     notifications: { addReplayed: unused },
     events: { progress: unused },
     onDdl: unused,
     applied: unused,
-    ...{ cancelBackend: unused, notGrown: unused, closed: () => undefined },
+    cancelBackend: unused,
+    notGrown: unused,
+    closed: () => undefined,
   });
   helpers = () => pool.helpers();
   const single: string[] = [];

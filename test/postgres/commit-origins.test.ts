@@ -29,7 +29,10 @@ describe.each(versions)('the origins of new committers, on PostgreSQL %s', (_nam
     client = await postgres.connect();
     await client.query('CREATE TABLE t (id int)');
     control = new ControlClient({
-      ...{ host: postgres.host, port: postgres.port, user: 'postgres', database: 'postgres' },
+      host: postgres.host,
+      port: postgres.port,
+      user: 'postgres',
+      database: 'postgres',
       applicationName: 'control',
     });
     await control.connect();

@@ -60,19 +60,23 @@ describe('the local PostgreSQL', () => {
       isAbandoned: () => false,
       victim: nothing,
       events: {
-        ...{ up: nothing, down: nothing, committed: nothing, applied: nothing, rolledBack: nothing, blocked: nothing },
-        ...{
-          memberCommitted: nothing,
-          decoded: nothing,
-          progress: nothing,
-          partlyDecoded: () => undefined,
-          decoding: nothing,
-          bypass: nothing,
-          unseen: nothing,
-          readiness: nothing,
-          replayed: nothing,
-          jobsChanged: nothing,
-        },
+        up: nothing,
+        down: nothing,
+        committed: nothing,
+        applied: nothing,
+        rolledBack: nothing,
+        blocked: nothing,
+
+        memberCommitted: nothing,
+        decoded: nothing,
+        progress: nothing,
+        partlyDecoded: () => undefined,
+        decoding: nothing,
+        bypass: nothing,
+        unseen: nothing,
+        readiness: nothing,
+        replayed: nothing,
+        jobsChanged: nothing,
         ...events,
       },
     });
@@ -166,8 +170,13 @@ describe('the local PostgreSQL', () => {
     const commit = (index: number) => {
       const gid = name(index);
       replica.commit({
-        ...{ index: logIndex(index), gid, names: [gid], database: 'postgres', time: 1 },
-        ...{ dependsOn: logIndex(0), notify: false },
+        index: logIndex(index),
+        gid,
+        names: [gid],
+        database: 'postgres',
+        time: 1,
+        dependsOn: logIndex(0),
+        notify: false,
       });
     };
     for (const sequence of [11, 12, 13]) {
@@ -316,8 +325,13 @@ describe('the local PostgreSQL', () => {
     await waitFor('it is ready', () => isReady() && replica.database('second') !== undefined);
     await end();
     replica.commit({
-      ...{ index: logIndex(102), gid: name(102), names: [name(102)], database: 'second', time: 1 },
-      ...{ dependsOn: logIndex(0), notify: false },
+      index: logIndex(102),
+      gid: name(102),
+      names: [name(102)],
+      database: 'second',
+      time: 1,
+      dependsOn: logIndex(0),
+      notify: false,
     });
     await waitFor('the second is committed', () => committed.length === 1);
     expect((await client.query('SELECT 1 FROM pg_prepared_xacts')).rowCount).toBe(0);
@@ -332,7 +346,8 @@ describe('the local PostgreSQL', () => {
     const names = ['postgres', 'slow', 'second'];
     const replica = await open(
       {
-        ...{ up: () => events.push('up'), down: () => events.push('down') },
+        up: () => events.push('up'),
+        down: () => events.push('down'),
         applied: (_gid, error) => events.push(error?.message ?? 'applied'),
         rolledBack: () => events.push('rolled back'),
       },

@@ -34,7 +34,10 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     client = await postgres.connect({ options: '-c synchronous_commit=local' });
     other = await postgres.connect({ options: '-c synchronous_commit=local' });
     connection = await connectForText({
-      ...{ host: postgres.host, port: postgres.port, user: 'postgres', database: 'postgres' },
+      host: postgres.host,
+      port: postgres.port,
+      user: 'postgres',
+      database: 'postgres',
       applicationName: 'survey',
     });
     survey = await LockSurvey.open(connection, 'live');

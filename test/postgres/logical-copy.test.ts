@@ -71,23 +71,25 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
 
   const begin = () =>
     LogicalCopy.begin({
-      ...{
-        server: at(donor),
-        node: nodeId(1),
-        databases: ['app'],
-        keys: ['app'],
-        former: [],
-        rate: 1e9,
-        forMajor: target.major,
-      },
+      server: at(donor),
+      node: nodeId(1),
+      databases: ['app'],
+      keys: ['app'],
+      former: [],
+      rate: 1e9,
+      forMajor: target.major,
       toolsDirectory: installedBin,
       environment: { PGHOST: donor.host, PGPORT: String(donor.port), PGUSER: 'postgres' },
       hold: async (_, look) => ({ index: INDEX, found: await look() }),
     });
 
   const server = (): TargetServer => ({
-    ...{ server: at(target), databases: ['app'], maintenance: 'postgres' },
-    ...{ node: nodeId(2), cluster: 'c', stride: 16 },
+    server: at(target),
+    databases: ['app'],
+    maintenance: 'postgres',
+    node: nodeId(2),
+    cluster: 'c',
+    stride: 16,
   });
 
   async function load(): Promise<CopyHeader> {

@@ -33,7 +33,11 @@ beforeEach(async () => {
   dataDir = makeTempDir('sequences');
   sequences = new OwnSequences({ dataDir, databases: [{ key: 'app', name: 'app' }], node: NODE }, async (database) => {
     const control = new ControlClient({
-      ...{ host: server.host, port: server.port, user: 'postgres', database, applicationName: 'test' },
+      host: server.host,
+      port: server.port,
+      user: 'postgres',
+      database,
+      applicationName: 'test',
     });
     await control.connect();
     return control;

@@ -16,7 +16,7 @@ it('nothing that a server is set to ends a connection of the proxy for its age',
     await client.query(`ALTER ROLE postgres SET lock_timeout = '1ms'; ALTER ROLE postgres SET lc_messages = 'POSIX'`);
     await client.query(`ALTER ROLE postgres SET wal_sender_timeout = '1ms'`);
     await client.query('ALTER ROLE postgres SET standard_conforming_strings = off');
-    const options = { ...{ host: server.host, port: server.port, user: 'postgres' }, database: 'postgres' };
+    const options = { host: server.host, port: server.port, user: 'postgres', database: 'postgres' };
     const connection = await ServerConnection.connect({ ...options, applicationName: 'pgmm test' });
     const control = new ControlClient({ ...options, applicationName: 'pgmm test' });
     await control.connect();

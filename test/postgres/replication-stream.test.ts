@@ -24,8 +24,12 @@ describe.each(versions)('an error of the walsender while it streams, on PostgreS
     await client.query('CREATE PUBLICATION pgmm FOR ALL TABLES');
     await client.query(`SELECT pg_create_logical_replication_slot('live', 'pgoutput', false, true)`);
     const server = await connectForText({
-      ...{ host: postgres.host, port: postgres.port, user: 'postgres', database: 'postgres' },
-      ...{ applicationName: 'stream', replication: true },
+      host: postgres.host,
+      port: postgres.port,
+      user: 'postgres',
+      database: 'postgres',
+      applicationName: 'stream',
+      replication: true,
     });
     const errors: PgError[] = [];
     const stream = new ReplicationStream(server, {

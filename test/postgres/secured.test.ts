@@ -86,8 +86,13 @@ describe('a node with TLS on both sides of its proxy', () => {
     await endClients();
     writeFileSync(join(folder, 'password'), OWN_PASSWORD);
     const postgres = {
-      ...{ host: HOST, port, user: 'pgmm', password_file: join(folder, 'password') },
-      ...{ ssl: 'verify-full', session_ssl: 'verify-full', ssl_ca_file: authority.file },
+      host: HOST,
+      port,
+      user: 'pgmm',
+      password_file: join(folder, 'password'),
+      ssl: 'verify-full',
+      session_ssl: 'verify-full',
+      ssl_ca_file: authority.file,
     };
     const log = { level: 'trace', format: 'text' };
     writeFileSync(join(folder, '1.json'), JSON.stringify({ ...listenWith(shared), postgres, log }));

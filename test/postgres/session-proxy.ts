@@ -207,7 +207,10 @@ export async function startProxyFor(
   const doorkeeper = new HbaDoorkeeper({
     connect: () =>
       ServerConnection.connect({
-        ...{ host: postgres.socketDir, port: postgres.port, user: 'postgres', database: 'postgres' },
+        host: postgres.socketDir,
+        port: postgres.port,
+        user: 'postgres',
+        database: 'postgres',
         applicationName: 'doorkeeper',
       }),
     unlisted: 'refuse',

@@ -201,5 +201,6 @@ export function describe(messages: readonly Received[]): string[] {
 
 /** A text by the extended protocol, by which pg sends one without parameters only when it is told to. */
 export function extended(text: string): { text: string } {
-  return { text, ...{ queryMode: 'extended' } };
+  const config = { text, queryMode: 'extended' };
+  return config;
 }

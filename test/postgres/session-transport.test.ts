@@ -252,8 +252,10 @@ describe('authentication and encryption', () => {
     });
     // Later versions hide the types of their records.
     const socket = tlsConnect({
-      ...{ socket: tap, ALPNProtocols: ['postgresql'] },
-      ...{ maxVersion: 'TLSv1.2', rejectUnauthorized: false },
+      socket: tap,
+      ALPNProtocols: ['postgresql'],
+      maxVersion: 'TLSv1.2',
+      rejectUnauthorized: false,
     });
     await once(socket, 'secureConnect');
     socket.write(cancelRequest(1, Buffer.alloc(4)));

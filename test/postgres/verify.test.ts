@@ -188,7 +188,9 @@ describe('pgmm verify', () => {
     };
     try {
       const nodes = [first, second].map(({ port }, index) => ({
-        ...{ id: index + 1, postgresPort: port, metrics: '' },
+        id: index + 1,
+        postgresPort: port,
+        metrics: '',
         uri: uris[index].replace(/:\d+\//, ':1/'),
       }));
       writeFileSync(join(dir, 'cluster.json'), JSON.stringify({ nodes }));

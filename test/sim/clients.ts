@@ -167,7 +167,12 @@ class Client {
     const mayPark = !held && !this.#stands && core.logState.version >= PARKED_SINCE;
     const parkAs = mayPark ? world.manager.draw(gid) : undefined;
     this.#node.feed({
-      ...{ type: 'begin', gid, database: 'app', everywhere: this.#everywhere, held, parkAs },
+      type: 'begin',
+      gid,
+      database: 'app',
+      everywhere: this.#everywhere,
+      held,
+      parkAs,
       serializable: term,
     });
     const command = (reply: Reply<Tx>): void => {

@@ -26,7 +26,9 @@ export class TestAuthority {
 
   static async create(folder: string, name = 'ca'): Promise<TestAuthority> {
     const { cert, private: key } = await generate([{ name: 'commonName', value: `authority ${name}` }], {
-      ...{ keyType: 'ec', algorithm: 'sha256', notBeforeDate: new Date(Date.now() - 10 * DAY) },
+      keyType: 'ec',
+      algorithm: 'sha256',
+      notBeforeDate: new Date(Date.now() - 10 * DAY),
       extensions: [
         { name: 'basicConstraints', cA: true, critical: true },
         { name: 'keyUsage', keyCertSign: true, cRLSign: true, critical: true },
@@ -38,7 +40,9 @@ export class TestAuthority {
   /** For a host name or address, in `FILE.crt` and `FILE.key`. `days`: how long it is still valid; less than 0, it has expired. */
   async issue(name: string, { file = name, days = 365 } = {}): Promise<CertificateFiles> {
     const pems = await generate([{ name: 'commonName', value: name }], {
-      ...{ keyType: 'ec', algorithm: 'sha256', ca: this.#pems },
+      keyType: 'ec',
+      algorithm: 'sha256',
+      ca: this.#pems,
       notBeforeDate: new Date(Date.now() - 5 * DAY),
       notAfterDate: new Date(Date.now() + days * DAY),
       extensions: [

@@ -26,8 +26,11 @@ const change = fc.oneof(
   fc.record({ what: fc.constant('double' as const), at: place, length: fc.integer({ min: 1, max: 40 }) }),
   fc.record({ what: fc.constant('insert' as const), at: place, bytes: fc.uint8Array({ maxLength: 9 }) }),
   fc.record({
-    ...{ what: fc.constant('number' as const), at: place, value: fc.constantFrom(...EXTREMES) },
-    ...{ size: fc.constantFrom(2, 4), littleEndian: fc.boolean() },
+    what: fc.constant('number' as const),
+    at: place,
+    value: fc.constantFrom(...EXTREMES),
+    size: fc.constantFrom(2, 4),
+    littleEndian: fc.boolean(),
   }),
 );
 type Change = typeof change extends fc.Arbitrary<infer T> ? T : never;

@@ -28,8 +28,13 @@ const HOST = '127.0.0.1';
 const user = runUser();
 /** Commands that tests call often run within the test, which saves the start of a process. */
 const WITHIN: Partial<Record<string, (print: Print) => Command>> = {
-  ...{ init: initCommand, join: joinCommand, replace: replaceCommand, nodes: nodesCommand },
-  ...{ backup: backupCommand, restore: restoreCommand, reload: reloadCommand },
+  init: initCommand,
+  join: joinCommand,
+  replace: replaceCommand,
+  nodes: nodesCommand,
+  backup: backupCommand,
+  restore: restoreCommand,
+  reload: reloadCommand,
 };
 /** The first ports of machines, which may not listen yet. */
 const taken: number[] = [];
@@ -116,8 +121,13 @@ export class Machine {
   configure(all: readonly Machine[], settings: object = {}, witness?: Machine): void {
     const at = ({ port }: Machine, offset: number): object => ({ host: HOST, port: port + offset });
     const config = {
-      ...{ node: all.indexOf(this) + 1, cluster: { name: 'test', secret: SECRET }, data_dir: this.dataDir },
-      ...{ listen: at(this, 0), peer_listen: at(this, 1), admin: at(this, 2), postgres: at(this, 3) },
+      node: all.indexOf(this) + 1,
+      cluster: { name: 'test', secret: SECRET },
+      data_dir: this.dataDir,
+      listen: at(this, 0),
+      peer_listen: at(this, 1),
+      admin: at(this, 2),
+      postgres: at(this, 3),
       nodes: all.map((one, index) => ({
         id: index + 1,
         peer: at(one, 1),

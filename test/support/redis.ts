@@ -71,8 +71,14 @@ export class TestRedis {
   /** One command over a connection of its own. */
   async ask(command: string, ...args: string[]): Promise<unknown> {
     const client = new Redis({
-      ...{ host: HOST, port: this.port, password: this.#settings['requirepass'] ?? '', protocol: 2 },
-      ...{ lazyConnect: true, retryStrategy: () => null, enableReadyCheck: false, maxRetriesPerRequest: 0 },
+      host: HOST,
+      port: this.port,
+      password: this.#settings['requirepass'] ?? '',
+      protocol: 2,
+      lazyConnect: true,
+      retryStrategy: () => null,
+      enableReadyCheck: false,
+      maxRetriesPerRequest: 0,
       disableClientInfo: true,
     });
     client.on('error', () => undefined);

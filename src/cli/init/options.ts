@@ -53,7 +53,11 @@ function port(text: string): number {
 export function postgresOf(options: MachineOptions): PostgresConfig {
   const { postgresHost: host, postgresPort, postgresUser: user, postgresPasswordFile: file } = options;
   return {
-    ...{ host, port: postgresPort, user, database: DEFAULTS.postgres.database, ssl: 'disable' },
+    host,
+    port: postgresPort,
+    user,
+    database: DEFAULTS.postgres.database,
+    ssl: 'disable',
     ...(file !== undefined && { password: readFileSync(file, 'utf8').replace(/\r?\n$/, '') }),
   };
 }

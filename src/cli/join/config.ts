@@ -33,7 +33,13 @@ export async function joiningConfig(options: JoinOptions, replaces: boolean): Pr
   const { host: server, port, user } = postgresOf(options);
   const self = { id, peer: own.peer, postgres: { host, port }, client: own.client, witness: false, certificateName };
   return configText({
-    ...{ node: id, cluster, secret, dataDir: options.dataDir, own, databases, peerTls },
+    node: id,
+    cluster,
+    secret,
+    dataDir: options.dataDir,
+    own,
+    databases,
+    peerTls,
     admin: { access: adminAccess, join: invitation.challenge === undefined ? 'manual' : 'automatic' },
     postgres: { host: server, port, user },
     passwordFile: absolute(options.postgresPasswordFile),
@@ -47,7 +53,8 @@ export async function joiningConfig(options: JoinOptions, replaces: boolean): Pr
 
 /** A node as it stands under `nodes`. */
 export const entryInFile = ({ witness, certificateName, ...one }: NodeConfig): object => ({
-  ...{ ...one, ...(witness && { witness }) },
+  ...one,
+  ...(witness && { witness }),
   ...(certificateName !== undefined && { certificate_name: certificateName }),
 });
 

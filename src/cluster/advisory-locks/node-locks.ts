@@ -119,7 +119,9 @@ export class NodeLocks implements ClusterLocks {
     if (known !== undefined) return known;
     const { connect, elsewhere, changed, committed, log } = this.#options;
     const standIn = new LockStandIn({
-      ...{ changed, committed, log },
+      changed,
+      committed,
+      log,
       connect: () => connect(database),
       enqueue: ({ backend, key, shared }) =>
         [...this.#sessions.values()].some((one) => one.backend === backend && one.enqueue({ key, shared })),

@@ -384,7 +384,11 @@ export class CatchUp {
         after = Math.max(after, passed ?? index) as LogIndex;
         if (index > to) continue;
         entries.set(index, {
-          ...{ index, gid: (gid ?? '') as Gid, database, time: time ?? 0, notify: false },
+          index,
+          gid: (gid ?? '') as Gid,
+          database,
+          time: time ?? 0,
+          notify: false,
           ...(members !== undefined && { members: members as readonly Gid[] }),
         });
       }

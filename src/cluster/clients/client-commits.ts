@@ -118,7 +118,8 @@ export class ClientCommits implements Commits {
     this.twoPhase = new ClientTwoPhase(options);
     this.turns = new Turns(options.retryPatience);
     this.reads = new ReadBarrier({
-      ...{ self, cluster: options.cluster },
+      self,
+      cluster: options.cluster,
       get level() {
         return options.readLevel;
       },

@@ -225,8 +225,14 @@ export class LockAgent {
     const known = this.#sessions.get(number);
     if (known !== undefined) return known;
     const fresh: Session = {
-      ...{ number, outgoing: [], waitsFor: undefined, claim: undefined, granted: undefined, told: undefined },
-      ...{ held: new Set<string>(), closed: false },
+      number,
+      outgoing: [],
+      waitsFor: undefined,
+      claim: undefined,
+      granted: undefined,
+      told: undefined,
+      held: new Set<string>(),
+      closed: false,
     };
     this.#sessions.set(number, fresh);
     return fresh;

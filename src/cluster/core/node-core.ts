@@ -116,7 +116,8 @@ export class NodeCore {
       isParked: (gid) => this.#logState.parked.has(gid),
     });
     this.#inquiries = new Inquiries(settings, {
-      ...{ coordinator: this.#coordinator, participant: this.#participant },
+      coordinator: this.#coordinator,
+      participant: this.#participant,
       epoch: () => this.#epoch,
       readUpTo: () => this.#readUpTo,
       send: (to, message) => this.#send(to, message),

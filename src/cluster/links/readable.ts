@@ -100,7 +100,10 @@ type Kinds<Union extends Readonly<Record<Key, string>>, Key extends string> = {
 };
 
 const error = record<ErrorReport>({
-  ...{ sqlstate: text, message: text, detail: optional(text), hint: optional(text) },
+  sqlstate: text,
+  message: text,
+  detail: optional(text),
+  hint: optional(text),
   fields: optional((value) => (isRecord(value) ? list(optional(text))(Object.values(value)) : ' is not a record')),
 });
 
@@ -109,21 +112,39 @@ const lockRequest = { node: whole, epoch: whole, session: whole, request: whole 
 const proposed = { serializable: optional(whole), attempt: optional(whole), committed: optional(whole) };
 const COMMANDS: Kinds<LogCommand, 'type'> = {
   commit: record<Command<'commit'>>({
-    ...{ gid: text, members: optional(list(text)), database: text, time: number, dependsOn: whole },
-    ...{ notify: flag, finishedBy: optional(whole), ...proposed },
+    gid: text,
+    members: optional(list(text)),
+    database: text,
+    time: number,
+    dependsOn: whole,
+    notify: flag,
+    finishedBy: optional(whole),
+    ...proposed,
   }),
   park: record<Command<'park'>>({
-    ...{ gid: text, database: text, time: number, name: text, owner: text, isSerializable: flag, ...proposed },
+    gid: text,
+    database: text,
+    time: number,
+    name: text,
+    owner: text,
+    isSerializable: flag,
+    ...proposed,
   }),
   rollback: record<Command<'rollback'>>({ gid: text, finishedBy: whole }),
   admit: record<Command<'admit'>>({ node: whole, previous: whole, time: number, lost: optional(list(text)) }),
   exclude: record<Command<'exclude'>>({
-    ...{ node: whole, epoch: whole, reason: text, time: number, slow: optional(flag) },
+    node: whole,
+    epoch: whole,
+    reason: text,
+    time: number,
+    slow: optional(flag),
   }),
   voter: record<Command<'voter'>>({ node: whole, memory: text, time: number }),
   lock: record<Command<'lock'>>({ ...lockRequest, lock: text, shared: flag, wait: flag, attempt: optional(whole) }),
   unlock: record<Command<'unlock'>>({
-    ...{ ...lockRequest, locks: optional(list(pair(text, flag))), attempt: optional(whole) },
+    ...lockRequest,
+    locks: optional(list(pair(text, flag))),
+    attempt: optional(whole),
   }),
   'lock-waits': record<Command<'lock-waits'>>({ ...lockRequest, blocks: list(whole) }),
   upgrade: record<Command<'upgrade'>>({ version: whole }),
@@ -178,13 +199,24 @@ type Peer<Kind> = Of<PeerMessage, 't', Kind>;
 const MESSAGES: Kinds<PeerMessage, 't'> = {
   raft: record<Peer<'raft'>>({ m: oneOf('type', RAFT, ofTerm) }),
   beat: record<Peer<'beat'>>({
-    ...{ clock: number, committed: whole, epoch: whole, postgres: flag, bypassed: optional(flag) },
-    ...{ votes: optional(flag), needed: optional(whole), decided: optional(whole), version: optional(whole) },
+    clock: number,
+    committed: whole,
+    epoch: whole,
+    postgres: flag,
+    bypassed: optional(flag),
+    votes: optional(flag),
+    needed: optional(whole),
+    decided: optional(whole),
+    version: optional(whole),
     nodes: optional(text),
     voters: optional(text),
   }),
   announce: record<Peer<'announce'>>({
-    ...{ gid: text, members: optional(list(text)), database: text, dependsOn: whole, data: optional(bytes) },
+    gid: text,
+    members: optional(list(text)),
+    database: text,
+    dependsOn: whole,
+    data: optional(bytes),
   }),
   fetch: record<Peer<'fetch'>>({ gid: text, offset: whole, limit: whole }),
   vote: record<Peer<'vote'>>({ gid: text, epoch: whole, error: optional(error) }),
@@ -210,11 +242,22 @@ const MESSAGES: Kinds<PeerMessage, 't'> = {
   outcome: record<Peer<'outcome'>>({ id: whole, gid: text }),
   'outcome-is': record<Peer<'outcome-is'>>({ id: whole, outcome: optional(text) }),
   history: record<Peer<'history'>>({
-    ...{ id: whole, database: text, after: whole, limit: whole, headersOnly: flag, fresh: optional(flag) },
+    id: whole,
+    database: text,
+    after: whole,
+    limit: whole,
+    headersOnly: flag,
+    fresh: optional(flag),
   }),
   clone: record<Peer<'clone'>>({
-    ...{ id: whole, from: whole, limit: whole, method: optional(text), major: optional(whole) },
-    ...{ architecture: optional(text), databases: optional(list(text)), all: optional(flag) },
+    id: whole,
+    from: whole,
+    limit: whole,
+    method: optional(text),
+    major: optional(whole),
+    architecture: optional(text),
+    databases: optional(list(text)),
+    all: optional(flag),
   }),
 };
 const problemOfMessage = oneOf('t', MESSAGES, passed);
@@ -228,15 +271,32 @@ const chunk = record<Chunk>({
   sqlstate: optional(text),
 });
 const piece = record<HistoryPiece>({
-  ...{ index: whole, offset: whole, bytes, last: flag, gid: optional(text), members: optional(list(text)) },
-  ...{ time: optional(number), after: optional(whole) },
+  index: whole,
+  offset: whole,
+  bytes,
+  last: flag,
+  gid: optional(text),
+  members: optional(list(text)),
+  time: optional(number),
+  after: optional(whole),
 });
 const history = record<HistoryMessage>({
-  ...{ id: whole, pieces: list(piece), end: flag, after: optional(whole), error: optional(text), gone: optional(flag) },
-  ...{ dropped: optional(whole), databases: optional(list(text)) },
+  id: whole,
+  pieces: list(piece),
+  end: flag,
+  after: optional(whole),
+  error: optional(text),
+  gone: optional(flag),
+  dropped: optional(whole),
+  databases: optional(list(text)),
 });
 const clone = record<CloneMessage>({
-  ...{ id: whole, clone: bytes, end: flag, total: estimate, error: optional(text), unlike: optional(flag) },
+  id: whole,
+  clone: bytes,
+  end: flag,
+  total: estimate,
+  error: optional(text),
+  unlike: optional(flag),
 });
 /** Told apart as LocalData.onBulk does. */
 const BULK: Check = (value) => {

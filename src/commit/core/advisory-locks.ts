@@ -420,8 +420,13 @@ export class AdvisoryLocks {
 }
 
 const newSession = (node: NodeId, epoch: Epoch, session: number, last: number): Session => ({
-  ...{ node, epoch, session, last },
-  ...{ held: new Map<string, Held>(), waiter: undefined, blockers: new Map<Session, number>() },
+  node,
+  epoch,
+  session,
+  last,
+  held: new Map<string, Held>(),
+  waiter: undefined,
+  blockers: new Map<Session, number>(),
 });
 
 const keyOf = (node: NodeId, epoch: Epoch, session: number): string => `${node}/${epoch}/${session}`;
@@ -436,7 +441,8 @@ function conflictsWithHolders({ holders }: Lock, waiter: Waiter): boolean {
 }
 
 const party = ({ node, session }: Session, shared: boolean): LockParty => ({
-  ...{ node, session },
+  node,
+  session,
   mode: shared ? 'ShareLock' : 'ExclusiveLock',
 });
 

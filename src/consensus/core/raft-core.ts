@@ -402,7 +402,8 @@ export class RaftCore {
     // Once it counts it must not vote for another one in this term, in which its former memory may have voted.
     if (this.#learner !== null) this.#votedFor ??= leader;
     this.#following ??= new Follower({
-      ...{ term: this.#term, replica: this.#replica },
+      term: this.#term,
+      replica: this.#replica,
       isMajority: () => this.#learner === null && majority(this.#config.voters.length) <= 2,
       send: (reply) => this.#send(leader, this.#toLeader(reply)),
       promise: (reply) => this.#promise(leader, this.#toLeader(reply)),

@@ -96,7 +96,11 @@ class Archive {
 
   constructor(directory: string) {
     this.#unpack = new Unpack({
-      ...{ cwd: directory, strict: true, preserveOwner: false, noMtime: true, umask: 0 },
+      cwd: directory,
+      strict: true,
+      preserveOwner: false,
+      noMtime: true,
+      umask: 0,
       filter: (path, entry) => !('type' in entry && entry.type === 'SymbolicLink' && TABLESPACE_LINK.test(path)),
     });
     this.#ended = new Promise((resolve) => {

@@ -116,12 +116,20 @@ export async function sentGeneratedColumns(connection: ServerConnection): Promis
 /** The proxy's notes of how tables and sequences were defined, which the copy's own node goes by. */
 const NOTES: readonly SourceTable[] = [
   {
-    ...{ schema: 'multimaster', name: 'identity', kind: 'table', size: 0, isLockable: false },
+    schema: 'multimaster',
+    name: 'identity',
+    kind: 'table',
+    size: 0,
+    isLockable: false,
     columns: ['relation', 'original'],
     query: `SELECT relation, original FROM multimaster.identity WHERE relation IN (SELECT oid FROM pg_catalog.pg_class)`,
   },
   {
-    ...{ schema: 'multimaster', name: 'sequence', kind: 'table', size: 0, isLockable: false },
+    schema: 'multimaster',
+    name: 'sequence',
+    kind: 'table',
+    size: 0,
+    isLockable: false,
     columns: [
       ...['sequence', 'anchor', 'base_increment', 'base_start', 'base_min', 'base_max'],
       ...['increment', 'start', 'min', 'max'],
@@ -132,7 +140,11 @@ const NOTES: readonly SourceTable[] = [
 ];
 
 const SEQUENCE_BLOCKS: SourceTable = {
-  ...{ schema: 'multimaster', name: 'sequence_block', kind: 'table', size: 0, isLockable: false },
+  schema: 'multimaster',
+  name: 'sequence_block',
+  kind: 'table',
+  size: 0,
+  isLockable: false,
   columns: ['sequence', 'node', 'held', 'used'],
   query: `SELECT sequence, node, held, used FROM multimaster.sequence_block WHERE sequence IN (SELECT oid FROM pg_catalog.pg_class)`,
 };
@@ -141,7 +153,12 @@ const SUBSCRIPTIONS = Object.entries({
   subscription: ['key', 'name', 'enabled', 'tables'],
   subscription_progress: ['key', 'part', 'position'],
 }).map(([name, columns]): SourceTable => ({
-  ...{ schema: 'multimaster', name, kind: 'table', size: 0, isLockable: false, columns },
+  schema: 'multimaster',
+  name,
+  kind: 'table',
+  size: 0,
+  isLockable: false,
+  columns,
   query: `SELECT ${columns.join(', ')} FROM multimaster.${name}`,
 }));
 
@@ -189,7 +206,11 @@ export async function largeObjects(connection: ServerConnection): Promise<string
 
 /** What is in them, page by page. The loader puts it where it belongs (STAGED_PAGES). */
 export const LARGE_OBJECT_PAGES: SourceTable = {
-  ...{ schema: 'multimaster', name: 'copied_page', kind: 'table', size: 0, isLockable: false },
+  schema: 'multimaster',
+  name: 'copied_page',
+  kind: 'table',
+  size: 0,
+  isLockable: false,
   columns: ['loid', 'pageno', 'data'],
   query: 'SELECT loid, pageno, data FROM pg_catalog.pg_largeobject ORDER BY loid, pageno',
 };

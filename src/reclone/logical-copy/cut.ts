@@ -67,7 +67,9 @@ export async function takeCut(options: CutOptions): Promise<Cut> {
 /** A reader waits for whoever takes the copy, for as long as that may be. */
 function connect(server: CutOptions['server'], database: string): Promise<ServerConnection> {
   return connectForText({
-    ...{ ...server, database, applicationName: READER },
+    ...server,
+    database,
+    applicationName: READER,
     settings: { lock_timeout: `${LOCK_TIMEOUT}ms`, row_security: 'off' },
   });
 }

@@ -105,9 +105,13 @@ export class CopyLoader {
   async #connect(database: string): Promise<ServerConnection> {
     const { server } = this.#target;
     const connection = await connectForText({
-      ...{ ...server, database: copyName(database), applicationName: PURPOSE },
+      ...server,
+      database: copyName(database),
+      applicationName: PURPOSE,
       settings: {
-        ...{ session_replication_role: 'replica', synchronous_commit: 'off', row_security: 'off' },
+        session_replication_role: 'replica',
+        synchronous_commit: 'off',
+        row_security: 'off',
         default_transaction_read_only: 'off',
       },
     });

@@ -16,7 +16,9 @@ export class BackendsAtWork {
   /** Those of them that have used some since they were last asked about. */
   async look(client: ControlClient, pids: readonly number[]): Promise<ReadonlySet<number>> {
     const { rows } = await client.ask<{ pid: number; stat: string | null }>({
-      ...{ name: 'pgmm_at_work', text: STAT, values: [pids] },
+      name: 'pgmm_at_work',
+      text: STAT,
+      values: [pids],
     });
     const times = new Map(rows.flatMap(({ pid, stat }) => (stat === null ? [] : [[pid, processorTime(stat)]])));
     const before = this.#before;

@@ -100,7 +100,9 @@ async function readWaits(client: ControlClient, roots: readonly number[]): Promi
   while (next.length > 0) {
     for (const pid of next) asked.add(pid);
     const { rows } = await client.ask<{ pid: number; blockers: number[]; quoted: string; shown: string | null }>({
-      ...{ name: 'pgmm_blockers', text: BLOCKERS, values: [next, next === roots] },
+      name: 'pgmm_blockers',
+      text: BLOCKERS,
+      values: [next, next === roots],
     });
     for (const row of rows) {
       blockers.set(row.pid, [...new Set(row.blockers)]);
@@ -115,7 +117,9 @@ async function readPreparedHolders(client: ControlClient, waiters: readonly numb
   const holders = new Map<number, string[]>();
   if (waiters.length === 0) return holders;
   const { rows } = await client.ask<{ pid: number; gid: string }>({
-    ...{ name: 'pgmm_holders', text: PREPARED_HOLDERS, values: [[...new Set(waiters)]] },
+    name: 'pgmm_holders',
+    text: PREPARED_HOLDERS,
+    values: [[...new Set(waiters)]],
   });
   for (const { pid, gid } of rows) holders.set(pid, [...(holders.get(pid) ?? []), gid]);
   return holders;
@@ -124,7 +128,9 @@ async function readPreparedHolders(client: ControlClient, waiters: readonly numb
 async function readTables(client: ControlClient, pids: readonly number[]): Promise<Map<number, string>> {
   if (pids.length === 0) return new Map();
   const { rows } = await client.ask<{ pid: number; table: string }>({
-    ...{ name: 'pgmm_tables', text: TABLES, values: [pids] },
+    name: 'pgmm_tables',
+    text: TABLES,
+    values: [pids],
   });
   return new Map(rows.map(({ pid, table }) => [pid, table]));
 }

@@ -18,7 +18,10 @@ export function lockTable(name: string, mode: string): string {
 /** The table of locked rows, as if the origin had described it with the columns that they are found by. */
 export function lockedRelation(schema: string, { table, columns, byKey }: RowLocks): Relation {
   return {
-    ...{ id: 0, schema, name: table, identity: byKey ? 'd' : 'f' },
+    id: 0,
+    schema,
+    name: table,
+    identity: byKey ? 'd' : 'f',
     columns: columns.map((name) => ({ name, key: byKey, typeOid: 0 })),
   };
 }

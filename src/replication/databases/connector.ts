@@ -269,7 +269,9 @@ export class Connector {
     let isAdded = false;
     const options = this.#user.databaseOptions(database, generation);
     const replica = await DatabaseReplica.open({
-      ...{ ...options, isNew: created !== undefined, isUnwanted: created?.isUnwanted },
+      ...options,
+      isNew: created !== undefined,
+      isUnwanted: created?.isUnwanted,
       closed: (error) => {
         if (isAdded) options.closed(error);
       },

@@ -124,7 +124,8 @@ export class Decoder {
   async start(): Promise<void> {
     const { connection, slot, publication, statusInterval, handlers } = this.#options;
     const server = await connectForText({
-      ...{ ...connection, replication: true },
+      ...connection,
+      replication: true,
       settings: { ...connection.settings, logical_decoding_work_mem: `${STREAM_FROM}B` },
     });
     const stream = new ReplicationStream(server, {

@@ -92,8 +92,14 @@ export class StreamedTransactions {
     );
     records.begin(true);
     const streamed: Streamed = {
-      ...{ xid, name, records, turns: [], firm: 0 },
-      ...{ hasDdl: false, hasNestedDdl: false, hasOrigin: false },
+      xid,
+      name,
+      records,
+      turns: [],
+      firm: 0,
+      hasDdl: false,
+      hasNestedDdl: false,
+      hasOrigin: false,
     };
     this.#streamed.set(xid, streamed);
     return streamed;

@@ -101,7 +101,12 @@ class Reading {
         },
         committed: (index, gid, time, after, members) => {
           const part = {
-            ...{ index, offset: this.#offset, bytes: EMPTY, last: true, gid, time },
+            index,
+            offset: this.#offset,
+            bytes: EMPTY,
+            last: true,
+            gid,
+            time,
             ...(members !== undefined && { members }),
           };
           this.#push(after === index ? part : { ...part, after });

@@ -4,19 +4,39 @@ import type { ClusterStatus, NodeStatus } from '../../../src/admin/status.ts';
 import { nodeId, type Gid } from '../../../src/runtime/ids.ts';
 
 const node = (id: number, change: Partial<NodeStatus> = {}): NodeStatus => ({
-  ...{ id, state: 'member', epoch: id, reachable: true, committed: 9, lag: 0, client: `10.0.0.${id}:6432` },
+  id,
+  state: 'member',
+  epoch: id,
+  reachable: true,
+  committed: 9,
+  lag: 0,
+  client: `10.0.0.${id}:6432`,
   ...change,
 });
 const away = { state: 'excluded', reachable: false } as const;
 
 const HEALTHY: ClusterStatus = {
-  ...{ version: '0.1.0', cluster: 'dev', node: 1, role: 'leader', term: 4, leader: 1, writable: true, reasons: [] },
+  version: '0.1.0',
+  cluster: 'dev',
+  node: 1,
+  role: 'leader',
+  term: 4,
+  leader: 1,
+  writable: true,
+  reasons: [],
   log: { last: 10, committed: 9 },
   nodes: [node(1), node(2), node(3)],
-  ...{ advisoryLocks: [], inDoubt: [], catchUp: null, reclone: null, referee: null, voiceless: null },
+  advisoryLocks: [],
+  inDoubt: [],
+  catchUp: null,
+  reclone: null,
+  referee: null,
+  voiceless: null,
   postgres: { state: 'up', version: null, address: '/run/postgresql:5432' },
   bypasses: { count: 0, last: null, unseen: [] },
-  ...{ clients: 3, voicelessPeers: [], startedAt: '2025-01-01T00:00:00.000Z' },
+  clients: 3,
+  voicelessPeers: [],
+  startedAt: '2025-01-01T00:00:00.000Z',
 };
 const REFUSES = { writable: false, reasons: ['something'] };
 
@@ -37,7 +57,9 @@ describe('advice', () => {
 
   it('sends clients elsewhere while PostgreSQL is down', () => {
     const advice = advise({
-      ...{ ...HEALTHY, ...REFUSES, postgres: { ...HEALTHY.postgres, state: 'down' } },
+      ...HEALTHY,
+      ...REFUSES,
+      postgres: { ...HEALTHY.postgres, state: 'down' },
       nodes: [node(1, { state: 'excluded' }), node(2), node(3)],
     });
     expect(advice[0]).toContain('PostgreSQL at /run/postgresql:5432 does not answer');

@@ -50,7 +50,9 @@ function create(telemetry: Config['telemetry'] = { sampleEvery: 1 }): { reporter
       telemetry,
     },
     log: createLogger('info', one, 'json', { write: (line) => lines.push(JSON.parse(line)) }),
-    ...{ leader: () => leader, nameOf: (name: string) => name, winnerOf: reports.winnerOf },
+    leader: () => leader,
+    nameOf: (name: string) => name,
+    winnerOf: reports.winnerOf,
   });
   return { reporter, lines };
 }

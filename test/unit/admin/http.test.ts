@@ -52,7 +52,10 @@ describe('the admin server', () => {
     status = STATUS;
     lag = { node: 1, lag: 0, reason: null };
     server = new AdminServer({
-      ...{ host: '127.0.0.1', port: 0, metrics, events },
+      host: '127.0.0.1',
+      port: 0,
+      metrics,
+      events,
       source: { status: () => status, readiness, lag: () => lag },
     });
     await server.start();
@@ -133,7 +136,10 @@ describe('the admin server', () => {
 
   it('survives a source that fails', async () => {
     const broken = new AdminServer({
-      ...{ host: '127.0.0.1', port: 0, metrics, events },
+      host: '127.0.0.1',
+      port: 0,
+      metrics,
+      events,
       source: {
         status: () => {
           throw new Error('not yet');

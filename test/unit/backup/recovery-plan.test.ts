@@ -5,8 +5,11 @@ import { lsn } from '../../../src/runtime/ids.ts';
 
 const commits = (places: number[]): WalCommit[] => places.map((at) => ({ gid: `g${at}`, previous: lsn(BigInt(at)) }));
 const entry = (index: number, ...places: number[]): WalEvent => ({
-  ...{ kind: 'entry', index, time: new Date(0) },
-  ...{ commits: commits(places), statements: [] },
+  kind: 'entry',
+  index,
+  time: new Date(0),
+  commits: commits(places),
+  statements: [],
 });
 const end = (...unfinished: number[]): WalEvent => ({
   kind: 'end',

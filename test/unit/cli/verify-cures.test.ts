@@ -3,7 +3,8 @@ import { curesFor } from '../../../src/cli/verify/cures.ts';
 import type { Difference } from '../../../src/cli/verify/report.ts';
 
 const differing = (kind: Difference['kind'], ...values: string[]): Difference => ({
-  ...{ kind, object: 'table t' },
+  kind,
+  object: 'table t',
   nodes: Object.fromEntries(values.map((value, index) => [`node ${index + 1}`, value])),
 });
 

@@ -3,7 +3,11 @@ import { BeatPace, type BeatState } from '../../../src/cluster/beat-pace.ts';
 import type { Epoch, LogIndex } from '../../../src/runtime/ids.ts';
 
 const state = (change: Partial<BeatState> = {}): BeatState => ({
-  ...{ committed: 5 as LogIndex, epoch: 2 as Epoch, postgres: true, bypassed: false, needed: undefined },
+  committed: 5 as LogIndex,
+  epoch: 2 as Epoch,
+  postgres: true,
+  bypassed: false,
+  needed: undefined,
   ...change,
 });
 

@@ -2,7 +2,11 @@ import { describe, expect, it } from 'vitest';
 import { CatchUpProgress } from '../../../src/cluster/catch-up/catch-up-progress.ts';
 
 const at = (seconds: number, decided: number, committed: number, isMember = false) => ({
-  ...{ now: seconds * 1000, isMember, decided, committed, bytes: committed * 100 },
+  now: seconds * 1000,
+  isMember,
+  decided,
+  committed,
+  bytes: committed * 100,
 });
 
 describe('the progress of catching up', () => {

@@ -13,12 +13,17 @@ describe('a node that is stopped on purpose', () => {
   it('is gone within seconds, however long the timeouts are', async () => {
     const node = {
       core: { hasLeft: false, logState: { members: new Map() } },
-      ...{ step: () => undefined, heardOf: () => undefined, conditions: new Conditions() },
+      step: () => undefined,
+      heardOf: () => undefined,
+      conditions: new Conditions(),
     };
     const raft = { status: { id: self, role: 'leader', leader: self }, transferLeadership: () => undefined };
     const departure = new Departure({
       ...({ node, raft } as unknown as Pick<DepartureOptions, 'node' | 'raft'>),
-      ...{ isUp: () => true, others, heartbeatTimeout: 2000, electionTimeout: 60_000 },
+      isUp: () => true,
+      others,
+      heartbeatTimeout: 2000,
+      electionTimeout: 60_000,
       log: pino({ level: 'silent' }),
     });
     let isOver = false;

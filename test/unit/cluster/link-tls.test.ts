@@ -51,13 +51,22 @@ async function pair(): Promise<(self: NodeId, mode: Mode, own: CertificateFiles)
   return async (self, mode, own) => {
     const [heard, warnings]: [string[], string[]] = [[], []];
     const links = new PeerLinks({
-      ...{ self, cluster: 'test', secret: 'secret', listen: peers.get(self)!, peers, keepalive: KEEPALIVE },
+      self,
+      cluster: 'test',
+      secret: 'secret',
+      listen: peers.get(self)!,
+      peers,
+      keepalive: KEEPALIVE,
       tls: mode && { isRequired: mode === 'require', files: new TlsFiles(filesOf(own), LINK_TLS), nameOf },
-      ...{ silence: 60_000, peerLogs: new PeerLogs(), ownLog: () => ({ name: String(self), last: logIndex(0) }) },
+      silence: 60_000,
+      peerLogs: new PeerLogs(),
+      ownLog: () => ({ name: String(self), last: logIndex(0) }),
       log: pino({ level: 'warn' }, { write: (line) => warnings.push((JSON.parse(line) as { msg: string }).msg) }),
       onMessage: (_from, message) => heard.push(message.t),
       onBulk: (_from, message) => heard.push(`${'bytes' in message ? message.bytes.length : 0} bytes`),
-      ...{ onUp: () => undefined, onDown: () => undefined, onWentBack: () => undefined },
+      onUp: () => undefined,
+      onDown: () => undefined,
+      onWentBack: () => undefined,
     });
     open.push(links);
     await links.start();

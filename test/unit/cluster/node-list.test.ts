@@ -23,7 +23,10 @@ describe('the list of nodes', () => {
     hasData = true;
     excluded = [];
     list = new NodeList({
-      ...{ self: one, voters, log: pino({ level: 'silent' }), connect: () => undefined },
+      self: one,
+      voters,
+      log: pino({ level: 'silent' }),
+      connect: () => undefined,
       configured: () => configured,
       heardOf: (node) => said.get(node) as Beat | undefined,
       isUp: (node) => said.has(node),

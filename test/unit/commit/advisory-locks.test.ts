@@ -147,7 +147,12 @@ describe('advisory locks in the log', () => {
       story.locks = locks;
       const request = 5;
       const [outcome] = locks.blocked({
-        ...{ type: 'lock-waits', node: nodeId(2), epoch: epoch(1), session: 2, request, blocks: [1] },
+        type: 'lock-waits',
+        node: nodeId(2),
+        epoch: epoch(1),
+        session: 2,
+        request,
+        blocks: [1],
       });
       expect(outcome).toMatchObject({
         result: 'deadlock',

@@ -4,7 +4,11 @@ import { STEPS } from '../../../src/runtime/hybrid-clock.ts';
 import { epoch, nodeId } from '../../../src/runtime/ids.ts';
 
 const parts = (clock: number, node = 1, sequence = 1): GidParts => ({
-  ...{ cluster: 'c', node: nodeId(node), epoch: epoch(7), sequence, clock },
+  cluster: 'c',
+  node: nodeId(node),
+  epoch: epoch(7),
+  sequence,
+  clock,
 });
 const NODES = [1, 2, 3];
 const MILLISECONDS = Array.from({ length: 3000 }, (_, i) => 1_796_000_000_000 + i);

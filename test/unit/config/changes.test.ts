@@ -30,12 +30,16 @@ describe('changes of the configuration', () => {
 
   it('are named as in the file, with what each takes', () => {
     const next = configured({
-      ...{ log: { level: 'debug' }, heartbeat: { timeout: '3s' }, session: { max_connections: 7 } },
+      log: { level: 'debug' },
+      heartbeat: { timeout: '3s' },
+      session: { max_connections: 7 },
       cluster: { name: 'c', secret: 'y'.repeat(16) },
     });
     expect(told(configured(), next)).toEqual({
-      ...{ 'cluster.secret': 'restart', 'heartbeat.timeout': 'restart' },
-      ...{ 'log.level': 'reload', 'session.max_connections': 'reload' },
+      'cluster.secret': 'restart',
+      'heartbeat.timeout': 'restart',
+      'log.level': 'reload',
+      'session.max_connections': 'reload',
     });
   });
 
@@ -60,7 +64,8 @@ describe('changes of the configuration', () => {
     const running = configured();
     const { session, listen } = running;
     const next = configured({
-      ...{ session: { max_connections: 7 }, listen: { tls: { cert_file: '/cert', key_file: '/key' } } },
+      session: { max_connections: 7 },
+      listen: { tls: { cert_file: '/cert', key_file: '/key' } },
     });
     for (const { apply } of changesBetween(running, next)) apply();
     expect(session.maxConnections).toBe(7);

@@ -238,7 +238,11 @@ describe('a referee', () => {
         'referee: { url: rediss://u@h:1/2, password_file: p, ca_file: ca, timeout: 200ms, trust_settings: true }\n',
       ),
     ).toEqual({
-      ...{ url: 'rediss://u@h:1/2', password: 'pass word', caFile: '/etc/pgmm/ca', timeout: 200, trustSettings: true },
+      url: 'rediss://u@h:1/2',
+      password: 'pass word',
+      caFile: '/etc/pgmm/ca',
+      timeout: 200,
+      trustSettings: true,
     });
     expect(parseConfig(MINIMAL, 'f')).not.toHaveProperty('referee');
   });

@@ -22,7 +22,12 @@ const is = <T extends string>(type: T) => ({ type: fc.constant(type) });
 const commands: fc.Arbitrary<LogCommand> = fc.oneof(
   fc.record({ ...is('commit'), gid, database: text, time, dependsOn: index, notify: fc.boolean() }),
   fc.record({
-    ...{ ...is('commit'), gid, database: text, time, dependsOn: index, notify: fc.boolean() },
+    ...is('commit'),
+    gid,
+    database: text,
+    time,
+    dependsOn: index,
+    notify: fc.boolean(),
     members: fc.array(gid),
   }),
   fc.record({ ...is('admit'), node, previous: session.epoch, time }),
@@ -30,7 +35,8 @@ const commands: fc.Arbitrary<LogCommand> = fc.oneof(
   fc.record({ ...is('voter'), node, memory: text, time }),
   fc.record({ ...is('lock'), ...session, lock: text, shared: fc.boolean(), wait: fc.boolean() }),
   fc.record({
-    ...{ ...is('unlock'), ...session },
+    ...is('unlock'),
+    ...session,
     locks: fc.option(fc.array(fc.tuple(text, fc.boolean())), { nil: undefined }),
   }),
   fc.record({ ...is('lock-waits'), ...session, blocks: fc.array(fc.nat()) }),

@@ -110,7 +110,12 @@ test('the two nodes never rely on different memories', () => {
 
 test('a memory that went back is not relied upon', () => {
   const at = (term: number, lastTerm: number, index: number) => ({
-    ...{ id: 'a', term, lastTerm, lastIndex: logIndex(index), joined: true, sealed: true },
+    id: 'a',
+    term,
+    lastTerm,
+    lastIndex: logIndex(index),
+    joined: true,
+    sealed: true,
   });
   expect([at(4, 3, 9), at(5, 2, 9), at(5, 3, 7)].map((found) => wentBack(at(5, 3, 8), found))).toEqual([
     true,

@@ -8,9 +8,14 @@ const duplicate = { sqlstate: '23505', message: 'could not create unique index "
 /** Reports by node: true where it has come to the goal. */
 function progress(goal: JobGoal, reports: Record<number, boolean>, more: Partial<JobProgress> = {}): JobProgress {
   return {
-    ...{ goal, origin: nodeId(2), finishes: false, undoable: true },
+    goal,
+    origin: nodeId(2),
+    finishes: false,
+    undoable: true,
     reports: Object.entries(reports).map(([node, isDone]) => ({
-      ...{ node: nodeId(Number(node)), goal, failure: isDone ? undefined : duplicate },
+      node: nodeId(Number(node)),
+      goal,
+      failure: isDone ? undefined : duplicate,
     })),
     ...more,
   };

@@ -11,7 +11,8 @@ const [one, two, three, four] = [1, 2, 3, 4].map(nodeId);
 const nodes = [one, two].map((id) => ({ id, peer: { host: `node${id}`, port: 1 } }));
 const config = parseConfig(JSON.stringify({ node: 1, cluster: { name: 'c', secret: 'x'.repeat(16) }, nodes }), 'f');
 const founded = (...by: number[]): Memory => ({
-  ...{ name: 'a', counts: true },
+  name: 'a',
+  counts: true,
   founders: by.map((id) => [nodeId(id), String(id)] as const),
 });
 

@@ -155,12 +155,10 @@ describe('when a copy is made', () => {
       Promise.resolve(found),
     );
     const held: CopyTarget = {
-      ...{
-        method: 'physical',
-        place: 'nowhere',
-        isDue: () => Promise.resolve(false),
-        isReady: () => Promise.resolve(true),
-      },
+      method: 'physical',
+      place: 'nowhere',
+      isDue: () => Promise.resolve(false),
+      isReady: () => Promise.resolve(true),
       request: async () => {
         await new Promise<void>((resolve) => (request = resolve));
         return target.request();

@@ -13,8 +13,10 @@ function logging(lines: number, stderr: number | 'pipe', end: string): { status:
     for (let i = 0; i < ${lines}; i++) log.info('line');
     ${end}`;
   return spawnSync(process.execPath, ['--import', import.meta.resolve('tsx'), '--input-type=module', '-e', program], {
-    ...{ stdio: ['ignore', 'ignore', stderr], encoding: 'utf8' },
-    ...{ timeout: 20_000, killSignal: 'SIGKILL' },
+    stdio: ['ignore', 'ignore', stderr],
+    encoding: 'utf8',
+    timeout: 20_000,
+    killSignal: 'SIGKILL',
   });
 }
 

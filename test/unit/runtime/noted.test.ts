@@ -19,7 +19,11 @@ const NOTES = [
   [
     'identity.json',
     {
-      ...{ cluster: 'shop', node: 1, log: 'b6', decided: 12, judgesClients: true },
+      cluster: 'shop',
+      node: 1,
+      log: 'b6',
+      decided: 12,
+      judgesClients: true,
       postgres: { systemIdentifier: '77', timeline: 1, committed: 9, flushed: '0/19E0D58' },
       voice: { counts: true, founders: [[1, 'b6']] },
       peers: { 2: { log: 'c7', decided: 11, former: [] } },

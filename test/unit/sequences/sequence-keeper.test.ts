@@ -17,7 +17,12 @@ const unused = (): never => {
 function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
   const tried: string[] = [];
   const keeper = new SequenceKeeper({
-    ...{ objects, log, databases: () => [], nodes: () => [], isDue: () => true, carry: unused },
+    objects,
+    log,
+    databases: () => [],
+    nodes: () => [],
+    isDue: () => true,
+    carry: unused,
     commits: { refusal: () => undefined, allocate: unused, begin: unused },
     connect: (database) => {
       tried.push(database);
@@ -30,8 +35,12 @@ function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
 describe('new values of a sequence', () => {
   it('wait while a job has closed their database, and for no other', async () => {
     const objects = new Databases({
-      ...{ config, log, replica: unused },
-      ...{ parked: () => [], tenants: () => [], isDroppedElsewhere: unused },
+      config,
+      log,
+      replica: unused,
+      parked: () => [],
+      tenants: () => [],
+      isDroppedElsewhere: unused,
     });
     const [keeper, tried] = keeperOf(objects);
     objects.hold(['shop']);

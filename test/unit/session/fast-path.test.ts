@@ -8,7 +8,9 @@ import { Bench } from './bench.ts';
 beforeAll(loadParser);
 
 const known = (): SafetyNames => ({
-  ...{ volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false },
+  volatileNames: new Set(),
+  taintedRelations: new Set(),
+  hidesLocks: false,
   reach: {
     unbounded: ['fired', 'Quoted'],
     sequences: [

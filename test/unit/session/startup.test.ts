@@ -39,7 +39,8 @@ describe('the plan for a StartupMessage', () => {
   it('leaves walsender connections alone', () => {
     for (const replication of ['database', 'true', 'T', '1'])
       expect(plan({ user: 'u', replication })).toMatchObject({
-        ...{ type: 'relay', instead: undefined },
+        type: 'relay',
+        instead: undefined,
         who: { physical: replication !== 'database' },
       });
     for (const replication of ['false', 'f', 'of', '0'])

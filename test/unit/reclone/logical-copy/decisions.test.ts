@@ -84,8 +84,15 @@ describe('frames', () => {
 
 describe('whether a copy can be loaded', () => {
   const header: CopyHeader = {
-    ...{ format: 1, node: 1, major: 15, index: logIndex(7), databases: ['app'] },
-    ...{ extensions: [{ name: 'hstore', version: '1.8' }], roles: [], memberships: [], settings: [] },
+    format: 1,
+    node: 1,
+    major: 15,
+    index: logIndex(7),
+    databases: ['app'],
+    extensions: [{ name: 'hstore', version: '1.8' }],
+    roles: [],
+    memberships: [],
+    settings: [],
   };
   const here = { major: 15, databases: ['app'], extensions: new Set(['hstore']) };
 
@@ -115,7 +122,13 @@ describe('names', () => {
 
 describe('locks', () => {
   const table = (name: string, isLockable = true): SourceTable => ({
-    ...{ schema: 's', name, kind: 'table', columns: [], size: 0, query: '', isLockable },
+    schema: 's',
+    name,
+    kind: 'table',
+    columns: [],
+    size: 0,
+    query: '',
+    isLockable,
   });
 
   it('can be given back in the order in which tables are read', () => {

@@ -11,7 +11,12 @@ import {
 } from '../../../../src/reclone/logical-copy/roles.ts';
 
 const role = (name: string, more: Partial<CopiedRole> = {}): CopiedRole => ({
-  ...{ name, isBootstrap: false, attributes: 'LOGIN', password: null, validUntil: null, comment: null },
+  name,
+  isBootstrap: false,
+  attributes: 'LOGIN',
+  password: null,
+  validUntil: null,
+  comment: null,
   ...more,
 });
 const found = (names: readonly string[], more: Partial<FoundRoles> = {}): FoundRoles => ({

@@ -79,7 +79,11 @@ it('a replay that is known to lose is not begun, once PostgreSQL has shown a con
     },
   };
   const replays = new Replays({
-    ...{ open, conflictCheckAfter: 1, isUp: () => true, generation: () => 1, victim: () => undefined },
+    open,
+    conflictCheckAfter: 1,
+    isUp: () => true,
+    generation: () => 1,
+    victim: () => undefined,
     databases: {
       get: () => database,
       values: () => [database],

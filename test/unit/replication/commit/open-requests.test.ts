@@ -6,8 +6,14 @@ import { logIndex, type Gid } from '../../../../src/runtime/ids.ts';
 
 const names = ['first', 'second'] as Gid[];
 const entry: DueCommit = {
-  ...{ index: logIndex(7), gid: 'group' as Gid, members: names, names, database: 'd', time: 1 },
-  ...{ dependsOn: logIndex(0), notify: false },
+  index: logIndex(7),
+  gid: 'group' as Gid,
+  members: names,
+  names,
+  database: 'd',
+  time: 1,
+  dependsOn: logIndex(0),
+  notify: false,
 };
 
 const left = (position: number, prepared: readonly string[]) =>

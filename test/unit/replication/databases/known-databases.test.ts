@@ -12,7 +12,10 @@ import type { Gid } from '../../../../src/runtime/ids.ts';
 const CREATED = newKey('shop', 'pgmm:dev:2:1f:3a:zzz' as Gid);
 
 const one = (name: string, more: Partial<FoundDatabase> = {}): FoundDatabase => ({
-  ...{ name, allowed: true, template: false, key: undefined },
+  name,
+  allowed: true,
+  template: false,
+  key: undefined,
   ...more,
 });
 

@@ -33,7 +33,10 @@ function setUp({ mayRest = true } = {}) {
     closed: [] as Error[],
   };
   const reader = new LiveReader({
-    ...{ database: 'app', mayRest, receivedBefore: ZERO_LSN, log: createLogger('silent') },
+    database: 'app',
+    mayRest,
+    receivedBefore: ZERO_LSN,
+    log: createLogger('silent'),
     control: {
       ask: () => {
         state.asked += 1;

@@ -9,8 +9,16 @@ function serverWith(...lines: string[]): Queries {
     const [type, databases, users, address, method] = text.split(' ');
     const netmask = address.includes('.') ? '255.255.255.0' : null;
     return JSON.stringify({
-      ...{ file: '/etc/pg_hba.conf', line: index + 1, type, databases: [databases], users: [users], netmask, method },
-      ...{ address: address === '-' ? null : address, options: [], error: null },
+      file: '/etc/pg_hba.conf',
+      line: index + 1,
+      type,
+      databases: [databases],
+      users: [users],
+      netmask,
+      method,
+      address: address === '-' ? null : address,
+      options: [],
+      error: null,
     });
   });
   const query = (sql: string): Promise<(string | null)[][]> => {

@@ -14,19 +14,34 @@ function rules(...lines: string[]): HbaRule[] {
     const netmask = /^[0-9a-f:.]+$/.test(rest[0]) ? (rest.shift() ?? null) : null;
     const [method, ...options] = rest;
     return {
-      ...{ file: 'pg_hba.conf', line: index + 1, type: type as HbaRule['type'], address, netmask, method, options },
-      ...{ databases: databases.split(','), users: users.split(',') },
+      file: 'pg_hba.conf',
+      line: index + 1,
+      type: type as HbaRule['type'],
+      address,
+      netmask,
+      method,
+      options,
+      databases: databases.split(','),
+      users: users.split(','),
     };
   });
 }
 
 const applicant = (user: string, more: Partial<Applicant> = {}): Applicant => ({
-  ...{ user, database: 'shop', physical: false, roles: new Set([user]) },
-  ...{ databasePatterns: new Set(), userPatterns: new Set(), ...more },
+  user,
+  database: 'shop',
+  physical: false,
+  roles: new Set([user]),
+  databasePatterns: new Set(),
+  userPatterns: new Set(),
+  ...more,
 });
 
 const from = (address: string | undefined, more: Partial<Origin> = {}): Origin => ({
-  ...{ address, encrypted: false, networks: [{ address: '10.0.0.1', netmask: '255.255.255.0' }], ...more },
+  address,
+  encrypted: false,
+  networks: [{ address: '10.0.0.1', netmask: '255.255.255.0' }],
+  ...more,
 });
 
 const SOCKET = from(undefined);
@@ -129,7 +144,11 @@ describe('each method of pg_hba.conf for the client, beside each for its proxy',
 describe('rules that are looked at before a client comes', () => {
   const look = (lines: HbaRule[], reach: Reach = 'anywhere', proxy = SOCKET): string[] =>
     examineRules({
-      ...{ rules: lines, reach, proxy, offersTls: false, ownRole: 'postgres' },
+      rules: lines,
+      reach,
+      proxy,
+      offersTls: false,
+      ownRole: 'postgres',
       applicants: ['postgres', 'app', 'any other role'].map((user) => applicant(user)),
     }).map(({ problem, own, applied, users, isForAll }) =>
       [problem, own.line, applied?.line ?? '-', isForAll ? 'for all' : users.join()].join(' '),
