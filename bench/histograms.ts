@@ -1,4 +1,6 @@
-/** Sum and count of histograms, by a short name: `decode` for a phase, else the metric's name without `pgmm_` and unit. */
+/**
+ * Sum and count of histograms, by a short name: `decode` for a phase, else the metric's name without `pgmm_` and unit.
+ */
 export type Sums = ReadonlyMap<string, { readonly sum: number; readonly count: number }>;
 
 const LINE = /^pgmm_(\w+)_seconds_(sum|count)(?:\{phase="(\w+)"\})? (\S+)$/gm;
@@ -16,7 +18,9 @@ export function readSums(page: string): Sums {
   return sums;
 }
 
-/** The mean of what several proxies have observed between two readings, in milliseconds; without what nobody observed. */
+/**
+ * The mean of what several proxies have observed between two readings, in milliseconds; without what nobody observed.
+ */
 export function means(before: readonly Sums[], after: readonly Sums[]): Record<string, number> {
   const names = new Set(after.flatMap((sums) => [...sums.keys()]));
   const found: Record<string, number> = {};

@@ -125,7 +125,9 @@ const inserts = (): string =>
 const fillKeyless = (rows: number): string =>
   `INSERT INTO keyless SELECT i, point(i, i), json_build_object('n', i) FROM generate_series(1, ${rows}) i`;
 
-/** Seconds, processor seconds of the servers and proxies, and the longest that another client's write took meanwhile. */
+/**
+ * Seconds, processor seconds of the servers and proxies, and the longest that another client's write took meanwhile.
+ */
 interface Timing {
   readonly seconds: number;
   readonly processor: number;

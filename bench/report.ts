@@ -37,7 +37,9 @@ const NAMES: Readonly<Record<Series, string>> = {
   one: 'one node',
   spread: 'all nodes',
 };
-/** Since PREPARE was sent: `total` ends with the answer to the client. `replay` and `raft_fsync` stand for themselves. */
+/**
+ * Since PREPARE was sent: `total` ends with the answer to the client. `replay` and `raft_fsync` stand for themselves.
+ */
 const PHASE_ORDER = ['prepare', 'decode', 'vote', 'precommit', 'commit', 'total', 'replay', 'raft_fsync'];
 
 /** The median of the ratios of pairs that ran side by side: what slows the machine for a while slows both. */

@@ -1,4 +1,7 @@
-/** `npm run bench`: one PostgreSQL and a cluster, measured in turn on the same machine. See docs/reference/performance.md. */
+/**
+ * `npm run bench`: one PostgreSQL and a cluster, measured in turn on the same machine. See
+ * docs/reference/performance.md.
+ */
 import { execFileSync } from 'node:child_process';
 import { Command, InvalidArgumentError } from 'commander';
 import { catchUp } from './catch-up.ts';

@@ -6,7 +6,10 @@ import type { ClusterStatus, StatusAnswer } from './status.ts';
 /** Transactions in doubt in a brief answer. */
 const MOST = 20;
 
-/** `brief` leaves out what grows with the work in progress: a node that catches up has many thousands of transactions to commit. */
+/**
+ * `brief` leaves out what grows with the work in progress: a node that catches up has many thousands of transactions to
+ * commit.
+ */
 export function answerStatus(
   status: ClusterStatus,
   more: { readonly events: readonly ClusterEvent[]; readonly totals: Totals },

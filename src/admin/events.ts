@@ -16,7 +16,9 @@ export type MembershipChange =
 
 const KEPT = 50;
 
-/** The last events, in memory: after a restart it begins with the membership changes that the decision log still has. */
+/**
+ * The last events, in memory: after a restart it begins with the membership changes that the decision log still has.
+ */
 export class EventLog {
   readonly #node: number;
   readonly #now: () => number;
@@ -48,8 +50,8 @@ export class EventLog {
   }
 
   /**
-   * Whether this node takes writes; to be called often. A reason that changes is no event of its own where only its numbers do: it may count
-   * seconds down.
+   * Whether this node takes writes; to be called often. A reason that changes is no event of its own where only its
+   * numbers do: it may count seconds down.
    */
   writable(reasons: readonly string[]): void {
     const refusal = reasons.length === 0 ? null : reasons.join(' ');

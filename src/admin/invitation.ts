@@ -1,7 +1,9 @@
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Config, NodeConfig } from '../config/schema.ts';
 
-/** What a new node has to know of the cluster: the settings that are the same on all nodes, and where the others are. */
+/**
+ * What a new node has to know of the cluster: the settings that are the same on all nodes, and where the others are.
+ */
 export interface Invitation {
   readonly cluster: string;
   readonly nodes: readonly NodeConfig[];

@@ -2,9 +2,9 @@ import { Counter, Gauge, Histogram, Registry } from 'prom-client';
 import { registerTallies, Tally } from './tally.ts';
 
 /**
- * The steps of a coordinated transaction. `prepare` and `decode` run side by side from PREPARE TRANSACTION on; then come `vote`, until
- * every member has prepared, `precommit`, until a majority has the decision, and `commit`, until the client can be answered; `total`
- * is all of it. `replay` is another node's transaction on this node.
+ * The steps of a coordinated transaction. `prepare` and `decode` run side by side from PREPARE TRANSACTION on; then
+ * come `vote`, until every member has prepared, `precommit`, until a majority has the decision, and `commit`, until the
+ * client can be answered; `total` is all of it. `replay` is another node's transaction on this node.
  */
 export const PHASES = ['prepare', 'decode', 'vote', 'precommit', 'commit', 'total', 'replay'] as const;
 export type Phase = (typeof PHASES)[number];
@@ -14,8 +14,8 @@ export const OUTCOMES = ['committed', 'aborted', 'unknown', 'read_only'] as cons
 export type Outcome = (typeof OUTCOMES)[number];
 
 /**
- * Who lost: a client's open transaction, a prepared one of this node, another node's on this one; a replay that ran into a local
- * deadlock, and is repeated; or a key or reference that another node's transaction took.
+ * Who lost: a client's open transaction, a prepared one of this node, another node's on this one; a replay that ran
+ * into a local deadlock, and is repeated; or a key or reference that another node's transaction took.
  */
 export const CONFLICTS = [
   'client_aborted',
@@ -50,8 +50,8 @@ export interface Totals {
 }
 
 /**
- * Every metric of the program, under stable names. The fields are handles to single time series, so that counting on the
- * hot path is one addition and no look-up of labels.
+ * Every metric of the program, under stable names. The fields are handles to single time series, so that counting on
+ * the hot path is one addition and no look-up of labels.
  */
 export class Metrics {
   readonly registry = new Registry();

@@ -6,7 +6,9 @@ import { STYLE } from './page/style.ts';
 
 const SCRIPT = `'use strict';\n${PLOT_SCRIPT}${SHOW_SCRIPT}`;
 
-/** The status page: one file, no resources from elsewhere. Everything it shows comes from /status and is set as text. */
+/**
+ * The status page: one file, no resources from elsewhere. Everything it shows comes from /status and is set as text.
+ */
 export const STATUS_PAGE = `<!doctype html>
 <html lang="en">
 <head>

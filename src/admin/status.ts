@@ -10,7 +10,9 @@ import type { RecloneStatus } from '../reclone/recloner.ts';
 import type { JobStatus } from '../jobs/job-center.ts';
 import type { Progress } from '../cluster/catch-up/catch-up-progress.ts';
 
-/** What a node knows about itself and the cluster at one moment, as `/status` shows it. Plain data: it is sent as JSON. */
+/**
+ * What a node knows about itself and the cluster at one moment, as `/status` shows it. Plain data: it is sent as JSON.
+ */
 export interface ClusterStatus {
   readonly version: string;
   readonly cluster: string;
@@ -26,7 +28,10 @@ export interface ClusterStatus {
   /** The decision log: the last entry that is here, and the last that is known to be decided. */
   readonly log: { readonly last: number; readonly committed: number };
   readonly nodes: readonly NodeStatus[];
-  /** Nodes that vote and hold no data, and whether each has been heard of within heartbeat.timeout. Not said by earlier versions. */
+  /**
+   * Nodes that vote and hold no data, and whether each has been heard of within heartbeat.timeout. Not said by earlier
+   * versions.
+   */
   readonly witnesses?: readonly Pick<NodeStatus, 'id' | 'reachable'>[];
   /** Of the connections to the other nodes and witnesses, those that are up. Not said by earlier versions. */
   readonly links?: readonly LinkStatus[];
@@ -37,21 +42,30 @@ export interface ClusterStatus {
   /** Other voters that say so of theirs. */
   readonly voicelessPeers: readonly number[];
   readonly inDoubt: readonly InDoubt[];
-  /** That clients of this node have lost since `startedAt`, by table, most first. Not said by witnesses and earlier versions. */
+  /**
+   * That clients of this node have lost since `startedAt`, by table, most first. Not said by witnesses and earlier
+   * versions.
+   */
   readonly conflicts?: readonly TableConflicts[];
   /** Statements that every node runs for itself, until all have. Not said by witnesses and earlier versions. */
   readonly jobs?: readonly JobStatus[];
   /** Who holds the cluster's advisory locks, and who waits for them. */
   readonly advisoryLocks: readonly LockStatus[];
   readonly postgres: PostgresStatus;
-  /** Transactions that wrote to its PostgreSQL past the proxy since its data were last a copy, which makes it differ from the others. */
+  /**
+   * Transactions that wrote to its PostgreSQL past the proxy since its data were last a copy, which makes it differ
+   * from the others.
+   */
   readonly bypasses: Bypasses;
   /** What is being brought in from other nodes; null when nothing is. */
   readonly catchUp: Progress | null;
   /** The copy of another node's data that is made in the place of this node's; null when none was. */
   readonly reclone: RecloneStatus | null;
   readonly clients: number;
-  /** Since when this node takes no clients, as an operator wants it; null while it does. Not said by witnesses and earlier versions. */
+  /**
+   * Since when this node takes no clients, as an operator wants it; null while it does. Not said by witnesses and
+   * earlier versions.
+   */
   readonly maintenance?: string | null;
   readonly startedAt: string;
 }
@@ -86,7 +100,10 @@ export interface PostgresStatus {
 export interface StatusAnswer extends ClusterStatus {
   /** What an operator should do, in sentences, the most urgent first. */
   readonly advice: readonly string[];
-  /** Of `inDoubt`: without a decision, and decided but yet to be committed here. `/status?brief` lists the oldest of the former only. */
+  /**
+   * Of `inDoubt`: without a decision, and decided but yet to be committed here. `/status?brief` lists the oldest of the
+   * former only.
+   */
   readonly inDoubtCounts: { readonly undecided: number; readonly decided: number };
   /** The last fifty, newest first. */
   readonly events: readonly ClusterEvent[];

@@ -11,7 +11,10 @@ export interface RecoveryPlan {
   readonly toCommit: readonly string[];
 }
 
-/** With `commit.order: relaxed` commits overtake each other, by fewer entries than this (docs/internals/commit-order.md). */
+/**
+ * With `commit.order: relaxed` commits overtake each other, by fewer entries than this
+ * (docs/internals/commit-order.md).
+ */
 const OVERTAKING = 128;
 
 /** Without `wanted`, for all that the WAL has. Throws where backup and WAL do not cover that entry. */

@@ -18,15 +18,15 @@ export interface DdlStatement {
 }
 
 /**
- * How far the numbers of two schema statements that a client sends in one transaction are apart: what functions and triggers run in between is
- * numbered where it is replayed.
+ * How far the numbers of two schema statements that a client sends in one transaction are apart: what functions and
+ * triggers run in between is numbered where it is replayed.
  */
 export const ORDINAL_STEP = 2 ** 30;
 
 /**
- * The transactional logical message that carries a DDL statement inside its own transaction, before its effects. Anyone may
- * emit a logical message, and peers replay with a superuser's rights: so each is signed with the cluster's secret, for one
- * place in one transaction. An unsigned or a copied message is refused, and the transaction with it.
+ * The transactional logical message that carries a DDL statement inside its own transaction, before its effects. Anyone
+ * may emit a logical message, and peers replay with a superuser's rights: so each is signed with the cluster's secret,
+ * for one place in one transaction. An unsigned or a copied message is refused, and the transaction with it.
  */
 export class DdlMessages {
   readonly #secret: string;
@@ -51,8 +51,8 @@ export class DdlMessages {
 }
 
 /**
- * The ordinal that a message says it has, before anything is verified; undefined where there is none. Ordinals rise from
- * message to message, with gaps where a savepoint was rolled back.
+ * The ordinal that a message says it has, before anything is verified; undefined where there is none. Ordinals rise
+ * from message to message, with gaps where a savepoint was rolled back.
  */
 export function statedOrdinal(content: Buffer): number | undefined {
   const text = content.toString('utf8');
@@ -60,11 +60,14 @@ export function statedOrdinal(content: Buffer): number | undefined {
   return match === null ? undefined : Number(match[1]);
 }
 
-/** The statements that replay a DDL statement inside the apply session's transaction, and leave the session as it was. */
+/**
+ * The statements that replay a DDL statement inside the apply session's transaction, and leave the session as it was.
+ */
 export function replayStatements(ddl: DdlStatement): string[] {
   if (ddl.own === true) return [ddl.statement];
   const { [SEQUENCES]: sequences = '', ...others } = ddl.settings;
-  // The origin has checked the bodies of functions, which may name tables that only its session has: replay leaves that off.
+  // The origin has checked the bodies of functions, which may name tables that only its session has: replay leaves that
+  // off.
   const settings = Object.entries({ ...NEWER_SETTINGS, ...others }).filter(
     ([name]) => name !== 'check_function_bodies',
   );

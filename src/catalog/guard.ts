@@ -4,8 +4,8 @@ import type pg from 'pg';
 type Query = <Row extends pg.QueryResultRow>(sql: string, values?: unknown[]) => Promise<pg.QueryResult<Row>>;
 
 /**
- * Switches the guard of the database on, with the address that refused clients are sent to, or off. In force at once where
- * triggers are; `fixGuard` brings and takes those.
+ * Switches the guard of the database on, with the address that refused clients are sent to, or off. In force at once
+ * where triggers are; `fixGuard` brings and takes those.
  */
 export async function switchGuard(query: Query, proxy: string | undefined): Promise<void> {
   if (proxy === undefined) {
@@ -20,8 +20,8 @@ export async function switchGuard(query: Query, proxy: string | undefined): Prom
 }
 
 /**
- * Gives every table its trigger, or takes it away, one table at a time. Answers how many are in use and have to be tried
- * again; a transaction in doubt may hold one for as long as it is.
+ * Gives every table its trigger, or takes it away, one table at a time. Answers how many are in use and have to be
+ * tried again; a transaction in doubt may hold one for as long as it is.
  */
 export async function fixGuard(query: Query): Promise<number> {
   const { rows } = await query<{ oid: number }>('SELECT u::pg_catalog.oid AS oid FROM multimaster.unguarded() u');

@@ -2,8 +2,8 @@ import type { Gid } from '../runtime/ids.ts';
 import { signed, verified } from './signature.ts';
 
 /**
- * Bytes of running transactions that PostgreSQL decodes before it sends what it has of the largest. The message is padded
- * to this size, which drives its transaction out.
+ * Bytes of running transactions that PostgreSQL decodes before it sends what it has of the largest. The message is
+ * padded to this size, which drives its transaction out.
  */
 export const STREAM_FROM = 256 * 1024;
 

@@ -54,7 +54,10 @@ import { WAIVED_CHECKS } from './sql/waived-checks.ts';
 import { WRITING_FUNCTIONS } from './sql/writing-functions.ts';
 import { WRITTEN } from './sql/written.ts';
 
-/** Raised when the database is not fit for a cluster, or its objects were installed by something that this program can't replace. */
+/**
+ * Raised when the database is not fit for a cluster, or its objects were installed by something that this program can't
+ * replace.
+ */
 export class CatalogError extends Error {
   override readonly name = 'CatalogError';
 }
@@ -160,8 +163,8 @@ interface Installed {
 
 /**
  * Brings the objects of schema `multimaster` into the database that `client`, a superuser outside a transaction, is
- * connected to. Does nothing where all is as it should be, so it can be run at every start. What it does is local: every
- * node runs it for itself. Its rows are written under schema `multimaster`, which no node replays.
+ * connected to. Does nothing where all is as it should be, so it can be run at every start. What it does is local:
+ * every node runs it for itself. Its rows are written under schema `multimaster`, which no node replays.
  */
 export async function installCatalog(client: ClientBase, options: CatalogOptions): Promise<void> {
   await client.query('BEGIN');
@@ -196,14 +199,17 @@ DO $do$ BEGIN
   END IF;
 END $do$`;
 
-/** A database that was copied from another one of the cluster has taken along the jobs of that one, and maybe the server's identity. */
+/**
+ * A database that was copied from another one of the cluster has taken along the jobs of that one, and maybe the
+ * server's identity.
+ */
 export async function forgetTemplate(client: ClientBase): Promise<void> {
   await client.query(`BEGIN; SET LOCAL session_replication_role = replica; ${FORGET_TEMPLATE}; COMMIT`);
 }
 
 /**
- * Only the schema with its tables and functions, into a database that has none, for what is restored there to find. Nothing of it does anything before
- * `installCatalog`.
+ * Only the schema with its tables and functions, into a database that has none, for what is restored there to find.
+ * Nothing of it does anything before `installCatalog`.
  */
 export async function createCatalog(client: ClientBase): Promise<void> {
   await client.query(
@@ -293,8 +299,9 @@ async function ensureTrigger(client: ClientBase, trigger: (typeof EVENT_TRIGGERS
 }
 
 /**
- * All tables, each partition leaf for itself: with publish_via_partition_root TRUNCATE of a leaf is lost. On 18 generated
- * columns are published, or a table with REPLICA IDENTITY FULL and such a column can't be updated; replay ignores them.
+ * All tables, each partition leaf for itself: with publish_via_partition_root TRUNCATE of a leaf is lost. On 18
+ * generated columns are published, or a table with REPLICA IDENTITY FULL and such a column can't be updated; replay
+ * ignores them.
  */
 async function ensurePublication(client: ClientBase): Promise<void> {
   const { rows } = await client.query<{ version: number; as_wanted: boolean | null }>(
@@ -315,11 +322,11 @@ async function ensurePublication(client: ClientBase): Promise<void> {
 }
 
 /**
- * Tables and sequences that were there before the triggers. On a node that is new here, a sequence also goes beyond what
- * its table holds: the node's own rows may have come back as a copy, without its sequences' positions.
+ * Tables and sequences that were there before the triggers. On a node that is new here, a sequence also goes beyond
+ * what its table holds: the node's own rows may have come back as a copy, without its sequences' positions.
  *
- * Otherwise only catalogs are read: a transaction in doubt may hold a lock on any table or sequence, and its end may have
- * to wait for the very start that this is a part of.
+ * Otherwise only catalogs are read: a transaction in doubt may hold a lock on any table or sequence, and its end may
+ * have to wait for the very start that this is a part of.
  */
 async function fixExisting(client: ClientBase, moved: boolean): Promise<void> {
   await client.query('SELECT multimaster.fix_all_firing()');

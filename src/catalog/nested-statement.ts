@@ -7,7 +7,8 @@ import type { DdlStatement } from './ddl-message.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from './statement-settings.ts';
 
 /**
- * A schema statement that ran inside a function, a DO block or a trigger, as the event triggers (`sql/ddl.ts`) leave it in the WAL.
+ * A schema statement that ran inside a function, a DO block or a trigger, as the event triggers (`sql/ddl.ts`) leave it
+ * in the WAL.
  */
 interface NestedStatement {
   readonly tag: string;
@@ -24,12 +25,16 @@ interface NestedStatement {
   readonly settings: Readonly<Record<string, string>>;
 }
 
-/** Reads what the event triggers wrote. Throws a PgError where the text can't be told for certain: never runs another one. */
+/**
+ * Reads what the event triggers wrote. Throws a PgError where the text can't be told for certain: never runs another
+ * one.
+ */
 export function readNestedStatement(body: string): DdlStatement {
   const nested = JSON.parse(body) as NestedStatement;
   const { role, sessionRole, settings, bound } = nested;
   const { text: source, statement } = nested.source === undefined ? ofText(nested) : ofFunction(nested, nested.source);
-  // A function may run as its owner, whom the caller could not become: so the session's user is named where the text means him.
+  // A function may run as its owner, whom the caller could not become: so the session's user is named where the text
+  // means him.
   const sql = withSessionUser(source, statement, sessionRole);
   if (sessionValues(sql, STATEMENT_SETTINGS).length > 0) throw unknownText(`${nested.tag} … FROM CURRENT`);
   return {
@@ -81,7 +86,9 @@ const unknownText = (tag: string): PgError =>
     hint: 'Send it as a statement of its own.',
   });
 
-/** Statements that event triggers are silent about, or that ours leave alone, among those that can stand in a function. */
+/**
+ * Statements that event triggers are silent about, or that ours leave alone, among those that can stand in a function.
+ */
 const SILENT = new Set([
   ...[
     'SelectStmt',

@@ -77,7 +77,9 @@ interface Row {
   readonly sequences: [table: string, sequences: number[]][];
 }
 
-/** PostgreSQL cuts longer names, and folds other letters by the locale: a text can have those in more than one spelling. */
+/**
+ * PostgreSQL cuts longer names, and folds other letters by the locale: a text can have those in more than one spelling.
+ */
 const HAS_ONE_SPELLING = /^[ -~]{1,59}$/;
 
 /** Undefined where no statement of this database can be told to be confined. To be repeated after DDL. */

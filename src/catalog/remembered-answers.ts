@@ -22,8 +22,8 @@ const SOME = 100;
 type Catalogs = 'functions' | 'callers';
 
 /**
- * Answers about functions, views and expressions, kept for as long as their catalogs stay the same. Most schema statements change
- * none of them, and reading all of them anew costs every node many times what such a statement does.
+ * Answers about functions, views and expressions, kept for as long as their catalogs stay the same. Most schema
+ * statements change none of them, and reading all of them anew costs every node many times what such a statement does.
  */
 export class RememberedAnswers {
   readonly #client: ClientBase;

@@ -42,8 +42,8 @@ const FIRST_OF_USERS = 16_384;
 const NOT_BUILT_IN = `n.nspname NOT IN ('pg_catalog', 'information_schema', 'multimaster')`;
 
 /**
- * Names of what a body calls that is kept as a tree. PostgreSQL's own functions that turn it, or a view, into text lock every relation in it, and a client
- * that changes the schema just then could lose a deadlock to this look.
+ * Names of what a body calls that is kept as a tree. PostgreSQL's own functions that turn it, or a view, into text lock
+ * every relation in it, and a client that changes the schema just then could lose a deadlock to this look.
  */
 const CALLED = `(SELECT pg_catalog.string_agg(f.proname, ' ') FROM pg_catalog.regexp_matches(p.prosqlbody::text,
     ':(?:funcid|opfuncid|aggfnoid|winfnoid) (\\d+)', 'g') m JOIN pg_catalog.pg_proc f ON f.oid = m[1]::pg_catalog.oid)`;
@@ -87,8 +87,9 @@ SELECT 'operator', o.oid::int8::float8, 'funcid', o.oprcode::oid::int8::float8
 FROM pg_catalog.pg_operator o JOIN pg_catalog.pg_namespace n ON n.oid = o.oprnamespace WHERE ${NOT_BUILT_IN}`;
 
 /**
- * Bodies are searched for the words: those of a dynamic statement stand there, too, and what stands there for something else costs time only.
- * In the tree of a rule or view, locking clauses are rowMarks; a foreign key's own are not (RowMarkClause in parsenodes.h).
+ * Bodies are searched for the words: those of a dynamic statement stand there, too, and what stands there for something
+ * else costs time only. In the tree of a rule or view, locking clauses are rowMarks; a foreign key's own are not
+ * (RowMarkClause in parsenodes.h).
  */
 const HIDES_LOCKS = `
 SELECT EXISTS (
@@ -137,7 +138,9 @@ JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
 JOIN pg_catalog.pg_language l ON l.oid = p.prolang
 WHERE l.lanname NOT IN ('c', 'internal') AND p.prokind <> 'a' AND ${NOT_BUILT_IN}`;
 
-/** Functions that run without being named by a statement: those that anything but another function or a view depends on. */
+/**
+ * Functions that run without being named by a statement: those that anything but another function or a view depends on.
+ */
 const FIRED = `
 SELECT DISTINCT p.proname AS name FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_proc p ON p.oid = d.refobjid
 WHERE d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.classid <> 'pg_catalog.pg_proc'::pg_catalog.regclass

@@ -2,7 +2,10 @@ import { z } from 'zod';
 import { literal } from '../runtime/sql-text.ts';
 import { signed, verified } from './signature.ts';
 
-/** What multimaster.claim_values() and multimaster.extend_values() say that the other nodes must know (sql/sequence-blocks.ts): by node, the values it holds. */
+/**
+ * What multimaster.claim_values() and multimaster.extend_values() say that the other nodes must know
+ * (sql/sequence-blocks.ts): by node, the values it holds.
+ */
 const CLAIMS = z.array(
   z.object({
     sequence: z.string(),
@@ -13,8 +16,9 @@ const CLAIMS = z.array(
 type Claims = z.infer<typeof CLAIMS>;
 
 /**
- * The transactional logical message by which a transaction tells the other nodes who hands out which values of sequences from here on.
- * Signed like a schema statement, for this one transaction: anybody may emit a message, and this one moves sequences of others.
+ * The transactional logical message by which a transaction tells the other nodes who hands out which values of
+ * sequences from here on. Signed like a schema statement, for this one transaction: anybody may emit a message, and
+ * this one moves sequences of others.
  */
 export class SequenceMessages {
   readonly #secret: string;

@@ -1,6 +1,9 @@
 import { createHmac, timingSafeEqual } from 'node:crypto';
 
-/** A text with a signature before it that only who knows the cluster's secret can make; one that was made for another purpose is none. */
+/**
+ * A text with a signature before it that only who knows the cluster's secret can make; one that was made for another
+ * purpose is none.
+ */
 export function signed(secret: string, purpose: string, body: string): string {
   return `${sign(secret, purpose, body)} ${body}`;
 }

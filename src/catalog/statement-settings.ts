@@ -1,9 +1,12 @@
-/** How the sequences are made that a statement creates (sql/sequence-blocks.ts): a setting of the proxy's own, which pg_settings does not list. */
+/**
+ * How the sequences are made that a statement creates (sql/sequence-blocks.ts): a setting of the proxy's own, which
+ * pg_settings does not list.
+ */
 export const SEQUENCES = 'multimaster.sequences';
 
 /**
- * Settings that can change what a schema statement means or makes, or what the values are that it stores: they travel with it. A
- * test goes through all that PostgreSQL 15 to 18 have, so that a new one is judged.
+ * Settings that can change what a schema statement means or makes, or what the values are that it stores: they travel
+ * with it. A test goes through all that PostgreSQL 15 to 18 have, so that a new one is judged.
  */
 const SETTINGS: readonly string[] = [
   // How the text is read.
@@ -25,7 +28,10 @@ const SETTINGS: readonly string[] = [
   ...['bytea_output', 'extra_float_digits', 'quote_all_identifiers', 'xmlbinary'],
 ];
 
-/** Those that came later than PostgreSQL 15.0, in minor versions too, and their defaults: sent only where they differ, as one node may be older than another. */
+/**
+ * Those that came later than PostgreSQL 15.0, in minor versions too, and their defaults: sent only where they differ,
+ * as one node may be older than another.
+ */
 export const NEWER_SETTINGS: Readonly<Record<string, string>> = {
   composite_type_mismatch: 'error',
   createrole_self_grant: '',

@@ -17,7 +17,10 @@ interface Options {
   readonly wait: boolean;
 }
 
-/** Milliseconds in which the proxy must have seen that somebody began or ended it; and between looks at the clients that are left. */
+/**
+ * Milliseconds in which the proxy must have seen that somebody began or ended it; and between looks at the clients that
+ * are left.
+ */
 const NOTICED = 10_000;
 const LOOK_EVERY = 500;
 

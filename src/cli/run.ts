@@ -16,12 +16,15 @@ import { checkKeepalive } from './check/machine.ts';
 import { refuseUnfinishedRestore } from './restore/note.ts';
 
 /**
- * Milliseconds that a stop takes at the most. Whoever supervises a proxy kills it when it takes long, `pgmm dev` after ten seconds; and what is left then is found as after a
- * crash.
+ * Milliseconds that a stop takes at the most. Whoever supervises a proxy kills it when it takes long, `pgmm dev` after
+ * ten seconds; and what is left then is found as after a crash.
  */
 export const STOP_LIMIT = 9000;
 
-/** `pgmm run`: one proxy beside one PostgreSQL, or a witness, until SIGTERM or SIGINT; on SIGHUP it reads its configuration anew. */
+/**
+ * `pgmm run`: one proxy beside one PostgreSQL, or a witness, until SIGTERM or SIGINT; on SIGHUP it reads its
+ * configuration anew.
+ */
 export function runCommand(): Command {
   return new Command('run')
     .description('run a proxy or a witness')
@@ -40,7 +43,10 @@ export function runCommand(): Command {
     });
 }
 
-/** A proxy runs until it is stopped, or until what it has on disk is to be looked at anew, such as when its data are replaced by a copy; then another one begins. */
+/**
+ * A proxy runs until it is stopped, or until what it has on disk is to be looked at anew, such as when its data are
+ * replaced by a copy; then another one begins.
+ */
 async function run(config: Config, file: string, log: Logger): Promise<void> {
   letHeapGrow();
   let proxy: Proxy | Witness | undefined;

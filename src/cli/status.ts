@@ -12,7 +12,9 @@ interface Options {
   readonly json?: true;
 }
 
-/** `pgmm status`: what nodes know of themselves, the others and the transactions in doubt, as their admin ports tell it. */
+/**
+ * `pgmm status`: what nodes know of themselves, the others and the transactions in doubt, as their admin ports tell it.
+ */
 export function statusCommand(print: (line: string) => void = console.log): Command {
   return new Command('status')
     .description('show the state, members, lag and in-doubt transactions of running nodes')

@@ -41,7 +41,9 @@ interface CommandOptions {
   readonly json?: true;
 }
 
-/** `pgmm verify`: whether all nodes have the same data and the same schema, asked of their PostgreSQL servers directly. */
+/**
+ * `pgmm verify`: whether all nodes have the same data and the same schema, asked of their PostgreSQL servers directly.
+ */
 export function verifyCommand(print: (line: string) => void = console.log): Command {
   return new Command('verify')
     .description('compare data and schema of all nodes, connecting directly to their PostgreSQL servers')
@@ -82,8 +84,8 @@ function chooseTargets(uris: readonly string[], { config, dir }: CommandOptions,
 }
 
 /**
- * Compares all nodes. A difference counts only if it is still there after `waitMs`: commits reach the nodes one after the
- * other, and snapshots can't be taken at the same instant.
+ * Compares all nodes. A difference counts only if it is still there after `waitMs`: commits reach the nodes one after
+ * the other, and snapshots can't be taken at the same instant.
  */
 export async function verify(targets: Targets, options: Partial<VerifyOptions> = {}): Promise<VerifyReport> {
   const settings = { ...VERIFY_DEFAULTS, ...options };

@@ -13,8 +13,9 @@ const NEARLY = 0.7;
 const QUIET_AFTER = 20;
 
 /**
- * When this node tells its peers how it is: at each `heartbeat.interval` at which something is new, and otherwise only as often as it takes to be
- * known as alive. Waking three processes ten times a second is most of what an idle node would cost.
+ * When this node tells its peers how it is: at each `heartbeat.interval` at which something is new, and otherwise only
+ * as often as it takes to be known as alive. Waking three processes ten times a second is most of what an idle node
+ * would cost.
  */
 export class BeatPace {
   readonly #longest: number;

@@ -34,9 +34,10 @@ const FILE = 'bypasses.json';
 const SAVE_AFTER = 1000;
 
 /**
- * Writes that this node's data have and no other node's, or may have, since the data were last replaced by a copy: kept in `data_dir`, as a restart does not
- * undo them. That there are any is durable before the slot is moved past the first of them, unless it can't be written: that is tried again every
- * second. The count may lag by a second, and rises once more for what is read again after a crash.
+ * Writes that this node's data have and no other node's, or may have, since the data were last replaced by a copy: kept
+ * in `data_dir`, as a restart does not undo them. That there are any is durable before the slot is moved past the first
+ * of them, unless it can't be written: that is tried again every second. The count may lag by a second, and rises once
+ * more for what is read again after a crash.
  */
 export class BypassRecord {
   readonly #path: string;

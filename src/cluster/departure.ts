@@ -20,8 +20,9 @@ export interface DepartureOptions {
 const LIMIT = 3000;
 
 /**
- * How a node goes that is stopped on purpose. The others would find out that it is gone, and their writes would wait until then: so it has itself
- * excluded and hands over the lead of the decision log. Where that does not succeed, they find out as after a crash.
+ * How a node goes that is stopped on purpose. The others would find out that it is gone, and their writes would wait
+ * until then: so it has itself excluded and hands over the lead of the decision log. Where that does not succeed, they
+ * find out as after a crash.
  */
 export class Departure {
   readonly #options: DepartureOptions;

@@ -12,7 +12,10 @@ export interface DonorOptions {
   readonly sendBulk: (to: NodeId, message: BulkMessage) => Promise<boolean>;
 }
 
-/** What other nodes read from this one: the changes of its large transactions, what it has committed, a copy of its data. */
+/**
+ * What other nodes read from this one: the changes of its large transactions, what it has committed, a copy of its
+ * data.
+ */
 export class Donor {
   readonly #options: DonorOptions;
 

@@ -33,8 +33,8 @@ const FOREIGN_STATES = {
 } as const;
 
 /**
- * What is neither committed nor rolled back here, this node's own transactions and the others'. Those of others are as old as this
- * node has known them, by its monotonic clock: the clock reading in their names may be anybody's.
+ * What is neither committed nor rolled back here, this node's own transactions and the others'. Those of others are as
+ * old as this node has known them, by its monotonic clock: the clock reading in their names may be anybody's.
  */
 export class InDoubtList {
   readonly #core: () => Pick<NodeCore, 'coordinator' | 'participant'>;

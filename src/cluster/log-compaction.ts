@@ -9,8 +9,9 @@ interface CompactibleLog {
 }
 
 /**
- * Up to where a witness needs its copy of the log no longer. What every node has committed, nobody asks for; and where one stays away, the log must not grow until it is
- * back: it is told the changes themselves by another node in any case, and which those were as well.
+ * Up to where a witness needs its copy of the log no longer. What every node has committed, nobody asks for; and where
+ * one stays away, the log must not grow until it is back: it is told the changes themselves by another node in any
+ * case, and which those were as well.
  */
 export function dispensable(committed: readonly LogIndex[], delivered: LogIndex, retainEntries: number): LogIndex {
   const everywhere = Math.min(...committed);
@@ -20,8 +21,8 @@ export function dispensable(committed: readonly LogIndex[], delivered: LogIndex,
 
 /**
  * Shortens this node's copy of the decision log. An entry may go once this node's PostgreSQL has committed it: after a
- * restart the log then still reaches back to where PostgreSQL stands. A log state of its own follows at that distance, as the
- * snapshot must say what the log says up to exactly that entry.
+ * restart the log then still reaches back to where PostgreSQL stands. A log state of its own follows at that distance,
+ * as the snapshot must say what the log says up to exactly that entry.
  */
 export class LogCompaction {
   #logState: LogState;

@@ -4,8 +4,9 @@ import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts
 import type { StandingMessage } from '../consensus/core/standing.ts';
 
 /**
- * Everything that one proxy says to another. Links keep the order of what one node sends to one other; a message is lost
- * only together with its connection, and every exchange below is repeated or asked for again when a link comes back.
+ * Everything that one proxy says to another. Links keep the order of what one node sends to one other; a message is
+ * lost only together with its connection, and every exchange below is repeated or asked for again when a link comes
+ * back.
  */
 export type PeerMessage =
   | { readonly t: 'raft'; readonly m: unknown }
@@ -15,7 +16,9 @@ export type PeerMessage =
   | {
       readonly t: 'announce';
       readonly gid: Gid;
-      /** Of a group: the names under which its origin has its transactions prepared. Not to nodes that know no groups. */
+      /**
+       * Of a group: the names under which its origin has its transactions prepared. Not to nodes that know no groups.
+       */
       readonly members?: readonly Gid[] | undefined;
       readonly database: string;
       readonly dependsOn: LogIndex;
@@ -66,10 +69,15 @@ export type PeerMessage =
       readonly limit: number;
       /** Only which transactions there are. */
       readonly headersOnly: boolean;
-      /** What the donor has given out so far may be lost: it is read anew from `after` on. Not said by earlier versions. */
+      /**
+       * What the donor has given out so far may be lost: it is read anew from `after` on. Not said by earlier versions.
+       */
       readonly fresh?: boolean;
     }
-  /** A node that can't be brought up to date asks a donor for a copy of its data, from a byte on. Answered on the bulk link, under `id`. */
+  /**
+   * A node that can't be brought up to date asks a donor for a copy of its data, from a byte on. Answered on the bulk
+   * link, under `id`.
+   */
   | ({
       readonly t: 'clone';
       readonly id: number;
@@ -156,13 +164,18 @@ export interface Beat {
   readonly bypassed: boolean;
   /** Whether the sender's voice in elections counts. Not said by versions for which it always does. */
   readonly votes?: boolean;
-  /** Behind which log entry the sender may ask for history, where that is below `committed`. Not said by earlier versions. */
+  /**
+   * Behind which log entry the sender may ask for history, where that is below `committed`. Not said by earlier
+   * versions.
+   */
   readonly needed?: LogIndex | undefined;
   /** The last log entry that the sender knows to be decided, on its disk. Not said by earlier versions. */
   readonly decided?: LogIndex;
   /** Of the protocol that the sender can read (protocol-version.ts). Not said by the first one. */
   readonly version?: number;
-  /** The numbers of all nodes in the sender's configuration, as `nodeNames` writes them. Not said by earlier versions. */
+  /**
+   * The numbers of all nodes in the sender's configuration, as `nodeNames` writes them. Not said by earlier versions.
+   */
   readonly nodes?: string;
   /** Those of `nodes` whose votes the sender counts. Not said by versions that can't remove a node. */
   readonly voters?: string;

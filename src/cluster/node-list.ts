@@ -23,14 +23,17 @@ export interface NodeListOptions {
 }
 
 /**
- * How a node comes to a cluster that runs. It is put into the configuration of each node, one after the other, and all of them have to go by lists of which any two
- * majorities have a node in common. So there is one new node at a time:
+ * How a node comes to a cluster that runs. It is put into the configuration of each node, one after the other, and all
+ * of them have to go by lists of which any two majorities have a node in common. So there is one new node at a time:
  *
- * 1. Told of it, a node lets it connect and sends it the decision log. It is no voter here yet, so its absence costs nothing.
+ * 1. Told of it, a node lets it connect and sends it the decision log. It is no voter here yet, so its absence costs
+ *    nothing.
  * 2. When all voters know it, whoever leads lets it in: its own voice counts from then on.
- * 3. When it says so, has got its data and become a member, and all voters still name the same nodes, it becomes a voter here.
+ * 3. When it says so, has got its data and become a member, and all voters still name the same nodes, it becomes a
+ *    voter here.
  *
- * A node that is started anew takes all of its configuration for voters at once, which is one step ahead of the others at the most.
+ * A node that is started anew takes all of its configuration for voters at once, which is one step ahead of the others
+ * at the most.
  *
  * A node leaves in the same way, one at a time and with its proxy stopped. All that stay must be there and have what
  * was decided under earlier lists: two steps later, a majority need not include anybody who helped to decide it.
@@ -121,8 +124,8 @@ export class NodeList {
   }
 
   /**
-   * Whether a voter with a new memory may be let in. One that some node does not know would hold up that node's writes as a member; of one that was a voter
-   * before, nodes that are away need not say that they know it.
+   * Whether a voter with a new memory may be let in. One that some node does not know would hold up that node's writes
+   * as a member; of one that was a voter before, nodes that are away need not say that they know it.
    */
   mayLetIn(node: NodeId): boolean {
     const isNew = !this.#voters.includes(node);

@@ -63,8 +63,8 @@ export interface ClusterObserver {
 }
 
 /**
- * Drives the node core in production: turns what sockets, PostgreSQL and the Raft driver report into its events, and carries
- * out its effects. All decisions are the core's.
+ * Drives the node core in production: turns what sockets, PostgreSQL and the Raft driver report into its events, and
+ * carries out its effects. All decisions are the core's.
  */
 export class ClusterNode implements LocalNode {
   readonly core: NodeCore;
@@ -346,7 +346,10 @@ export class ClusterNode implements LocalNode {
     faultPoint('coordinator.proposal.before-send');
   }
 
-  /** Handed to the link: it leaves when this turn of the event loop ends, so a process that dies here has to let that happen. */
+  /**
+   * Handed to the link: it leaves when this turn of the event loop ends, so a process that dies here has to let that
+   * happen.
+   */
   #onSent(message: PeerMessage): void {
     if (message.t === 'announce') setImmediate(faultPoint, 'coordinator.announce.sent');
     else if (message.t === 'propose') setImmediate(faultPoint, 'coordinator.proposal.sent');

@@ -12,8 +12,8 @@ interface Waiting {
 }
 
 /**
- * Large transactions are pulled by the node that replays them, a piece at a time, so neither side holds more than a piece
- * in memory and a slow replay slows down nothing else on the link.
+ * Large transactions are pulled by the node that replays them, a piece at a time, so neither side holds more than a
+ * piece in memory and a slow replay slows down nothing else on the link.
  */
 export class RemoteChanges {
   readonly #waiting = new Map<Gid, Waiting>();

@@ -5,15 +5,19 @@ import type { DueCommit } from './core/commit-queue.ts';
 /** A connection to one database that commits in order; see replication/commit/commit-connection.ts. */
 export interface CommitConnection {
   /**
-   * Commits these one after the other and stops at the first failure. `done` is called with each index as it is committed.
-   * Rejects with the first error; nothing after the failed one was tried. `memberDone`: of a group, with each that is committed before the last.
+   * Commits these one after the other and stops at the first failure. `done` is called with each index as it is
+   * committed. Rejects with the first error; nothing after the failed one was tried. `memberDone`: of a group, with
+   * each that is committed before the last.
    */
   commit(entries: readonly DueCommit[], done: (index: LogIndex) => void, memberDone: (gid: Gid) => void): Promise<void>;
 }
 
 export interface CommitterOptions {
   readonly connection: (database: string, lane: number) => CommitConnection | undefined;
-  /** Everything up to this index that was handed over is committed. Called in log order, whatever the order of the commits. */
+  /**
+   * Everything up to this index that was handed over is committed. Called in log order, whatever the order of the
+   * commits.
+   */
   readonly committed: (index: LogIndex) => void;
   /** One of a group is committed, and the group as a whole not yet. */
   readonly memberCommitted: (gid: Gid) => void;
@@ -25,7 +29,10 @@ export interface CommitterOptions {
 export interface CommitHold {
   /** Resolves when everything that was begun has come to its end, be it that nothing is committed any more at all. */
   readonly quiet: Promise<void>;
-  /** Lets commits go on. False when they were given up meanwhile, so that what was seen of PostgreSQL in between proves nothing. */
+  /**
+   * Lets commits go on. False when they were given up meanwhile, so that what was seen of PostgreSQL in between proves
+   * nothing.
+   */
   release(): boolean;
 }
 
@@ -38,9 +45,9 @@ interface Lane {
 }
 
 /**
- * Runs COMMIT PREPARED over however many databases: strictly in log order (I3) by one lane, or in the order of each of several
- * lanes, which lets PostgreSQL share its fsyncs among them. One batch a lane is under way at a time; what is decided
- * meanwhile goes with the next, so round trips are shared under load while the order never depends on timing.
+ * Runs COMMIT PREPARED over however many databases: strictly in log order (I3) by one lane, or in the order of each of
+ * several lanes, which lets PostgreSQL share its fsyncs among them. One batch a lane is under way at a time; what is
+ * decided meanwhile goes with the next, so round trips are shared under load while the order never depends on timing.
  */
 export class Committer {
   readonly #options: CommitterOptions;
@@ -119,7 +126,10 @@ export class Committer {
     await this.#becomesIdle();
   }
 
-  /** Begins nothing more until it is released: what is decided meanwhile waits, and goes on from there. One hold at a time. */
+  /**
+   * Begins nothing more until it is released: what is decided meanwhile waits, and goes on from there. One hold at a
+   * time.
+   */
   hold(): CommitHold {
     const order = this.#order;
     order.hold();
@@ -134,8 +144,8 @@ export class Committer {
   }
 
   /**
-   * Takes entries, from wherever PostgreSQL stands. With one lane every commit waits for the one before it (`commit.order: strict`); with more, entry
-   * i goes through lane i mod `lanes`.
+   * Takes entries, from wherever PostgreSQL stands. With one lane every commit waits for the one before it
+   * (`commit.order: strict`); with more, entry i goes through lane i mod `lanes`.
    */
   reset(lanes: number): void {
     if (this.#isRunning) throw new Error('the committer is still running');

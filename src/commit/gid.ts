@@ -25,7 +25,9 @@ export function formatGid(parts: GidParts): Gid {
   return gid;
 }
 
-/** Five digits, which V8 holds as a small integer. It takes any larger number for a fraction, and several times as long. */
+/**
+ * Five digits, which V8 holds as a small integer. It takes any larger number for a fraction, and several times as long.
+ */
 const SMALL = 36 ** 5;
 
 function base36(whole: number): string {
@@ -55,7 +57,10 @@ export function readNames(text: string): { readonly gid: string; readonly member
   return { gid, members: members.length > 0 ? members : undefined };
 }
 
-/** Names that were made or taken apart lately: each is asked for at several steps of its commit. Begun anew when it is full. */
+/**
+ * Names that were made or taken apart lately: each is asked for at several steps of its commit. Begun anew when it is
+ * full.
+ */
 const parsed = new Map<string, GidParts>();
 const MAX_PARSED = 4096;
 
@@ -83,9 +88,9 @@ function takeApart(text: string): GidParts | undefined {
 }
 
 /**
- * Negative when `a` is the older and so wins against `b`. Total: no two transactions compare equal. Those that waited for one row on several nodes
- * go on in the same millisecond, when it is committed everywhere; so that it isn't always the same node that wins then, the order of nodes is drawn
- * by lot for each millisecond.
+ * Negative when `a` is the older and so wins against `b`. Total: no two transactions compare equal. Those that waited
+ * for one row on several nodes go on in the same millisecond, when it is committed everywhere; so that it isn't always
+ * the same node that wins then, the order of nodes is drawn by lot for each millisecond.
  */
 export function comparePriority(a: GidParts, b: GidParts): number {
   const [x, y] = [Math.floor(a.clock / STEPS), Math.floor(b.clock / STEPS)];

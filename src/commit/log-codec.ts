@@ -4,8 +4,8 @@ import type { LogSnapshot } from './core/log-state.ts';
 import type { LogCommand } from './core/types.ts';
 
 /**
- * How commands and snapshots stand in the decision log: msgpack arrays, the first element a kind number. What is on disk
- * outlives this version of the program, so kinds are never renumbered and fields only added at the end.
+ * How commands and snapshots stand in the decision log: msgpack arrays, the first element a kind number. What is on
+ * disk outlives this version of the program, so kinds are never renumbered and fields only added at the end.
  */
 const packr = new Packr({ useRecords: false });
 

@@ -1,7 +1,9 @@
 import type { Gid } from '../runtime/ids.ts';
 import { parseGid } from './gid.ts';
 
-/** How a transaction that had its turn ended. `other`: it did not come to a conflict, or took too long to be waited for. */
+/**
+ * How a transaction that had its turn ended. `other`: it did not come to a conflict, or took too long to be waited for.
+ */
 export type TurnEnd = 'committed' | 'lost' | 'other';
 
 export interface Turn {
@@ -17,10 +19,11 @@ const FIRST_LIMIT = 4;
 const HIGHEST_LIMIT = 1000;
 
 /**
- * Clients of this node that lost a conflict and try again take turns, the one that lost first before the others. Otherwise all of them would stand in line
- * for the same rows, and each transaction that another node commits would overrule the whole line, over and over: the more clients, the fewer
- * commits. How many may try at once follows what comes of it, like the window of a TCP connection (additive increase, multiplicative decrease:
- * Chiu and Jain, 1989). Who has not lost yet never waits, and nobody waits for longer than `patience`.
+ * Clients of this node that lost a conflict and try again take turns, the one that lost first before the others.
+ * Otherwise all of them would stand in line for the same rows, and each transaction that another node commits would
+ * overrule the whole line, over and over: the more clients, the fewer commits. How many may try at once follows what
+ * comes of it, like the window of a TCP connection (additive increase, multiplicative decrease: Chiu and Jain, 1989).
+ * Who has not lost yet never waits, and nobody waits for longer than `patience`.
  */
 export class Turns {
   /** Milliseconds for which a client waits for its turn; 0 lets everyone through. */

@@ -5,8 +5,8 @@ import type { Config } from './schema.ts';
 type Due = 'reload' | 'restart';
 
 /**
- * When a change of each setting takes effect. Whoever adds a setting decides it here (a test compares this list with the schema): `reload` only where every
- * part of the program asks the configuration for it whenever it needs it.
+ * When a change of each setting takes effect. Whoever adds a setting decides it here (a test compares this list with
+ * the schema): `reload` only where every part of the program asks the configuration for it whenever it needs it.
  */
 export const DUE: Readonly<Record<string, Due>> = {
   node: 'restart',

@@ -14,15 +14,18 @@ function toRegExp(pattern: string): RegExp {
 }
 
 /**
- * `databases:` as the program takes it: first comes the one that keeps what concerns no single database, so it has to be given by name, or be
- * `postgres.database`. Undefined where there is none.
+ * `databases:` as the program takes it: first comes the one that keeps what concerns no single database, so it has to
+ * be given by name, or be `postgres.database`. Undefined where there is none.
  */
 export function homeFirst(databases: readonly string[], preferred: string): string[] | undefined {
   const home = databases.find((name) => !isPattern(name)) ?? (isChosen(preferred, databases) ? preferred : undefined);
   return home === undefined ? undefined : [home, ...databases.filter((name) => name !== home)];
 }
 
-/** The database with what concerns no single one: the identity of the server's data, and jobs that create and drop databases. */
+/**
+ * The database with what concerns no single one: the identity of the server's data, and jobs that create and drop
+ * databases.
+ */
 export const homeDatabase = ({ databases }: Pick<Config, 'databases'>): string => databases[0];
 
 /** Those that must be there. */

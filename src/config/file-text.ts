@@ -3,7 +3,10 @@ import type { Document } from 'yaml';
 
 /** What editors, chats and spreadsheets leave in a file, which a reader does not see. */
 
-/** The text of a file as people save it: in UTF-8, or in UTF-16 with its mark; lines end as on any system. Offsets into it are those of the file's text. */
+/**
+ * The text of a file as people save it: in UTF-8, or in UTF-16 with its mark; lines end as on any system. Offsets into
+ * it are those of the file's text.
+ */
 export function readText(bytes: Buffer): string {
   const text = new TextDecoder(encodingOf(bytes)).decode(bytes);
   return text.replaceAll(/\r(?!\n)/g, '\n');

@@ -52,8 +52,8 @@ export function loadConfig(file: string): Config {
 }
 
 /**
- * The same for a text. `file` is named in problems, and paths in the text are relative to its folder. `readSecret` reads
- * the files the text names; a test may replace it.
+ * The same for a text. `file` is named in problems, and paths in the text are relative to its folder. `readSecret`
+ * reads the files the text names; a test may replace it.
  */
 export function parseConfig(
   text: string,

@@ -70,7 +70,10 @@ function checkReferee({ referee, nodes }: FileConfig): Complaint[] {
   return complaints;
 }
 
-/** A physical copy can only be put in place by whoever can stop PostgreSQL and start it again. A logical one needs none of it. */
+/**
+ * A physical copy can only be put in place by whoever can stop PostgreSQL and start it again. A logical one needs none
+ * of it.
+ */
 function checkReclone({ reclone, databases, postgres }: FileConfig): Complaint[] {
   const needed = ['data_directory', 'stop', 'start'] as const;
   const given = needed.filter((name) => reclone[name] !== undefined);

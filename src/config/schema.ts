@@ -221,8 +221,8 @@ type Camel<Value> = Value extends string | number | boolean | undefined
 type CamelConfig = Camel<FileConfig>;
 
 /**
- * What the program runs with. Durations are milliseconds, sizes bytes, paths absolute; files that hold a secret have been
- * read, so `secret` is always there and `secretFile` and `passwordFile` are gone.
+ * What the program runs with. Durations are milliseconds, sizes bytes, paths absolute; files that hold a secret have
+ * been read, so `secret` is always there and `secretFile` and `passwordFile` are gone.
  */
 export type Config = Omit<CamelConfig, 'cluster' | 'postgres' | 'referee'> & {
   readonly cluster: { readonly name: string; readonly secret: string };

@@ -1,7 +1,9 @@
 import { z } from 'zod';
 import { parseNetwork } from '../runtime/networks.ts';
 
-/** The kinds of value a setting can have. Each says in one phrase what it expects, which is what the user gets to read. */
+/**
+ * The kinds of value a setting can have. Each says in one phrase what it expects, which is what the user gets to read.
+ */
 
 const DURATION_UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1000, min: 60_000, h: 3_600_000 };
 /** As in postgresql.conf: 1 kB is 1024 bytes. */

@@ -18,7 +18,10 @@ export interface DiskFile {
   truncate(size: number): Promise<void>;
   /** What was written so far is durable. A failure must be taken as fatal: the kernel may have dropped the pages. */
   sync(): Promise<void>;
-  /** The same for a few kilobytes that others wait for: without the detour through another thread where the disk is quick. */
+  /**
+   * The same for a few kilobytes that others wait for: without the detour through another thread where the disk is
+   * quick.
+   */
   syncSoon(): Promise<void>;
   close(): Promise<void>;
 }

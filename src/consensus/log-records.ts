@@ -4,8 +4,8 @@
  *     u32 length of body · u32 crc32 of length and body · body: u8 kind · 3 zeros · u32 batch · fields
  *
  * `batch` is the offset in the file at which the batch began that the record was written with. A batch is written only
- * when the one before is durable, so a sound record whose batch begins after a broken one proves that the broken one was
- * durable once: the file is damaged. Without such a proof the broken record was never acknowledged, and is dropped.
+ * when the one before is durable, so a sound record whose batch begins after a broken one proves that the broken one
+ * was durable once: the file is damaged. Without such a proof the broken record was never acknowledged, and is dropped.
  */
 import { crc32 } from 'node:zlib';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';

@@ -69,7 +69,10 @@ export class LogStore implements Storage {
   #running: Promise<void> | null = null;
   #failure: Error | null = null;
 
-  /** Creates the directory if need be; `isNew` if there was no log in it. Throws LogCorruption if what is in it can't be trusted. */
+  /**
+   * Creates the directory if need be; `isNew` if there was no log in it. Throws LogCorruption if what is in it can't be
+   * trusted.
+   */
   static async open(
     directory: string,
     options: LogStoreOptions = {},
@@ -215,7 +218,8 @@ export class LogStore implements Storage {
     this.#offset = recovered.end;
     // Wiped, so that what is written next can't run into a record that was never acknowledged.
     if (recovered.tornTail) await file.truncate(recovered.end);
-    // Even if nothing is torn: what was read may be in the page cache only, left by a process that died before its sync.
+    // Even if nothing is torn: what was read may be in the page cache only, left by a process that died before its
+    // sync.
     await file.sync();
     await this.#disk.syncDirectory(this.#directory);
     if (!recovered.sealed) return;

@@ -14,8 +14,9 @@ export interface RaftClockOptions {
 }
 
 /**
- * Gives a voter its ticks without waking up for each: those that would only be counted are counted when something happens, or when the next one
- * that matters is due. What a stalled process has missed is not made up for beyond that, so it reads its messages before it does anything about silence.
+ * Gives a voter its ticks without waking up for each: those that would only be counted are counted when something
+ * happens, or when the next one that matters is due. What a stalled process has missed is not made up for beyond that,
+ * so it reads its messages before it does anything about silence.
  */
 export class RaftClock {
   readonly #voter: Ticking;

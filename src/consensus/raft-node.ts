@@ -114,8 +114,8 @@ export class RaftNode {
   }
 
   /**
-   * One unit of electionTicks and heartbeatTicks, where there is no clock. Ticks that a stalled process missed must not be made up for: a leader
-   * would count them as silence of its followers before it has read their messages.
+   * One unit of electionTicks and heartbeatTicks, where there is no clock. Ticks that a stalled process missed must not
+   * be made up for: a leader would count them as silence of its followers before it has read their messages.
    */
   tick(): void {
     this.#step({ type: 'tick' });
@@ -132,8 +132,8 @@ export class RaftNode {
   }
 
   /**
-   * Answered at once. Accepted means appended, not committed: the entry is committed if `committed` brings one with this
-   * index and term, and lost if it brings another one with this index. `payload` must not be changed afterwards. A
+   * Answered at once. Accepted means appended, not committed: the entry is committed if `committed` brings one with
+   * this index and term, and lost if it brings another one with this index. `payload` must not be changed afterwards. A
    * handler's `committed` never runs before this returns with the index of a proposal made in it.
    */
   propose(payload: Uint8Array, expectedTerm: number): ProposalAnswer {

@@ -7,8 +7,9 @@ const DETOUR = 1000;
 const WEIGHT = 0.1;
 
 /**
- * Where to run the next fdatasync. On a disk with a cache that survives a power failure it takes about 0.1 ms, and the way
- * through the thread pool several times as long; on another disk it takes milliseconds, for which the event loop must not stand still.
+ * Where to run the next fdatasync. On a disk with a cache that survives a power failure it takes about 0.1 ms, and the
+ * way through the thread pool several times as long; on another disk it takes milliseconds, for which the event loop
+ * must not stand still.
  */
 export class SyncPace {
   #mean = 0;

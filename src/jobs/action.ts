@@ -8,7 +8,10 @@ export interface Action {
   note(session: WorkSession, command: JobCommand): Promise<JobNote>;
   /** `again`: an earlier attempt was cut off, or gave way. */
   run(session: WorkSession, command: JobCommand, note: JobNote, again: boolean): Promise<void>;
-  /** What is done when every node has run it, where the command `finishes`. May be called again, and after `run` was not. */
+  /**
+   * What is done when every node has run it, where the command `finishes`. May be called again, and after `run` was
+   * not.
+   */
   finish?(session: WorkSession, command: JobCommand, note: JobNote): Promise<void>;
   /** Removes what an attempt has made, done or half done; but for the indexes named in `kept`. */
   undo(session: WorkSession, command: JobCommand, note: JobNote, kept: readonly string[]): Promise<void>;

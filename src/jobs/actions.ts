@@ -151,7 +151,8 @@ const reindex: Action = {
   },
   async undo(session, _command, note, kept) {
     for (const name of await leftovers(session, note)) {
-      // Those of a table's TOAST can't be dropped CONCURRENTLY by name before they are known by it: PostgreSQL takes them like others.
+      // Those of a table's TOAST can't be dropped CONCURRENTLY by name before they are known by it: PostgreSQL takes
+      // them like others.
       if (!kept.includes(name)) await session.run(`DROP INDEX CONCURRENTLY IF EXISTS ${name}`);
     }
     await invalidateAgain(session, note);

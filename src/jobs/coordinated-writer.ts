@@ -24,8 +24,8 @@ const TRIES = 50;
 const IDLE = 5000;
 
 /**
- * Runs a statement of the proxy's own in a transaction that is committed on every node like a client's. It travels like a schema statement, signed, but
- * is run as whom the proxy is on each node. It must do the same wherever it runs.
+ * Runs a statement of the proxy's own in a transaction that is committed on every node like a client's. It travels like
+ * a schema statement, signed, but is run as whom the proxy is on each node. It must do the same wherever it runs.
  */
 export class CoordinatedWriter {
   readonly #options: CoordinatedWriterOptions;

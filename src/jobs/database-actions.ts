@@ -7,8 +7,9 @@ import type { JobCommand, JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
- * Databases are created, dropped, renamed and moved in two steps where clients may be in one: first it is closed to them on every node, so that what all nodes have of it
- * belongs to one point of the log; then each node does it. `ServerObjects.hold` keeps new clients waiting from the first step to the job's end.
+ * Databases are created, dropped, renamed and moved in two steps where clients may be in one: first it is closed to
+ * them on every node, so that what all nodes have of it belongs to one point of the log; then each node does it.
+ * `ServerObjects.hold` keeps new clients waiting from the first step to the job's end.
  */
 export const sharedOf = ({ job }: JobCommand): SharedObject => {
   if (job.shared === undefined) throw new Error(`a job of the kind "${job.action}" does not say what it is about`);

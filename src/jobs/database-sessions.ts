@@ -40,8 +40,8 @@ function inUse(message: string, { sessions, prepared }: Users): PgError {
 }
 
 /**
- * Waits until no client of this node is in the database, nor has anything under way there. New ones are held already (ServerObjects.hold). Rejects with `message` when
- * somebody stays; `force` ends their sessions.
+ * Waits until no client of this node is in the database, nor has anything under way there. New ones are held already
+ * (ServerObjects.hold). Rejects with `message` when somebody stays; `force` ends their sessions.
  */
 export async function whenUnused(
   session: WorkSession,
@@ -69,8 +69,8 @@ async function endSessions(session: WorkSession, database: string): Promise<void
 }
 
 /**
- * All nodes have agreed: this program steps aside, and who is still there has to go. What is prepared in the database is settled first, for which it takes the
- * connections that go then.
+ * All nodes have agreed: this program steps aside, and who is still there has to go. What is prepared in the database
+ * is settled first, for which it takes the connections that go then.
  */
 export async function vacate(session: WorkSession, database: string): Promise<void> {
   const PREPARED = 'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = $1 LIMIT 1';
@@ -81,7 +81,10 @@ export async function vacate(session: WorkSession, database: string): Promise<vo
   await endAll(session, database);
 }
 
-/** Ends every session in a database, this program's too, and waits for it: one that waits for a slot does not notice that it was given up, and keeps PostgreSQL from dropping the database. */
+/**
+ * Ends every session in a database, this program's too, and waits for it: one that waits for a slot does not notice
+ * that it was given up, and keeps PostgreSQL from dropping the database.
+ */
 export async function endAll(session: WorkSession, database: string): Promise<void> {
   const END = 'SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE datname = $1';
   while (await isLeft(session, END, database));

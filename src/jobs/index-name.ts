@@ -9,8 +9,8 @@ import { onOtherTable, withIndexName, type JobStatement } from '../sql/jobs.ts';
 const LONGEST = 63;
 
 /**
- * Gives an index a name that the client left to PostgreSQL, as each node might choose another one. PostgreSQL is asked for it with an empty temporary table
- * of the same name and columns, which nobody else ever sees.
+ * Gives an index a name that the client left to PostgreSQL, as each node might choose another one. PostgreSQL is asked
+ * for it with an empty temporary table of the same name and columns, which nobody else ever sees.
  */
 export async function nameIndex(
   client: ControlClient,

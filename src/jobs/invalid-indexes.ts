@@ -5,8 +5,8 @@ import { listIn, type JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
 /**
- * An index whose concurrent build fails stays behind as invalid, to be dropped or built again by REINDEX. Later statements
- * name it on every node, so all must have it, and alike: in use by no query, and kept up by no write.
+ * An index whose concurrent build fails stays behind as invalid, to be dropped or built again by REINDEX. Later
+ * statements name it on every node, so all must have it, and alike: in use by no query, and kept up by no write.
  */
 
 /** Not those of TOAST tables and temporary ones, whose names are each node's own. */

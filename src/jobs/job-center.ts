@@ -154,7 +154,9 @@ export class JobCenter implements ClusterJobs {
     return queue === OF_SERVER ? this.#options.home : queue;
   }
 
-  /** Of what keeps a tablespace from being dropped, PostgreSQL names only the objects of the database it is asked in. */
+  /**
+   * Of what keeps a tablespace from being dropped, PostgreSQL names only the objects of the database it is asked in.
+   */
   #workplaceOf(queue: string, job: Job | undefined): string {
     const drops = job?.goal === 'do' && job.command.job.action === 'drop-tablespace';
     return (drops ? this.#waiting.get(job.id)?.orderedIn : undefined) ?? this.#placeOf(queue);

@@ -33,14 +33,16 @@ export interface JobQueueOptions {
 const LOOK_EVERY = 1000;
 /** Milliseconds for which the connection is kept when there is no job. */
 const IDLE = 2000;
-/** Milliseconds before a node that is no member tries again what failed: its data are not up to date, which may be why. */
+/**
+ * Milliseconds before a node that is no member tries again what failed: its data are not up to date, which may be why.
+ */
 const RETRY = 1000;
 /** Milliseconds for which a failure is not put to the test again. */
 const FAILURE_STANDS = 30_000;
 
 /**
- * Works off one database's jobs, one after the other, in the order that they have on all nodes. Costs nothing while there are none: it is woken when one
- * is ordered, and once at the start.
+ * Works off one database's jobs, one after the other, in the order that they have on all nodes. Costs nothing while
+ * there are none: it is woken when one is ordered, and once at the start.
  */
 export class JobQueue {
   readonly #options: JobQueueOptions;
@@ -131,8 +133,9 @@ export class JobQueue {
   }
 
   /**
-   * A failure counts where this node has a say. One that was no member when the others came to the end must get there as well, as their log goes on
-   * only behind that; it can't be told from one whose failure is still to be judged, so the latter tries again, too, now and then.
+   * A failure counts where this node has a say. One that was no member when the others came to the end must get there
+   * as well, as their log goes on only behind that; it can't be told from one whose failure is still to be judged, so
+   * the latter tries again, too, now and then.
    */
   #hasReached({ state, goal }: Job): boolean {
     if (state.goal !== goal) return false;

@@ -4,7 +4,10 @@ import { invalidateAgain, noteInvalid } from './invalid-indexes.ts';
 import { sweptTables } from './sweep.ts';
 import type { WorkSession } from './work-session.ts';
 
-/** Milliseconds for which it stands in the queue for a table's lock, and then lets others by: a random time between the two, each time. */
+/**
+ * Milliseconds for which it stands in the queue for a table's lock, and then lets others by: a random time between the
+ * two, each time.
+ */
 const SHORTEST_WAIT = 200;
 const LONGEST_WAIT = 1000;
 
@@ -12,8 +15,9 @@ const between = (from: number, to: number): number => Math.round(from + Math.ran
 const pause = (milliseconds: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, milliseconds));
 
 /**
- * VACUUM FULL and its relatives, table by table. A node that stands in the queue for a table holds up the replays behind it, and with them commits that
- * another node's rewrite may wait for: so nobody waits for long, and each tries again at another time.
+ * VACUUM FULL and its relatives, table by table. A node that stands in the queue for a table holds up the replays
+ * behind it, and with them commits that another node's rewrite may wait for: so nobody waits for long, and each tries
+ * again at another time.
  */
 export const rewrite: Action = {
   note: noteInvalid,

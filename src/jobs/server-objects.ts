@@ -1,6 +1,6 @@
 /**
- * What a job may do about the databases of this node beside what PostgreSQL does: they have connections, slots and sessions of this program, which have to go and to
- * come. Databases are called by the names that they have now.
+ * What a job may do about the databases of this node beside what PostgreSQL does: they have connections, slots and
+ * sessions of this program, which have to go and to come. Databases are called by the names that they have now.
  */
 export interface ServerObjects {
   /** Of this node, as the names of its transactions have it. */
@@ -12,13 +12,13 @@ export interface ServerObjects {
   /** It keeps what concerns no single database, these jobs among it. */
   isHome(name: string): boolean;
   /**
-   * Whether a copy of this database would lack something that the other nodes have in theirs. It can only be made when the copy was dropped there, too; `key` is what the log
-   * calls it.
+   * Whether a copy of this database would lack something that the other nodes have in theirs. It can only be made when
+   * the copy was dropped there, too; `key` is what the log calls it.
    */
   isIncomplete(template: string, key: string): Promise<boolean>;
   /**
-   * A database that was just created belongs to the cluster from now on. Waits for transactions that write, unless it is unwanted meanwhile. Rejects where there is no room for
-   * what that takes.
+   * A database that was just created belongs to the cluster from now on. Waits for transactions that write, unless it
+   * is unwanted meanwhile. Rejects where there is no room for what that takes.
    */
   take(name: string, key: string, isUnwanted: () => boolean): Promise<void>;
   /** Nothing of this program is connected to the database any more, nor will be until `comeBack`. */

@@ -4,8 +4,9 @@ import type { Job } from './job.ts';
 import type { ServerObjects } from './server-objects.ts';
 
 /**
- * What is known of a job about a database or a tablespace before it is ordered: why it can't be done, or whether it takes a second step when all nodes have done the first
- * (database-actions.ts). `current`: the database that the client is connected to.
+ * What is known of a job about a database or a tablespace before it is ordered: why it can't be done, or whether it
+ * takes a second step when all nodes have done the first (database-actions.ts). `current`: the database that the client
+ * is connected to.
  */
 export function prepareSharedJob(
   { action, shared }: JobStatement,

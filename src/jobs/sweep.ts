@@ -11,7 +11,10 @@ const MAINTAINS_ALL = `CASE WHEN ${VERSION} >= 170000 THEN pg_catalog.pg_has_rol
 const MAINTAINS = `CASE WHEN ${VERSION} >= 170000 THEN pg_catalog.has_table_privilege(c.oid, 'MAINTAIN')
   ELSE pg_catalog.pg_has_role(c.relowner, 'USAGE') END`;
 
-/** The tables that VACUUM FULL, CLUSTER or REINDEX stands for where it names none. What the client may not do is left out. */
+/**
+ * The tables that VACUUM FULL, CLUSTER or REINDEX stands for where it names none. What the client may not do is left
+ * out.
+ */
 export async function sweptTables(session: WorkSession, tag: string, sweep: Sweep): Promise<string[]> {
   const { over, schema } = sweep;
   const conditions = [tag === 'VACUUM' ? `(${MAINTAINS} OR ${OWNS_DATABASE} AND NOT c.relisshared)` : MAINTAINS];

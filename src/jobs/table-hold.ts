@@ -3,8 +3,9 @@ import type { Logger } from '../runtime/log.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 
 /**
- * Keeps schema changes away from a table, as the job did that is done here, until the other nodes are done as well: a client that drops the new index would
- * otherwise find it missing on one of them. Gives way to replays, and to nobody else.
+ * Keeps schema changes away from a table, as the job did that is done here, until the other nodes are done as well: a
+ * client that drops the new index would otherwise find it missing on one of them. Gives way to replays, and to nobody
+ * else.
  */
 export class TableHold implements ConflictVictim {
   readonly precedence = undefined;

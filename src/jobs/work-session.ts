@@ -27,8 +27,9 @@ export interface Limits {
 const BE_ONESELF = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET SESSION AUTHORIZATION';
 
 /**
- * The connection that a job's statement runs on: as the client's role and with the settings that the client had, but without triggers, as in a replay. Who
- * replays on this node and waits for it makes it give way, unless it is a rewrite of a table, which others wait for.
+ * The connection that a job's statement runs on: as the client's role and with the settings that the client had, but
+ * without triggers, as in a replay. Who replays on this node and waits for it makes it give way, unless it is a rewrite
+ * of a table, which others wait for.
  */
 export class WorkSession implements ConflictVictim {
   readonly precedence = undefined;

@@ -36,20 +36,25 @@ export interface Commits {
   readonly advisoryLocks?: ClusterLocks | undefined;
   /** Undefined when writes can be coordinated now; otherwise why not, ready to be sent (57P03-like). */
   refusal(): PgError | undefined;
-  /** Undefined when this node may answer reads now; otherwise why not, ready to be sent. Asked before every message: must cost nothing. */
+  /**
+   * Undefined when this node may answer reads now; otherwise why not, ready to be sent. Asked before every message:
+   * must cost nothing.
+   */
   readRefusal(): PgError | undefined;
   /**
    * Names a transaction that is about to be asked whether it wrote. A name that is not used after all costs nothing.
-   * `senior`: the name under which this session lost a conflict and has not committed since. Its priority is kept, so that who retries
-   * wins in the end (as in wound-wait: Rosenkrantz, Stearns, Lewis, 1978).
+   * `senior`: the name under which this session lost a conflict and has not committed since. Its priority is kept, so
+   * that who retries wins in the end (as in wound-wait: Rosenkrantz, Stearns, Lewis, 1978).
    */
   allocate(database: string, senior?: Gid): Gid;
   /**
-   * A client that lost a conflict is about to try again: when `granted`, its transaction may begin (commit/turns.ts). `wake` is called when that comes
-   * later. Undefined when the loss is too long ago to count.
+   * A client that lost a conflict is about to try again: when `granted`, its transaction may begin (commit/turns.ts).
+   * `wake` is called when that comes later. Undefined when the loss is too long ago to count.
    */
   turn(senior: Gid, wake: () => void): Turn | undefined;
-  /** The client has been told this name: until the transaction begins to commit, or `withdraw`, it counts as under way. */
+  /**
+   * The client has been told this name: until the transaction begins to commit, or `withdraw`, it counts as under way.
+   */
   reveal(gid: Gid): void;
   withdraw(gid: Gid): void;
   /** What became of the transaction of that name (multimaster.outcome). Rejects with a PgError. */
@@ -92,7 +97,10 @@ export interface LentOrigin {
   readonly seal: string;
 }
 
-/** A transaction that its session holds open until the outcome is known, as PostgreSQL does not prepare it (docs/internals/unprepared.md). */
+/**
+ * A transaction that its session holds open until the outcome is known, as PostgreSQL does not prepare it
+ * (docs/internals/unprepared.md).
+ */
 export interface HeldTransaction {
   /** Its id in PostgreSQL, by which an origin is sealed for it. */
   readonly xid: bigint;

@@ -4,13 +4,19 @@ import type { Gid } from '../runtime/ids.ts';
 /** A client's transaction that another node's transaction may have to overrule. */
 export interface ConflictVictim {
   /**
-   * The name of the transaction in progress, where it does not give way to every other but to older ones only: while it runs a statement that
-   * locks whole tables. Undefined for every other transaction that is not prepared.
+   * The name of the transaction in progress, where it does not give way to every other but to older ones only: while it
+   * runs a statement that locks whole tables. Undefined for every other transaction that is not prepared.
    */
   readonly precedence: Gid | undefined;
-  /** Whoever it stands in the way of waits, as on one server, and is not taken for lost meanwhile: the rewrite of a table. */
+  /**
+   * Whoever it stands in the way of waits, as on one server, and is not taken for lost meanwhile: the rewrite of a
+   * table.
+   */
   readonly awaited?: boolean;
-  /** The transaction in progress, where it is held until its outcome is known: it can only be overruled as a prepared one is. */
+  /**
+   * The transaction in progress, where it is held until its outcome is known: it can only be overruled as a prepared
+   * one is.
+   */
   readonly held?: Gid | undefined;
   /**
    * Rolls back the transaction in progress, if it is not being prepared yet, and lets the client find `error` as the

@@ -27,15 +27,15 @@ export interface AcquireOptions {
 }
 
 /**
- * A statement of which nobody can tell beforehand what advisory locks it takes: PostgreSQL gives them to it, and the cluster is asked afterwards
- * (`claim`), before anybody learns of it.
+ * A statement of which nobody can tell beforehand what advisory locks it takes: PostgreSQL gives them to it, and the
+ * cluster is asked afterwards (`claim`), before anybody learns of it.
  */
 export interface UnforeseenLocks {
   /** False while the statement must not begin yet: what other nodes have is to be held in this PostgreSQL as well. */
   readonly ready: boolean;
   /**
-   * Denied where another node has the lock. Doubtful where one may have had it since the statement began, which may have read before what
-   * was done under the lock: granted all the same, for another attempt.
+   * Denied where another node has the lock. Doubtful where one may have had it since the statement began, which may
+   * have read before what was done under the lock: granted all the same, for another attempt.
    */
   claim(lock: HeldLock, wake: () => void): LockWait;
   /** Whether another node has had some lock since the statement began. */
@@ -68,6 +68,9 @@ export interface LockSession {
 }
 
 export interface ClusterLocks {
-  /** `lost` is called when the session must end at once, with the error for its client: others may be given what it holds. */
+  /**
+   * `lost` is called when the session must end at once, with the error for its client: others may be given what it
+   * holds.
+   */
   open(database: string, lost: (error: PgError) => void): LockSession;
 }

@@ -2,8 +2,9 @@ import type { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 
 /**
- * How new what a session reads must be (docs/reference/reads.md). `local`: what this node has committed. `session`: the same, and the client is
- * told after each commit which token another node must be given to show it. `strict`: all that was decided when the read began.
+ * How new what a session reads must be (docs/reference/reads.md). `local`: what this node has committed. `session`: the
+ * same, and the client is told after each commit which token another node must be given to show it. `strict`: all that
+ * was decided when the read began.
  */
 export type ReadLevel = 'local' | 'session' | 'strict';
 

@@ -34,17 +34,25 @@ export interface Sequences {
   inBlocks(): boolean;
   /** All that hold data. */
   readonly nodes: readonly NodeId[];
-  /** The content of the transactional logical message that tells the other nodes what multimaster.claim_values() has answered. */
+  /**
+   * The content of the transactional logical message that tells the other nodes what multimaster.claim_values() has
+   * answered.
+   */
   carry(gid: Gid, claims: string): string;
   /** Claims what this node has handed out of a sequence, in a transaction of its own. Answers whether it has. */
   claim(database: string, relation: number): Promise<boolean>;
   /** Gets new values for a sequence, by its object id. Never rejects. */
   extend(database: string, relation: number): Promise<boolean>;
-  /** The same for those of a table that has had a duplicate key. Answers whether one of them had run into another node's values. */
+  /**
+   * The same for those of a table that has had a duplicate key. Answers whether one of them had run into another node's
+   * values.
+   */
   suspect(database: string, schema: string, table: string): Promise<boolean>;
 }
 
-/** What multimaster.shared_objects() answers over another connection, and the seal by which the server knows it again. */
+/**
+ * What multimaster.shared_objects() answers over another connection, and the seal by which the server knows it again.
+ */
 export interface SharedObjects {
   readonly objects: string;
   readonly seal: string;
@@ -70,8 +78,9 @@ export interface DdlAnnouncer {
   /** The database has what they are made with. */
   readonly temporaryTables?: boolean;
   /**
-   * The content of the transactional logical message that goes before the statement, and the value of multimaster.ddl that lets
-   * the statement through the event triggers. `ordinal` counts the schema statements of the transaction from 0.
+   * The content of the transactional logical message that goes before the statement, and the value of multimaster.ddl
+   * that lets the statement through the event triggers. `ordinal` counts the schema statements of the transaction from
+   * 0.
    */
   announce(gid: Gid, ordinal: number, ddl: AnnouncedDdl): { readonly message: Buffer | string; readonly token: string };
 }

@@ -20,7 +20,10 @@ export interface Finish {
   readonly level: CommitLevel;
 }
 
-/** The transactions that clients have prepared, through whichever node (docs/reference/two-phase.md). No promise rejects. */
+/**
+ * The transactions that clients have prepared, through whichever node (docs/reference/two-phase.md). No promise
+ * rejects.
+ */
 export interface TwoPhase {
   /** Why none can be prepared yet. */
   refusal(): PgError | undefined;

@@ -30,7 +30,9 @@ export interface ConnectionOptions {
 
 /** What is told of one request, from its first answer to the ReadyForQuery that ends it. */
 export interface ResponseHandler {
-  /** Every message but errors, notices and parameters; valid only during the call. Offsets include the 5-byte header. */
+  /**
+   * Every message but errors, notices and parameters; valid only during the call. Offsets include the 5-byte header.
+   */
   message?(type: number, bytes: Buffer, start: number, end: number): void;
   /** ReadyForQuery, or the end of the connection. The first error of the request, if it had one. */
   done(error: PgError | undefined): void;
@@ -44,8 +46,8 @@ const CONNECTION_FAILURE = '08006';
 
 /**
  * A connection to a server for this program's own work: requests are bytes ready to be sent, each with exactly one
- * ReadyForQuery, and may be sent before earlier ones are answered. Connecting and authentication are node-postgres's; then
- * its socket is taken over, as its parser makes an object of every message.
+ * ReadyForQuery, and may be sent before earlier ones are answered. Connecting and authentication are node-postgres's;
+ * then its socket is taken over, as its parser makes an object of every message.
  */
 export class ServerConnection {
   readonly pid: number;
@@ -96,8 +98,8 @@ export class ServerConnection {
     internals.connection.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {
       if (status.parameterName === 'server_version') version = status.parameterValue;
     });
-    // A session that is terminated while it begins: node-postgres says so by an event, which would end the process if nobody listened, and by no rejection
-    // when no question is under way.
+    // A session that is terminated while it begins: node-postgres says so by an event, which would end the process if
+    // nobody listened, and by no rejection when no question is under way.
     const lost: Error[] = [];
     client.on('error', (error) => lost.push(error));
     try {

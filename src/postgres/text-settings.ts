@@ -1,8 +1,8 @@
 import { ServerConnection, type ConnectionOptions } from './connection.ts';
 
 /**
- * What makes values as text mean the same on every node, whatever its databases and roles have set: for the walsender that
- * writes them as for the session that reads them. PostgreSQL's own subscriptions do the same (libpqwalreceiver.c,
+ * What makes values as text mean the same on every node, whatever its databases and roles have set: for the walsender
+ * that writes them as for the session that reads them. PostgreSQL's own subscriptions do the same (libpqwalreceiver.c,
  * libpqrcv_connect), all but the last three.
  */
 const TEXT_SETTINGS = {
@@ -17,8 +17,8 @@ const TEXT_SETTINGS = {
 } as const;
 
 /**
- * Connects with these settings. Text travels as UTF-8, which every server converts to and from; one that doesn't know what
- * its text is (SQL_ASCII) has to take and give the bytes as they are.
+ * Connects with these settings. Text travels as UTF-8, which every server converts to and from; one that doesn't know
+ * what its text is (SQL_ASCII) has to take and give the bytes as they are.
  */
 export async function connectForText(options: ConnectionOptions): Promise<ServerConnection> {
   const connection = await ServerConnection.connect({

@@ -70,8 +70,8 @@ export class ServerAdmission implements ServerCheck {
   }
 
   /**
-   * Gives what `read` does. Where that misses a database, the node votes all the same if its server is a new one: without a leader it could not take a
-   * copy of another node's data, which may be what it needs.
+   * Gives what `read` does. Where that misses a database, the node votes all the same if its server is a new one:
+   * without a leader it could not take a copy of another node's data, which may be what it needs.
    */
   async unlessMissing<T>(read: () => Promise<T>): Promise<T> {
     if (await this.#awaitsCopy())
@@ -86,7 +86,9 @@ export class ServerAdmission implements ServerCheck {
     }
   }
 
-  /** What a new server has is not the cluster's: as a member it would differ from the others until the copy is there. */
+  /**
+   * What a new server has is not the cluster's: as a member it would differ from the others until the copy is there.
+   */
   async #awaitsCopy(): Promise<boolean> {
     const { identity } = this.#parts;
     if (identity.hasPostgres || !existsSync(join(this.#config.dataDir, REQUEST_FILE))) return false;

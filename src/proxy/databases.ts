@@ -111,7 +111,10 @@ export class Databases implements ServerObjects {
     return { known: await this.read(), former: this.#former };
   }
 
-  /** What the log calls a database that a client asks for; undefined where it is none of the cluster's. Waits while a job is at it. */
+  /**
+   * What the log calls a database that a client asks for; undefined where it is none of the cluster's. Waits while a
+   * job is at it.
+   */
   async find(name: string): Promise<string | undefined> {
     if (!(await this.#waitWhile(() => this.#held.has(name))))
       throw new PgError('55006', `database "${name}" is being created, copied or dropped`, { severity: 'FATAL' });
@@ -159,8 +162,8 @@ export class Databases implements ServerObjects {
   }
 
   /**
-   * Whether what the log says of a database is to be passed over, as the configuration does not name it any more. What stays behind so can't be taken in
-   * again as it is.
+   * Whether what the log says of a database is to be passed over, as the configuration does not name it any more. What
+   * stays behind so can't be taken in again as it is.
    */
   async leaveOut(key: string): Promise<boolean> {
     if (this.#known === undefined || isCreated(key) || this.#former.has(key)) return false;
@@ -216,7 +219,8 @@ export class Databases implements ServerObjects {
 
   async take(name: string, key: string, isUnwanted: () => boolean): Promise<void> {
     const database = { name, key };
-    // Where connections to PostgreSQL are lost meanwhile, all others come back without it: making its slots may take as long as any transaction, and nobody writes to it yet.
+    // Where connections to PostgreSQL are lost meanwhile, all others come back without it: making its slots may take as
+    // long as any transaction, and nobody writes to it yet.
     this.#aside.add(key);
     await this.#ask((client) => noteKey(client, database));
     this.#known = [...(this.#known ?? []), database];
@@ -282,7 +286,10 @@ export class Databases implements ServerObjects {
     return this.#options.config.reclone.tablespaces.find(({ name }) => name === tablespace)?.location;
   }
 
-  /** Takes in what was made past the proxies and the configuration names, and lets go of what dropped ones have left. To be called now and then. */
+  /**
+   * Takes in what was made past the proxies and the configuration names, and lets go of what dropped ones have left. To
+   * be called now and then.
+   */
   async look(): Promise<void> {
     const replica = this.#options.replica();
     if (this.#isLooking || !replica.isUp || this.#held.size > 0) return;

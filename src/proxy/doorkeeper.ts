@@ -25,8 +25,8 @@ export function createDoorkeeper(config: Config, log: Logger): HbaDoorkeeper {
 }
 
 /**
- * Rejects where pg_hba.conf would be a promise to clients that their connections through this proxy break. A PostgreSQL that can't be asked yet is none:
- * each client is judged when it comes.
+ * Rejects where pg_hba.conf would be a promise to clients that their connections through this proxy break. A PostgreSQL
+ * that can't be asked yet is none: each client is judged when it comes.
  */
 export async function examineAccess(config: Config, log: Logger): Promise<void> {
   let advice: readonly Advice[];
@@ -52,7 +52,9 @@ export async function adviseOnAccess(config: Config): Promise<Advice[]> {
   }
 }
 
-/** A connection for questions about pg_hba.conf. It stays open between them, whatever the server does with idle ones. */
+/**
+ * A connection for questions about pg_hba.conf. It stays open between them, whatever the server does with idle ones.
+ */
 async function connectToAsk({ postgres, keepalive }: Config): Promise<ServerConnection> {
   const { password, ssl } = clientConfig(postgres);
   const connection = await ServerConnection.connect({
@@ -71,7 +73,8 @@ async function connectToAsk({ postgres, keepalive }: Config): Promise<ServerConn
       statement_timeout: '10s',
     },
   });
-  // Not at the beginning: an event trigger on login would not find its tables, and its error would come in the place of the advice to drop it.
+  // Not at the beginning: an event trigger on login would not find its tables, and its error would come in the place of
+  // the advice to drop it.
   await connection.query('SET search_path = pg_catalog');
   return connection;
 }

@@ -73,8 +73,8 @@ export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolea
 
 /**
  * A majority of the nodes that hold data, so that what is acknowledged is on a majority of disks; of two nodes one, as
- * otherwise the third vote would be of no use. A fourth or later node that has never been a member is still copying its data: until it has them,
- * the others go on as before.
+ * otherwise the third vote would be of no use. A fourth or later node that has never been a member is still copying its
+ * data: until it has them, the others go on as before.
  */
 export function minimumMembers(nodes: readonly NodeId[], wasMember: (node: NodeId) => boolean): number {
   const isCopying = nodes.length > 3 && nodes.filter((node) => !wasMember(node)).length === 1;
@@ -265,8 +265,8 @@ export function createReferee(
 }
 
 /**
- * Those that the decision log begins with: all of the configuration. But a node that has founded its cluster alone decides alone until it has let in another
- * one, or the two would wait for each other.
+ * Those that the decision log begins with: all of the configuration. But a node that has founded its cluster alone
+ * decides alone until it has let in another one, or the two would wait for each other.
  */
 export function startingVoters({ node, nodes }: Config, { founders }: Memory, restored: Restored): readonly NodeId[] {
   const all = nodes.map(({ id }) => id);

@@ -87,7 +87,9 @@ function serverOptions({ postgres, keepalive }: Config): TargetServer['server'] 
   };
 }
 
-/** pg_dump connects as the proxy does. Secrets are in the environment rather than in arguments, which everybody sees. */
+/**
+ * pg_dump connects as the proxy does. Secrets are in the environment rather than in arguments, which everybody sees.
+ */
 function libpqEnvironment({ postgres }: Config): LibpqEnvironment {
   return {
     PGHOST: postgres.host,

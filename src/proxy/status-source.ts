@@ -79,8 +79,8 @@ export class NodeStatusSource implements StatusSource {
   }
 
   /**
-   * What others have committed was decided, too, even if this node's copy of the log has not come that far. Without a leader nobody tells this node what
-   * is decided elsewhere, and a PostgreSQL that is down answers no reader.
+   * What others have committed was decided, too, even if this node's copy of the log has not come that far. Without a
+   * leader nobody tells this node what is decided elsewhere, and a PostgreSQL that is down answers no reader.
    */
   lag(): Lag {
     const { config, node, raft, replica, maintenance } = this.#parts;

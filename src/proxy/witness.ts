@@ -44,8 +44,9 @@ const COMPACT_EVERY = 1000;
 const HOUSEKEEPING = 1000;
 
 /**
- * A vote without data: a third voter of the decision log for two nodes, with a disk of a few megabytes. It never is a member, so
- * no transaction waits for it; when it leads, it decides what any leader would, and hands over to a node that holds data.
+ * A vote without data: a third voter of the decision log for two nodes, with a disk of a few megabytes. It never is a
+ * member, so no transaction waits for it; when it leads, it decides what any leader would, and hands over to a node
+ * that holds data.
  */
 export class Witness {
   readonly #config: Config;
@@ -236,7 +237,9 @@ export class Witness {
     });
   }
 
-  /** An older copy of this log looks whole to this witness. The next run begins a new one, and is let in by the others. */
+  /**
+   * An older copy of this log looks whole to this witness. The next run begins a new one, and is let in by the others.
+   */
   async #onWentBack(had: LogIndex, reason: string, over: (reason: string) => void): Promise<void> {
     const { decided } = this.#own;
     if (had <= decided) return;

@@ -1,4 +1,6 @@
-/** The program of a worker (docs/internals/workers.md): sessions, joined to the ports of the core that has started it. */
+/**
+ * The program of a worker (docs/internals/workers.md): sessions, joined to the ports of the core that has started it.
+ */
 import type { Socket } from 'node:net';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
 import { letHeapGrow } from '../runtime/heap-growth.ts';

@@ -3,7 +3,9 @@ import type { CopyRequest } from '../cluster/messages.ts';
 
 export type CopyMethod = CopyRequest['method'];
 
-/** A place where a copy of another node's data grows beside this node's, and which takes their place at the next start. */
+/**
+ * A place where a copy of another node's data grows beside this node's, and which takes their place at the next start.
+ */
 export interface CopyTarget {
   readonly method: CopyMethod;
   /** For messages: where it grows. */
@@ -14,7 +16,9 @@ export interface CopyTarget {
   isReady(): Promise<boolean>;
   /** What is to be asked for. Rejects with the reason when no copy can be taken here now. */
   request(): Promise<CopyRequest>;
-  /** Makes room for a new one, in the place of what is left of an earlier one. `total`: bytes, as the donor estimates. */
+  /**
+   * Makes room for a new one, in the place of what is left of an earlier one. `total`: bytes, as the donor estimates.
+   */
   begin(total: number): Promise<CopyReceiver>;
   /** Removes what is there of one that is not complete. */
   discard(): Promise<void>;
@@ -24,7 +28,10 @@ export interface CopyTarget {
 export interface CopyReceiver {
   /** Resolves when more can be taken. */
   push(bytes: Buffer): Promise<void>;
-  /** All was pushed: verifies it, and does what can be done before it is put in place. Rejects when something is missing. */
+  /**
+   * All was pushed: verifies it, and does what can be done before it is put in place. Rejects when something is
+   * missing.
+   */
   finish(): Promise<void>;
   /** From now on, whatever happens, the copy takes the place of the data. */
   complete(): Promise<void>;
@@ -39,8 +46,9 @@ export interface Choice {
 }
 
 /**
- * The next one to try: the first of the methods for which some donor is not known to be too different, and of those donors the first that has not failed
- * since all of them had. Undefined where every donor is too different for every method.
+ * The next one to try: the first of the methods for which some donor is not known to be too different, and of those
+ * donors the first that has not failed since all of them had. Undefined where every donor is too different for every
+ * method.
  */
 export function chooseCopy(
   methods: readonly CopyMethod[],

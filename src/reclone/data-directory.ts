@@ -20,10 +20,11 @@ export interface Commands {
 }
 
 /**
- * A data directory, and beside it the copy that is to take its place: `<path>.pgmm-copy`, and `<path>.pgmm-copy.complete` once it is whole and on
- * disk. That file goes last, so after a crash at any point the next run finds either an unfinished copy, which it throws away, or a complete one,
- * which it goes on to put in place. The copies of tablespaces grow in their locations in the same way (tablespace-files.ts); the links in the copy
- * tell where those are.
+ * A data directory, and beside it the copy that is to take its place: `<path>.pgmm-copy`, and
+ * `<path>.pgmm-copy.complete` once it is whole and on disk. That file goes last, so after a crash at any point the next
+ * run finds either an unfinished copy, which it throws away, or a complete one, which it goes on to put in place. The
+ * copies of tablespaces grow in their locations in the same way (tablespace-files.ts); the links in the copy tell where
+ * those are.
  */
 export class DataDirectory {
   readonly path: string;
@@ -59,9 +60,9 @@ export class DataDirectory {
   }
 
   /**
-   * Holds the copy against its manifest, file by file as they are on disk, and gives it what is this node's own: configuration, certificates, and the
-   * owner. Everything is durable afterwards. Throws when something is missing or differs.
-   * `amend` may change the copy once it has been found whole.
+   * Holds the copy against its manifest, file by file as they are on disk, and gives it what is this node's own:
+   * configuration, certificates, and the owner. Everything is durable afterwards. Throws when something is missing or
+   * differs. `amend` may change the copy once it has been found whole.
    */
   async completeCopy(manifest: Manifest, amend?: () => Promise<void>): Promise<void> {
     const expected = new Set(manifest.map(({ path }) => path));
@@ -105,8 +106,9 @@ export class DataDirectory {
   }
 
   /**
-   * Stops PostgreSQL, puts the complete copy in the place of the data, and starts it again. Gives where the former data is, if it still is. While the
-   * tablespaces change places there is no data directory, so that no PostgreSQL can be started which has others' files there.
+   * Stops PostgreSQL, puts the complete copy in the place of the data, and starts it again. Gives where the former data
+   * is, if it still is. While the tablespaces change places there is no data directory, so that no PostgreSQL can be
+   * started which has others' files there.
    */
   async install(commands: Commands, keepOld: boolean, now: Date): Promise<string | undefined> {
     const suffix = await this.#suffix(now);

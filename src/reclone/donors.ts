@@ -12,8 +12,9 @@ export interface Cluster {
 }
 
 /**
- * The nodes that a copy can be taken of, the best one first: whoever leads the log has enough to do. One that is still named as a member but does not take
- * part just now may itself lack what nobody else has, and without a leader it is not known who is a member.
+ * The nodes that a copy can be taken of, the best one first: whoever leads the log has enough to do. One that is still
+ * named as a member but does not take part just now may itself lack what nobody else has, and without a leader it is
+ * not known who is a member.
  */
 export function donorsAmong(others: readonly NodeId[], { leader, isMember, isUp, heardOf }: Cluster): readonly Donor[] {
   if (leader === null) return [];

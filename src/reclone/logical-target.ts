@@ -13,8 +13,9 @@ import type { CopyReceiver, CopyTarget } from './copy-target.ts';
 import type { TargetServer } from './logical-copy/target-server.ts';
 
 /**
- * What is known of a logical copy, in `data_dir`. While it says that the copy is loading, there may be databases that are to be dropped; from when it says
- * that it is complete they are to take the place of the former ones. When they have, that must not be done again: roles may have changed since.
+ * What is known of a logical copy, in `data_dir`. While it says that the copy is loading, there may be databases that
+ * are to be dropped; from when it says that it is complete they are to take the place of the former ones. When they
+ * have, that must not be done again: roles may have changed since.
  */
 export type LogicalCopyNote =
   | { readonly state: 'loading' }

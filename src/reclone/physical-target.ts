@@ -17,7 +17,9 @@ export class PhysicalTarget implements CopyTarget {
   readonly #databases: readonly string[];
   readonly #placeTablespaces: PlaceTablespaces;
 
-  /** `placeTablespaces` tells where the donor's tablespaces go on this node. Rejects with the reason where one can't. */
+  /**
+   * `placeTablespaces` tells where the donor's tablespaces go on this node. Rejects with the reason where one can't.
+   */
   constructor(data: DataDirectory, databases: readonly string[], placeTablespaces: PlaceTablespaces) {
     this.#data = data;
     this.#databases = databases;

@@ -15,8 +15,8 @@ export const REQUEST_FILE = 'reclone-request';
 
 export interface RecloneStatus {
   /**
-   * `held`: a copy is needed and is not made, for the reason in `problem`. `finishing`: all has come, and is verified; of a logical copy indexes and
-   * constraints are made.
+   * `held`: a copy is needed and is not made, for the reason in `problem`. `finishing`: all has come, and is verified;
+   * of a logical copy indexes and constraints are made.
    */
   readonly state: 'held' | 'copying' | 'finishing' | 'complete' | 'failed';
   readonly method: CopyMethod | null;
@@ -73,8 +73,9 @@ const INTERVAL = 1000;
 const RETRY_DELAY = 5000;
 
 /**
- * Fetches a copy of another node's data when this node's can't be brought up to date any more, or when an operator asks for it. The copy
- * lies beside the data until it is complete and on disk. Putting it in place is for the time in which no proxy runs (proxy/operations/install-copy.ts).
+ * Fetches a copy of another node's data when this node's can't be brought up to date any more, or when an operator asks
+ * for it. The copy lies beside the data until it is complete and on disk. Putting it in place is for the time in which
+ * no proxy runs (proxy/operations/install-copy.ts).
  */
 export class Recloner {
   readonly #options: RecloneOptions;
@@ -100,8 +101,8 @@ export class Recloner {
   }
 
   /**
-   * A copy has at least all up to this log entry. Until it is in place, what comes after must stay in the others' histories, though this node may have
-   * committed it already. Undefined while none is taken.
+   * A copy has at least all up to this log entry. Until it is in place, what comes after must stay in the others'
+   * histories, though this node may have committed it already. Undefined while none is taken.
    */
   get standsAt(): LogIndex | undefined {
     return this.#standsAt;
@@ -193,8 +194,8 @@ export class Recloner {
   }
 
   /**
-   * Those that have failed come last; those whose data have writes that no other node has, only where somebody has asked for a copy and there is
-   * no other. Then a kind of copy for which it is not too different.
+   * Those that have failed come last; those whose data have writes that no other node has, only where somebody has
+   * asked for a copy and there is no other. Then a kind of copy for which it is not too different.
    */
   #choice({ asked, reason, from }: Need): Choice | undefined {
     const donors = this.#options.donors().filter(({ node }) => from === undefined || node === from);

@@ -1,12 +1,15 @@
 import { stat, statfs } from 'node:fs/promises';
 
 const MIB = 1024 * 1024;
-/** Bytes for the WAL that comes with a copy, which donors don't count, and for what this node itself writes in the meantime. */
+/**
+ * Bytes for the WAL that comes with a copy, which donors don't count, and for what this node itself writes in the
+ * meantime.
+ */
 const RESERVE = 64 * MIB;
 
 /**
- * Rejects where `bytes` have no room in these directories together. A copy that fills the disk takes what this node's PostgreSQL and decision log need to
- * go on, and is of no use afterwards.
+ * Rejects where `bytes` have no room in these directories together. A copy that fills the disk takes what this node's
+ * PostgreSQL and decision log need to go on, and is of no use afterwards.
  */
 export async function checkRoom(bytes: number, directories: readonly string[]): Promise<void> {
   const free = new Map<number, number>();

@@ -3,7 +3,10 @@ import { dirname, join, relative, sep } from 'node:path';
 import type { Tablespace } from './base-backup/tablespaces.ts';
 import { exists, filesBelow, sync } from './files.ts';
 
-/** In a tablespace's location, beside PostgreSQL's own PG_<version> directory: a copy that is to take its place, and what was there before. */
+/**
+ * In a tablespace's location, beside PostgreSQL's own PG_<version> directory: a copy that is to take its place, and
+ * what was there before.
+ */
 const COPY = 'pgmm-copy';
 const oldName = (suffix: string): string => `pgmm-old-${suffix}`;
 
@@ -18,8 +21,9 @@ async function linksOf(directory: string): Promise<ReadonlyMap<string, string>> 
 }
 
 /**
- * Makes room for the copies of tablespaces in their locations, and notes the latter down as the links that the copy of the data directory will have.
- * Gives the directories that the copies go to, by OID. Throws where a location can't be used.
+ * Makes room for the copies of tablespaces in their locations, and notes the latter down as the links that the copy of
+ * the data directory will have. Gives the directories that the copies go to, by OID. Throws where a location can't be
+ * used.
  */
 export async function stageTablespaces(
   data: { readonly path: string; readonly copy: string },
@@ -65,7 +69,10 @@ async function makeLocation(location: string, name: string, data: string): Promi
 const realPath = async (path: string): Promise<string> => ((await exists(path)) ? realpath(path) : path);
 const isWithin = (path: string, directory: string): boolean => path === directory || path.startsWith(directory + sep);
 
-/** How the names of the directories begin that PostgreSQL of this major version has in tablespaces; of any, where there are no data to say which. */
+/**
+ * How the names of the directories begin that PostgreSQL of this major version has in tablespaces; of any, where there
+ * are no data to say which.
+ */
 async function versionPrefix(directory: string): Promise<string> {
   if (!(await exists(join(directory, 'PG_VERSION')))) return 'PG_';
   return `PG_${(await readFile(join(directory, 'PG_VERSION'), 'utf8')).trim()}_`;
@@ -92,8 +99,9 @@ export async function stagedFiles(
 }
 
 /**
- * Puts the copies of tablespaces in the place of what their locations have, which is kept under the suffix. May be called again after it was interrupted
- * at any point. No server that has one of the locations may run, or be started, meanwhile.
+ * Puts the copies of tablespaces in the place of what their locations have, which is kept under the suffix. May be
+ * called again after it was interrupted at any point. No server that has one of the locations may run, or be started,
+ * meanwhile.
  */
 export async function swapTablespaces(copy: string, suffix: string): Promise<void> {
   for (const location of (await linksOf(copy)).values()) {
@@ -114,8 +122,8 @@ export async function swapTablespaces(copy: string, suffix: string): Promise<voi
 }
 
 /**
- * Removes what a former data directory had in tablespaces: from under the suffix, and from where the present one, of the same major version, has nothing.
- * The former may be half gone already.
+ * Removes what a former data directory had in tablespaces: from under the suffix, and from where the present one, of
+ * the same major version, has nothing. The former may be half gone already.
  */
 export async function removeFormer(former: string, present: string, suffix: string): Promise<void> {
   const inUse = new Set((await linksOf(present)).values());

@@ -15,8 +15,8 @@ export interface OwnPlaces {
 }
 
 /**
- * Where each of the donor's tablespaces goes on this node: where the configuration says; else where this node has one of the same name; else to the
- * donor's own path. Throws if that is not known, or not possible.
+ * Where each of the donor's tablespaces goes on this node: where the configuration says; else where this node has one
+ * of the same name; else to the donor's own path. Throws if that is not known, or not possible.
  */
 export function placeTablespaces(donors: readonly Tablespace[], own: OwnPlaces): readonly Tablespace[] {
   const placed = donors.map((tablespace) => ({ ...tablespace, location: locate(tablespace, own) }));

@@ -21,7 +21,9 @@ export interface HousekeepingOptions {
 
 const INTERVAL = 5000;
 const STANDBY_INTERVAL = 1000;
-/** A database that rests is seen to once in so many rounds: the questions of dozens of them would keep PostgreSQL busy. */
+/**
+ * A database that rests is seen to once in so many rounds: the questions of dozens of them would keep PostgreSQL busy.
+ */
 const RESTING_ROUNDS = 6;
 
 type Databases = ReadonlyMap<string, DatabaseReplica>;

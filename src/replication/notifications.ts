@@ -43,8 +43,9 @@ interface Said {
 }
 
 /**
- * What the transactions of one database notify, for the listeners of this node: kept until each transaction is committed here, and then until PostgreSQL has it. Only in
- * memory, since whoever listens through this proxy has to connect anew when that is gone. It outlives the connections to PostgreSQL.
+ * What the transactions of one database notify, for the listeners of this node: kept until each transaction is
+ * committed here, and then until PostgreSQL has it. Only in memory, since whoever listens through this proxy has to
+ * connect anew when that is gone. It outlives the connections to PostgreSQL.
  */
 export class Notifications {
   readonly #log: Logger;
@@ -119,8 +120,8 @@ export class Notifications {
   }
 
   /**
-   * Tells PostgreSQL, one transaction after the other: two that say the same are heard twice. What a connection was lost with is said again by the next one, so
-   * rather twice than never.
+   * Tells PostgreSQL, one transaction after the other: two that say the same are heard twice. What a connection was
+   * lost with is said again by the next one, so rather twice than never.
    */
   async deliver(connected: Promise<ServerConnection>): Promise<void> {
     if (this.#delivering) return;
@@ -147,8 +148,8 @@ export class Notifications {
 }
 
 /**
- * Anybody can write such a message. One that pg_notify() would not have written says nothing: PostgreSQL would refuse it, and with it all others of the
- * transaction.
+ * Anybody can write such a message. One that pg_notify() would not have written says nothing: PostgreSQL would refuse
+ * it, and with it all others of the transaction.
  */
 function isNotification(message: Buffer): boolean {
   const parts = isUtf8(message) ? message.toString().split('\0') : [];

@@ -28,7 +28,10 @@ SELECT pg_catalog.pg_is_in_recovery() AS in_recovery,
   (SELECT pg_catalog.max(pg_catalog.pg_replication_origin_progress(roname, true)) FROM pg_catalog.pg_replication_origin
    WHERE roname LIKE 'pgmm\\_commit\\_%')::pg_catalog.text AS committed`;
 
-/** The timeline that is being written now; pg_control has the last checkpoint's. What is written and not flushed may be lost yet. */
+/**
+ * The timeline that is being written now; pg_control has the last checkpoint's. What is written and not flushed may be
+ * lost yet.
+ */
 const WAL = `
 SELECT pg_catalog.substr(pg_catalog.pg_walfile_name(flushed), 1, 8) AS timeline, flushed::pg_catalog.text
 FROM pg_catalog.pg_current_wal_flush_lsn() flushed`;

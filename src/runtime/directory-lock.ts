@@ -8,7 +8,10 @@ export class DirectoryInUse extends Error {
 
 export interface Holder {
   readonly pid: number;
-  /** When that process began, in the kernel's ticks since boot: a number that is used again is told apart. Null where that can't be had. */
+  /**
+   * When that process began, in the kernel's ticks since boot: a number that is used again is told apart. Null where
+   * that can't be had.
+   */
   readonly began: string | null;
   /** It reads its configuration anew on SIGHUP, which ends others, proxies of earlier versions among them. */
   readonly reloads?: boolean;

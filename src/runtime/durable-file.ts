@@ -1,7 +1,10 @@
 import { open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
-/** Gives a file new contents, all of them or none whatever happens, on disk when it resolves. Readable by its owner only. */
+/**
+ * Gives a file new contents, all of them or none whatever happens, on disk when it resolves. Readable by its owner
+ * only.
+ */
 export async function replaceDurably(path: string, text: string): Promise<void> {
   const file = await open(`${path}.new`, 'w', 0o600);
   try {

@@ -2,8 +2,8 @@ import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 
 /**
- * Steps of the commit protocol at which a test can make a process die, each on the node where it happens. What is named `sent` has
- * been handed to the kernel; what is named `before-send` has not.
+ * Steps of the commit protocol at which a test can make a process die, each on the node where it happens. What is named
+ * `sent` has been handed to the kernel; what is named `before-send` has not.
  */
 export const FAULT_POINTS = {
   coordinator: [
@@ -52,7 +52,10 @@ type FaultPoint =
 const directory = process.env['PGMM_FAULT_DIR'];
 let armed: string | undefined;
 
-/** Called once by a process that runs a node. Without the variable nothing is ever armed, and a point costs one comparison. */
+/**
+ * Called once by a process that runs a node. Without the variable nothing is ever armed, and a point costs one
+ * comparison.
+ */
 export function armFaultPoints(node: number): void {
   if (directory !== undefined) armed = join(directory, String(node));
 }

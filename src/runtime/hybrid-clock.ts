@@ -2,13 +2,14 @@
 export const STEPS = 1024;
 
 /**
- * A hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014): never going back, and never behind a reading that was
- * received. So an earlier prepare that was heard of stays the earlier one however wrong a wall clock is.
+ * A hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014): never going back, and never behind a
+ * reading that was received. So an earlier prepare that was heard of stays the earlier one however wrong a wall clock
+ * is.
  *
- * Readings go on from the highest one known at the pace of the monotonic clock. In the paper they stand still until the wall clock has
- * caught up: where one node's clock is hours ahead, the others' readings would then lag behind its own by the age of the last
- * message, and as the older reading wins, that node would lose most conflicts. Here all nodes keep the time of the one
- * that is furthest ahead, to within the time that a message takes.
+ * Readings go on from the highest one known at the pace of the monotonic clock. In the paper they stand still until the
+ * wall clock has caught up: where one node's clock is hours ahead, the others' readings would then lag behind its own
+ * by the age of the last message, and as the older reading wins, that node would lose most conflicts. Here all nodes
+ * keep the time of the one that is furthest ahead, to within the time that a message takes.
  */
 export class HybridClock {
   readonly #wall: () => number;

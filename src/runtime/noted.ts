@@ -5,8 +5,9 @@ import { z } from 'zod';
 export const count = z.int().nonnegative();
 
 /**
- * What a note in `data_dir` says, a file of JSON; undefined if there is none. Throws with its name when it does not say what it must: a damaged note must not be
- * taken for one that was never made, nor for one that says less. What later versions have added stays in it.
+ * What a note in `data_dir` says, a file of JSON; undefined if there is none. Throws with its name when it does not say
+ * what it must: a damaged note must not be taken for one that was never made, nor for one that says less. What later
+ * versions have added stays in it.
  */
 export function readNoted<T>(path: string, schema: z.ZodType<T>): T | undefined {
   let text: string;

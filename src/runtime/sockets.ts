@@ -19,7 +19,10 @@ interface NetKeepalive {
 
 let library: { readonly options?: NetKeepalive; readonly failure?: string } | undefined;
 
-/** net-keepalive reaches socket options through a native addon: where that can't be loaded, Node's own option has to do, and `missingOptions` says so. */
+/**
+ * net-keepalive reaches socket options through a native addon: where that can't be loaded, Node's own option has to do,
+ * and `missingOptions` says so.
+ */
 function load(): NetKeepalive | undefined {
   library ??= loadLibrary();
   return library.options;
@@ -40,8 +43,8 @@ export function missingOptions(): string | undefined {
 }
 
 /**
- * Resolves when a stream that was full has room again, or has ended: why, its other listeners are told. `once` would reject then, and leave listeners
- * behind for each time that it was raced against another event.
+ * Resolves when a stream that was full has room again, or has ended: why, its other listeners are told. `once` would
+ * reject then, and leave listeners behind for each time that it was raced against another event.
  */
 export function drained(stream: EventEmitter): Promise<void> {
   return new Promise((resolve) => {
@@ -64,7 +67,10 @@ export function tuneSocket(socket: Socket, settings: KeepaliveSettings): void {
   if (settings.userTimeout > 0) options.setUserTimeout(socket, settings.userTimeout);
 }
 
-/** Milliseconds between two looks at what waits to be taken: at the second one in a row the reader counts as slow. Well before any `userTimeout`. */
+/**
+ * Milliseconds between two looks at what waits to be taken: at the second one in a row the reader counts as slow. Well
+ * before any `userTimeout`.
+ */
 const LOOK_INTERVAL = 1000;
 /** Of `userTimeout`, where that is short. */
 const LOOKS_PER_TIMEOUT = 8;
@@ -79,10 +85,11 @@ const watched = new Map<Socket, Watched>();
 let looking: NodeJS.Timeout | undefined;
 
 /**
- * For a socket that was tuned, or TLS on it, whose reader may take its time: a client that fetches a large result piece by piece, a server that waits for a lock in the middle of a
- * COPY. Such a reader acknowledges everything and has a window of zero, which TCP_USER_TIMEOUT takes for silence all the same (tcp_probe_timer in
- * Linux' tcp_timer.c). So it is off for as long as something waits here that the reader does not take; a machine that vanishes just then is noticed by
- * TCP's own limit (tcp_retries2: a quarter of an hour).
+ * For a socket that was tuned, or TLS on it, whose reader may take its time: a client that fetches a large result piece
+ * by piece, a server that waits for a lock in the middle of a COPY. Such a reader acknowledges everything and has a
+ * window of zero, which TCP_USER_TIMEOUT takes for silence all the same (tcp_probe_timer in Linux' tcp_timer.c). So it
+ * is off for as long as something waits here that the reader does not take; a machine that vanishes just then is
+ * noticed by TCP's own limit (tcp_retries2: a quarter of an hour).
  */
 export function waitForSlowReader(socket: Socket, { userTimeout }: KeepaliveSettings): void {
   if (socket.remoteFamily === undefined || userTimeout === 0 || load() === undefined) return;

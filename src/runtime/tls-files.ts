@@ -58,7 +58,8 @@ export class TlsFiles {
   get current(): Credentials {
     const stamp = this.#look();
     if (stamp === this.#stamp) return this.#current;
-    // Certificate and key are two files: between their changes they don't belong together, and the second change leads here again.
+    // Certificate and key are two files: between their changes they don't belong together, and the second change leads
+    // here again.
     this.#stamp = stamp;
     try {
       this.#current = readCredentials(this.#files, this.#more);

@@ -6,9 +6,10 @@ import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { readNoted } from '../runtime/noted.ts';
 
 /**
- * How far this node has come with its sequences, for data that are replaced by a copy of another node's: nothing in those tells it. What a sequence
- * hands out is not replicated, and the values that it holds (catalog/sql/sequence-blocks.ts) are nobody else's. Noted before the old data go, and held
- * against the copy before that becomes this node's own.
+ * How far this node has come with its sequences, for data that are replaced by a copy of another node's: nothing in
+ * those tells it. What a sequence hands out is not replicated, and the values that it holds
+ * (catalog/sql/sequence-blocks.ts) are nobody else's. Noted before the old data go, and held against the copy before
+ * that becomes this node's own.
  */
 export class OwnSequences {
   readonly #file: string;
@@ -27,7 +28,10 @@ export class OwnSequences {
     this.#connect = connect;
   }
 
-  /** To be called while no proxy runs. An earlier note counts as well: this may be another attempt, with the copy in place already. */
+  /**
+   * To be called while no proxy runs. An earlier note counts as well: this may be another attempt, with the copy in
+   * place already.
+   */
   async note(): Promise<void> {
     const noted = this.#read();
     for (const { key, name: database } of this.#databases) {
@@ -64,7 +68,10 @@ export class OwnSequences {
     }
   }
 
-  /** The copy tells which values this node holds: it goes on where it was, if that is among them. False for a sequence that counts in steps. */
+  /**
+   * The copy tells which values this node holds: it goes on where it was, if that is among them. False for a sequence
+   * that counts in steps.
+   */
   async #goOn(client: ControlClient, name: string, { last, ascending }: Reached): Promise<boolean> {
     const { rows } = await client.ask<{ own: boolean }>(
       `SELECT b.node = $2 AND b.used AND b.held @> $3::pg_catalog.numeric AS own FROM multimaster.sequence_block b

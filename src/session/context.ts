@@ -49,8 +49,8 @@ export interface SessionHooks {
 }
 
 /**
- * A sequence of steps that the session takes while the client waits. It runs inside the data handlers: each `yield` means "until
- * something has happened", and the step looks for itself whether it was what it waits for.
+ * A sequence of steps that the session takes while the client waits. It runs inside the data handlers: each `yield`
+ * means "until something has happened", and the step looks for itself whether it was what it waits for.
  */
 export type Procedure<Result = void> = Generator<void, Result, void>;
 
@@ -89,8 +89,8 @@ export interface Doomed {
   /** The client has been given the error, and has not tried since to go back to a savepoint. */
   told: boolean;
   /**
-   * The block that stands in its place has failed, too. Not before the client runs something: preparing a statement does not
-   * lose conflicts on one server, and some clients take its failure for final.
+   * The block that stands in its place has failed, too. Not before the client runs something: preparing a statement
+   * does not lose conflicts on one server, and some clients take its failure for final.
    */
   failed: boolean;
 }
@@ -143,13 +143,18 @@ export class Context implements ContextParts {
   #turn: Turn | undefined;
   /** A text that came since the last commit calls setval(). */
   setsSequences = false;
-  /** A table that has had a duplicate key since, which may come of a sequence that ran into another node's values; see session/features/sequences.ts. */
+  /**
+   * A table that has had a duplicate key since, which may come of a sequence that ran into another node's values; see
+   * session/features/sequences.ts.
+   */
   duplicateIn: { readonly schema: string; readonly table: string } | undefined;
   /** What COMMIT AND CHAIN has given to the transaction in progress. */
   chained: Modes | undefined;
   /** The last transaction was lost to such values. */
   valuesLost = false;
-  /** The last transaction that wrote was SERIALIZABLE, or the next one will be: it waits until this node takes those. */
+  /**
+   * The last transaction that wrote was SERIALIZABLE, or the next one will be: it waits until this node takes those.
+   */
   isSerializable = false;
 
   constructor(parts: ContextParts) {
@@ -244,8 +249,8 @@ export class Context implements ContextParts {
   }
 
   /**
-   * To be called before a statement of a transaction is sent. `byText`: it looks as if it locked rows or tables. `sets`: it is a SET or RESET.
-   * Without its `words` it may reach anything.
+   * To be called before a statement of a transaction is sent. `byText`: it looks as if it locked rows or tables.
+   * `sets`: it is a SET or RESET. Without its `words` it may reach anything.
    */
   willRun(byText: boolean, sets = false, words?: Words): void {
     if (!sets) {
@@ -257,9 +262,10 @@ export class Context implements ContextParts {
   }
 
   /**
-   * Since when in the WAL the transaction in progress may have locked something; undefined: it has not, as far as is known. A function that locks
-   * may have been made while the transaction ran: then a statement may have found it that was sent before anybody knew. Since its beginning, as
-   * only that tells to whom a lock belongs that was taken after a write: the first record of a savepoint, and the former place of an updated row.
+   * Since when in the WAL the transaction in progress may have locked something; undefined: it has not, as far as is
+   * known. A function that locks may have been made while the transaction ran: then a statement may have found it that
+   * was sent before anybody knew. Since its beginning, as only that tells to whom a lock belongs that was taken after a
+   * write: the first record of a savepoint, and the former place of an updated row.
    */
   get locksSince(): Lsn | undefined {
     const { hidesLocks, changingSince } = this.classifier;
@@ -273,7 +279,10 @@ export class Context implements ContextParts {
     this.advisoryIfUsed?.rolledBackToSavepoint();
   }
 
-  /** A statement that locks whole tables comes next: the transaction has its name, and with it its priority, from here on. */
+  /**
+   * A statement that locks whole tables comes next: the transaction has its name, and with it its priority, from here
+   * on.
+   */
   stand(): void {
     this.transactionName();
     this.transaction.stands = true;
@@ -325,7 +334,9 @@ export class Context implements ContextParts {
     this.client.push(readyForQuery(this.link.status));
   }
 
-  /** The text of a query as a string, and back, without loss: positions count characters where the encoding is UTF-8. */
+  /**
+   * The text of a query as a string, and back, without loss: positions count characters where the encoding is UTF-8.
+   */
   decode(bytes: Buffer, start: number, end: number): string {
     return bytes.toString(this.#charset, start, end);
   }

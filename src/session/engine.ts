@@ -35,7 +35,10 @@ import { ServerLink } from './backend/server-link.ts';
 const HIGH_WATER = 64 * 1024;
 /** The same of a client that has not been let in, of whatever message: PostgreSQL takes up to 64 kB in one. */
 export const AUTHENTICATION_BYTES = 2 * HIGH_WATER;
-/** Milliseconds for which a transaction block that locks whole tables keeps its precedence while its client sends nothing. */
+/**
+ * Milliseconds for which a transaction block that locks whole tables keeps its precedence while its client sends
+ * nothing.
+ */
 const STANDS_IDLE = 1000;
 /** What stands in for the rest of a CopyData message. */
 const PADDING = Buffer.alloc(64 * 1024);
@@ -67,8 +70,8 @@ export interface EngineOptions {
 }
 
 /**
- * One session between its two connections, without any: bytes in, bytes out. The client's messages are either passed on as they
- * are, or handled by one procedure at a time while those behind them wait.
+ * One session between its two connections, without any: bytes in, bytes out. The client's messages are either passed on
+ * as they are, or handled by one procedure at a time while those behind them wait.
  */
 export class Engine implements ConflictVictim {
   readonly toClient = new ClientOutbox();
@@ -85,7 +88,10 @@ export class Engine implements ConflictVictim {
   #authenticating = true;
   /** When the server last answered a transaction that has precedence, in monotonic milliseconds. */
   #answeredAt = 0;
-  /** Got something else for the rest of a CopyData message: whatever the server finds wrong with that, the client must not hear of it. */
+  /**
+   * Got something else for the rest of a CopyData message: whatever the server finds wrong with that, the client must
+   * not hear of it.
+   */
   #padded: Segment | undefined;
 
   constructor(options: EngineOptions) {
@@ -196,7 +202,10 @@ export class Engine implements ConflictVictim {
     this.#context.closeMailbox();
   }
 
-  /** To be called when a cancel request of the client's is sent to the server; what it answers, when that has come there. */
+  /**
+   * To be called when a cancel request of the client's is sent to the server; what it answers, when that has come
+   * there.
+   */
   cancelling(): () => void {
     const context = this.#context;
     context.backend.clientCancels += 1;
@@ -380,7 +389,8 @@ export class Engine implements ConflictVictim {
   #onError(segment: Segment | undefined, sqlstate: string, message: Buffer): Buffer | 'drop' | undefined {
     const context = this.#context;
     if (this.#link.fatal) {
-      // The server's end says nothing of the transaction that it holds prepared: its client must hear the outcome first.
+      // The server's end says nothing of the transaction that it holds prepared: its client must hear the outcome
+      // first.
       context.backend.isFatalWithheld = context.committing;
       return context.committing ? 'drop' : undefined;
     }
@@ -400,7 +410,8 @@ export class Engine implements ConflictVictim {
       return errorResponse(aborted.error);
     }
     if (doomed !== undefined && (sqlstate === '3B001' || (sqlstate === '25P02' && !doomed.told))) {
-      // A client that has gone back to its savepoint may go on as if that had helped: it is told once more, at COMMIT at the latest.
+      // A client that has gone back to its savepoint may go on as if that had helped: it is told once more, at COMMIT
+      // at the latest.
       doomed.told = sqlstate !== '3B001';
       return errorResponse(doomed.error);
     }

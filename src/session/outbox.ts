@@ -7,8 +7,8 @@ export interface Writer {
 }
 
 /**
- * Bytes on their way to one socket, in order. What came in one chunk and goes out in one piece stays one range: nothing is
- * copied, and one event of input causes one write.
+ * Bytes on their way to one socket, in order. What came in one chunk and goes out in one piece stays one range: nothing
+ * is copied, and one event of input causes one write.
  */
 export class Outbox {
   #parts: Buffer[] = [];

@@ -18,7 +18,10 @@ export interface SessionOptions extends Omit<EngineOptions, 'run'> {
   readonly onWorked: () => void;
 }
 
-/** One client's connection and one to the local server, with the engine between them: sockets, backpressure and their ends. */
+/**
+ * One client's connection and one to the local server, with the engine between them: sockets, backpressure and their
+ * ends.
+ */
 export class Session implements Reader {
   readonly engine: Engine;
   readonly #client: Socket;

@@ -72,7 +72,10 @@ const nameOf = (call: Node): string => text(child(list(call, 'funcname').at(-1) 
 export interface HiddenLocks {
   readonly functions: ReadonlySet<string>;
   readonly relations: ReadonlySet<string>;
-  /** Of the functions, those that take one for the session and release it, and those whose keys may be made of object ids. */
+  /**
+   * Of the functions, those that take one for the session and release it, and those whose keys may be made of object
+   * ids.
+   */
   readonly releasing: ReadonlySet<string>;
   readonly byOid: ReadonlySet<string>;
   /** Triggers, defaults, rules or the like call one of them, so that any statement may. */
@@ -89,8 +92,9 @@ export const NOTHING_HIDDEN: HiddenLocks = {
 };
 
 /**
- * What a statement has to do with advisory locks; undefined for nothing. `sql` is the whole text that the statement stands in: locations in the
- * tree count its bytes. What it takes is foreseen where that can be (`lock`), else found afterwards (`locking`).
+ * What a statement has to do with advisory locks; undefined for nothing. `sql` is the whole text that the statement
+ * stands in: locations in the tree count its bytes. What it takes is foreseen where that can be (`lock`), else found
+ * afterwards (`locking`).
  */
 export function classifyLocks(
   statement: RawStatement,
@@ -266,7 +270,9 @@ class LockReader {
   }
 }
 
-/** Types whose values are OIDs: the same object has another one on each node, so two nodes would take two locks for it. */
+/**
+ * Types whose values are OIDs: the same object has another one on each node, so two nodes would take two locks for it.
+ */
 const OID_TYPE = /^(?:oid|reg[a-z]+)$/;
 
 /** Functions that give one. */
@@ -323,8 +329,8 @@ function isKnown(node: Node): boolean {
 export const DENIED_SETTING = 'multimaster.denied_locks';
 
 /**
- * The statement with each try_ function behind a question of the session's: a lock that another node holds is free in this PostgreSQL. A
- * sub-select, since that keeps the name of the column.
+ * The statement with each try_ function behind a question of the session's: a lock that another node holds is free in
+ * this PostgreSQL. A sub-select, since that keeps the name of the column.
  */
 export function withDenials(sql: string, { calls }: LockStatement): string {
   return replaceCalls(sql, calls, (call, number) =>
@@ -356,8 +362,8 @@ function replaceCalls(
 }
 
 /**
- * Asks PostgreSQL for the keys: per call one value or two, then idle_in_transaction_session_timeout as it is set, three other timeouts in milliseconds, and the
- * process id. The types of the keys are those that the functions take.
+ * Asks PostgreSQL for the keys: per call one value or two, then idle_in_transaction_session_timeout as it is set, three
+ * other timeouts in milliseconds, and the process id. The types of the keys are those that the functions take.
  */
 export function keysSql({ calls }: LockStatement): string {
   const keys = calls.flatMap(({ key }) =>

@@ -60,8 +60,8 @@ function begin(): Worker {
 }
 
 /**
- * The thread that judges texts which are too long for the one that serves all sessions, or nested too deeply for its stack. Begun when there is the
- * first such text. Whatever becomes of it, whoever waits is answered.
+ * The thread that judges texts which are too long for the one that serves all sessions, or nested too deeply for its
+ * stack. Begun when there is the first such text. Whatever becomes of it, whoever waits is answered.
  */
 export class BackgroundThread {
   #worker: Worker | undefined;

@@ -82,7 +82,10 @@ export class Classifier {
   #hashes: NameHashes | undefined;
   #reach: HashedReach | undefined;
 
-  /** `safety` may answer another object at any time; the same object means the same names. `followLocks`: advisory locks are the cluster's. */
+  /**
+   * `safety` may answer another object at any time; the same object means the same names. `followLocks`: advisory locks
+   * are the cluster's.
+   */
   constructor(safety: () => SafetyNames, followLocks = false, cacheSize = MAX_CACHED) {
     this.#parsed = new Lru(cacheSize);
     this.#safety = safety;
@@ -169,12 +172,17 @@ export class Classifier {
     }
   }
 
-  /** Functions, triggers or views of the database lock rows or tables, so that no text tells whether a statement does. */
+  /**
+   * Functions, triggers or views of the database lock rows or tables, so that no text tells whether a statement does.
+   */
   get hidesLocks(): boolean {
     return this.#safety().hidesLocks;
   }
 
-  /** What the other nodes must know of the session that writes: undefined for nothing, `unknown` where nobody has looked since the schema changed. */
+  /**
+   * What the other nodes must know of the session that writes: undefined for nothing, `unknown` where nobody has looked
+   * since the schema changed.
+   */
   get dependsOnSession(): SessionDependence | 'unknown' | undefined {
     const { dependsOnSession, changingSince } = this.#safety();
     return changingSince === undefined ? dependsOnSession : 'unknown';

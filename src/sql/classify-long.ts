@@ -20,9 +20,10 @@ export interface KnownNames {
 }
 
 /**
- * What a text is, whatever its length, in a time that grows with nothing else: statement by statement, and the parser is asked only for those that
- * the quick look can't tell. Neighbours that need no attention of their own are one statement here, as they go to the server in one piece.
- * Undefined for a syntax error. Throws GrammarFailure where nobody can tell.
+ * What a text is, whatever its length, in a time that grows with nothing else: statement by statement, and the parser
+ * is asked only for those that the quick look can't tell. Neighbours that need no attention of their own are one
+ * statement here, as they go to the server in one piece. Undefined for a syntax error. Throws GrammarFailure where
+ * nobody can tell.
  */
 export function classifyLong(text: Uint8Array, reading: Reading, names: KnownNames): Statement[] | undefined {
   const statements = new LongText(readable(text, reading), charsetOf(reading), names).read();
@@ -117,7 +118,10 @@ class LongText {
     };
   }
 
-  /** PostgreSQL runs nothing of a text with a syntax error in it. What goes to it in several parts must be known to have none. */
+  /**
+   * PostgreSQL runs nothing of a text with a syntax error in it. What goes to it in several parts must be known to have
+   * none.
+   */
   #sound(): Statement[] | undefined {
     const isOne = this.#found.length < 2;
     const isSound = isOne || this.#unread.every(({ start, end }) => this.#mayBeAccepted(start, end));

@@ -88,8 +88,8 @@ const RULES: Readonly<Partial<Record<string, Rule>>> = {
 const READ_SETTINGS = /\bmultimaster\.read_(?:level|after)\b/i;
 
 /**
- * The statements of a query string; undefined when PostgreSQL's grammar refuses it. `hidden` tells where advisory locks are taken that the
- * text does not show; undefined where such locks are each node's own.
+ * The statements of a query string; undefined when PostgreSQL's grammar refuses it. `hidden` tells where advisory locks
+ * are taken that the text does not show; undefined where such locks are each node's own.
  */
 export function classify(
   sql: string | Uint8Array,
@@ -178,7 +178,10 @@ const namesLocks = (node: Node): boolean => descendants(node, 'LockingClause').n
 /** CURSOR_OPT_HOLD in parsenodes.h. */
 const HOLD = 0x20;
 
-/** The query of a cursor WITH HOLD runs at COMMIT, in read-only mode, which does not keep PostgreSQL 15 from changing large objects. */
+/**
+ * The query of a cursor WITH HOLD runs at COMMIT, in read-only mode, which does not keep PostgreSQL 15 from changing
+ * large objects.
+ */
 function declareCursor(node: Node): StatementKind {
   if (((node['options'] as number | undefined) ?? 0) & HOLD) {
     for (const call of descendants(node, 'FuncCall')) {

@@ -13,8 +13,8 @@ const WRITES = ['InsertStmt', 'UpdateStmt', 'DeleteStmt', 'MergeStmt'];
 const KINDS = ['removeType', 'objtype', 'objectType', 'renameType'];
 
 /**
- * The relations that a schema statement changes, or makes something from: as SQL expressions for their object ids, null where there is none of the name. Not what it
- * makes.
+ * The relations that a schema statement changes, or makes something from: as SQL expressions for their object ids, null
+ * where there is none of the name. Not what it makes.
  */
 export function concernedRelations(statement: string): string[] {
   const only = parse(statement)?.at(0);

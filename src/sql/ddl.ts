@@ -30,7 +30,10 @@ const LABEL = unsupported(
   'Large objects have their owner, privileges and comment on all nodes.',
 );
 
-/** What ALTER, GRANT and COMMENT may name and the other nodes are not given as a statement: they hear of large objects at the end of the transaction (catalog/sql/large-objects.ts). */
+/**
+ * What ALTER, GRANT and COMMENT may name and the other nodes are not given as a statement: they hear of large objects
+ * at the end of the transaction (catalog/sql/large-objects.ts).
+ */
 const OBJECTS: Readonly<Partial<Record<string, StatementKind>>> = {
   OBJECT_LARGEOBJECT: WRITE,
 };
@@ -43,8 +46,8 @@ const byObject =
 type Rule = StatementKind | ((node: Node) => StatementKind);
 
 /**
- * What becomes of a schema statement, by the name of its node in PostgreSQL's grammar. One that is not here and nowhere else
- * in this folder either is refused: a new kind of statement must be thought about first.
+ * What becomes of a schema statement, by the name of its node in PostgreSQL's grammar. One that is not here and nowhere
+ * else in this folder either is refused: a new kind of statement must be thought about first.
  */
 export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   CreateStmt: createTable,
@@ -157,7 +160,10 @@ const MOVED: Readonly<Partial<Record<string, string>>> = {
   OBJECT_MATVIEW: 'ALTER MATERIALIZED VIEW',
 };
 
-/** See catalog/sql/move-all.ts. Where NOWAIT is given, it waits no longer than for any other lock that is about to be free. */
+/**
+ * See catalog/sql/move-all.ts. Where NOWAIT is given, it waits no longer than for any other lock that is about to be
+ * free.
+ */
 function moveAll(node: Node): StatementKind {
   const command = MOVED[text(node, 'objtype')] ?? 'ALTER TABLE';
   const names = ['orig_tablespacename', 'new_tablespacename'].map((key) => plainLiteral(text(node, key)));
@@ -195,8 +201,9 @@ function createFromQuery(node: Node): StatementKind {
 }
 
 /**
- * CREATE TABLE … AS and SELECT … INTO: the rows travel as rows; see without-rows.ts. The other nodes have neither the client's parameters nor its prepared statements:
- * what is made with those is not announced, so the event triggers describe it to them.
+ * CREATE TABLE … AS and SELECT … INTO: the rows travel as rows; see without-rows.ts. The other nodes have neither the
+ * client's parameters nor its prepared statements: what is made with those is not announced, so the event triggers
+ * describe it to them.
  */
 export function fillTable(into: Node, query: Node): StatementKind {
   if (isTemporary(child(into, 'rel'))) return TEMPORARY;

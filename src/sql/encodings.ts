@@ -21,7 +21,10 @@ const LENGTHS: Readonly<Partial<Record<string, LengthOf>>> = {
   JOHAB: eucLength,
 };
 
-/** Those in which a later byte of a character may look like one of ASCII, such as a backslash. No database can have them, only clients. */
+/**
+ * Those in which a later byte of a character may look like one of ASCII, such as a backslash. No database can have
+ * them, only clients.
+ */
 const UNSAFE = new Set(['SJIS', 'SHIFT_JIS_2004', 'BIG5', 'GBK', 'GB18030', 'UHC', 'JOHAB']);
 
 /** Whether every byte below 0x80 is a character of ASCII. */

@@ -28,7 +28,9 @@ export interface RawToken {
   readonly tokenName: string;
 }
 
-/** Sources of PostgreSQL that find a fault in the text itself; what others complain about is the parser's own trouble. */
+/**
+ * Sources of PostgreSQL that find a fault in the text itself; what others complain about is the parser's own trouble.
+ */
 const OF_THE_TEXT = /gram\.y|scan\.l|parser_parser\.c|mb_mbutils\.c/;
 
 /** Memory of an instance only grows: one that needed more than this for a text is given up. */
@@ -39,8 +41,9 @@ const KNOWN = Buffer.from('ROLLBACK');
 const KNOWN_KIND = 'TRANS_STMT_ROLLBACK';
 
 /**
- * PostgreSQL's grammar, as libpg-query has it in WebAssembly. A stack overflow, a trap or a lack of memory leave an instance in a state in which it may
- * take every later text for a syntax error. So one that has failed is never asked again: a spare one takes its place.
+ * PostgreSQL's grammar, as libpg-query has it in WebAssembly. A stack overflow, a trap or a lack of memory leave an
+ * instance in a state in which it may take every later text for a syntax error. So one that has failed is never asked
+ * again: a spare one takes its place.
  *
  * That takes the module's own functions, which change between its minor versions: package.json names one exactly.
  */

@@ -4,8 +4,9 @@ import type { Node } from './parser.ts';
 import { quote } from '../runtime/sql-text.ts';
 
 /**
- * What PostgreSQL runs in no transaction block, or commits on its way, and what rewrites tables: no such statement can be prepared, so each node runs
- * it for itself (src/jobs). The names stand in tables of schema multimaster: they may be added to, not changed.
+ * What PostgreSQL runs in no transaction block, or commits on its way, and what rewrites tables: no such statement can
+ * be prepared, so each node runs it for itself (src/jobs). The names stand in tables of schema multimaster: they may be
+ * added to, not changed.
  */
 export type JobAction =
   /** CREATE INDEX CONCURRENTLY. */
@@ -34,8 +35,8 @@ export interface Sweep {
 }
 
 /**
- * What a statement does to a database or a tablespace as a whole. It stands in tables of schema multimaster, as a part of JobStatement: it may be added
- * to, not changed.
+ * What a statement does to a database or a tablespace as a whole. It stands in tables of schema multimaster, as a part
+ * of JobStatement: it may be added to, not changed.
  */
 export interface SharedObject {
   /** As the catalogs have it, not quoted. */
@@ -48,13 +49,19 @@ export interface SharedObject {
   readonly ifExists?: boolean;
   /** WITH (FORCE). */
   readonly force?: boolean;
-  /** What the cluster calls the new database for as long as it exists, whatever its name is by then; see replication/databases/known-databases.ts. */
+  /**
+   * What the cluster calls the new database for as long as it exists, whatever its name is by then; see
+   * replication/databases/known-databases.ts.
+   */
   readonly key?: string;
   /** Of CREATE TABLESPACE. */
   readonly location?: string;
 }
 
-/** A statement that starts a subscription, or needs its publisher: the client's proxy does that part (src/subscriptions). */
+/**
+ * A statement that starts a subscription, or needs its publisher: the client's proxy does that part
+ * (src/subscriptions).
+ */
 export interface SubscriptionStatement {
   readonly verb: 'create' | 'enable' | 'refresh' | 'drop';
   readonly name: string;
@@ -67,11 +74,16 @@ export interface SubscriptionStatement {
 }
 
 export interface JobStatement {
-  /** Two reach no queue: a statement about a subscription, which its client's node does for all, and VACUUM (PARALLEL). */
+  /**
+   * Two reach no queue: a statement about a subscription, which its client's node does for all, and VACUUM (PARALLEL).
+   */
   readonly action: JobAction | 'subscription' | 'parallel-vacuum';
   /** Of CommandComplete. */
   readonly tag: string;
-  /** What it names, quoted and with its schema where it has one: the table, or the index of DROP INDEX; of DETACH the parent. */
+  /**
+   * What it names, quoted and with its schema where it has one: the table, or the index of DROP INDEX; of DETACH the
+   * parent.
+   */
   readonly target?: string;
   /** The index that is made, where the text gives it a name; of DETACH the partition. */
   readonly name?: string;

@@ -50,9 +50,9 @@ export type StatementKind =
   /** Certainly changes nothing: goes straight to the local server. */
   | { readonly type: 'read' }
   /**
-   * Runs in a transaction and may change data; the server is asked at the end. `certain`: an INSERT and the like, which may
-   * be refused before it runs. `copyIn`: the client will send data. `locksTable`: under a lock of the whole table, as TRUNCATE. `instead`: what the
-   * server is given in its place, and the tag that the client expects.
+   * Runs in a transaction and may change data; the server is asked at the end. `certain`: an INSERT and the like, which
+   * may be refused before it runs. `copyIn`: the client will send data. `locksTable`: under a lock of the whole table,
+   * as TRUNCATE. `instead`: what the server is given in its place, and the tag that the client expects.
    */
   | {
       readonly type: 'write';
@@ -88,16 +88,20 @@ export type StatementKind =
   | { readonly type: 'savepoint'; readonly command: string }
   /** Takes advisory locks of the whole cluster, or lets go of them. */
   | { readonly type: 'lock'; readonly locks: LockStatement }
-  /** May take such locks of its own accord, which shows when it has run. `byOid`: their keys may be made of the object ids of tables. */
+  /**
+   * May take such locks of its own accord, which shows when it has run. `byOid`: their keys may be made of the object
+   * ids of tables.
+   */
   | { readonly type: 'locking'; readonly byOid: boolean; readonly mayCommit?: true; readonly instead?: Instead }
   /** Replayed on the other nodes as a statement. */
   | { readonly type: 'ddl'; readonly instead?: Instead }
   /** Takes no transaction: every node runs it for itself, and the client waits for all. */
   | { readonly type: 'job'; readonly job: JobStatement }
   /**
-   * Concerns this session or this server only: runs straight, never wrapped. `sets`: it is a SET or RESET, which is undone when the transaction
-   * it stands in is rolled back, so it must stand in the right one; 'reads': of multimaster.read_level or multimaster.read_after; 'checks': of
-   * session_replication_role, without which foreign keys are not checked.
+   * Concerns this session or this server only: runs straight, never wrapped. `sets`: it is a SET or RESET, which is
+   * undone when the transaction it stands in is rolled back, so it must stand in the right one; 'reads': of
+   * multimaster.read_level or multimaster.read_after; 'checks': of session_replication_role, without which foreign keys
+   * are not checked.
    */
   | {
       readonly type: 'local';

@@ -4,9 +4,9 @@ import { hashName } from './hash-name.ts';
 import type { NameHashes } from './names.ts';
 
 /**
- * `read`: certainly changes nothing, as far as names tell. `plain`: one SELECT, INSERT, UPDATE, DELETE, MERGE or the like that
- * needs no closer look but may change data. `locking`: the same, and it may name rows to be locked. `parse`: only the real parser
- * can tell.
+ * `read`: certainly changes nothing, as far as names tell. `plain`: one SELECT, INSERT, UPDATE, DELETE, MERGE or the
+ * like that needs no closer look but may change data. `locking`: the same, and it may name rows to be locked. `parse`:
+ * only the real parser can tell.
  */
 export type Verdict = 'read' | 'plain' | 'locking' | 'parse';
 
@@ -33,7 +33,10 @@ const hashes = (...words: string[]): ReadonlySet<number> => new Set(words.map(ha
 /** First words of statements that change nothing, unless a word below or a function call says otherwise. */
 const READ_FIRST = hashes('select', 'values', 'table', 'with', 'show', 'explain');
 const WRITE_FIRST = hashes('insert', 'update', 'delete', 'merge');
-/** Data-changing WITH, and FOR UPDATE, FOR NO KEY UPDATE, FOR SHARE, FOR KEY SHARE. As names of columns they cost a little time. */
+/**
+ * Data-changing WITH, and FOR UPDATE, FOR NO KEY UPDATE, FOR SHARE, FOR KEY SHARE. As names of columns they cost a
+ * little time.
+ */
 const CHANGING = hashes('insert', 'update', 'delete', 'merge', 'share');
 const ANALYZE = hashes('analyze', 'analyse', 'execute');
 const HIDDEN_SETTINGS = hashes('default_transaction_read_only', 'transaction_read_only');
@@ -54,9 +57,9 @@ const EXPLAIN = hashName('explain');
 const SHOW = hashName('show');
 
 /**
- * One pass over a query string by the rules of "Lexical Structure", in less than a microsecond for ordinary statements. It
- * must never call something a read that is not: whatever it is not sure of, the parser gets. `words` is given the hash
- * of every name and key word; of all of them unless the verdict is `parse`.
+ * One pass over a query string by the rules of "Lexical Structure", in less than a microsecond for ordinary statements.
+ * It must never call something a read that is not: whatever it is not sure of, the parser gets. `words` is given the
+ * hash of every name and key word; of all of them unless the verdict is `parse`.
  */
 export function examine(bytes: Uint8Array, start: number, end: number, names: NameHashes, words?: number[]): Verdict {
   let at = start;

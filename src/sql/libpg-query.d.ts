@@ -1,4 +1,6 @@
-/** The part of libpg-query that makes instances of its module: its own entry makes one, and has no way to replace it. */
+/**
+ * The part of libpg-query that makes instances of its module: its own entry makes one, and has no way to replace it.
+ */
 declare module 'libpg-query/wasm/libpg-query.js' {
   export interface PgQueryModule {
     HEAPU8: Uint8Array;

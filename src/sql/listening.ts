@@ -3,7 +3,10 @@ import type { StatementKind } from './kinds.ts';
 import { text } from './parser.ts';
 import type { Node } from './parser.ts';
 
-/** What a transaction has said so far: `+` and a channel for LISTEN, `-` and a channel for UNLISTEN, or none for all. Channels are the bytes of their UTF-8 in hexadecimal. */
+/**
+ * What a transaction has said so far: `+` and a channel for LISTEN, `-` and a channel for UNLISTEN, or none for all.
+ * Channels are the bytes of their UTF-8 in hexadecimal.
+ */
 export const LISTENING = 'multimaster.listening';
 
 /** Anybody can set that. */
@@ -12,8 +15,9 @@ export const isListening = (change: string): boolean => /^(?:[+-](?:[\da-f]{2})+
 export const channelIn = (change: string): string => Buffer.from(change.slice(1), 'hex').toString();
 
 /**
- * PREPARE TRANSACTION refuses a transaction that has listened. So it only notes it down, in a setting that ends with it and is undone by savepoints, and the session
- * listens when it is committed (session/features/listening.ts), which is when PostgreSQL would begin to.
+ * PREPARE TRANSACTION refuses a transaction that has listened. So it only notes it down, in a setting that ends with it
+ * and is undone by savepoints, and the session listens when it is committed (session/features/listening.ts), which is
+ * when PostgreSQL would begin to.
  */
 const later =
   (sign: '+' | '-', tag: string) =>

@@ -28,7 +28,10 @@ export interface SafetyNames {
   readonly defersTriggers?: boolean;
   /** Undefined until the schema has been still for a moment, and where no statement is confined. */
   readonly reach?: Reach | undefined;
-  /** A schema change is being committed, or has been and was not looked at yet: since this position in the WAL there may be more than is said here. */
+  /**
+   * A schema change is being committed, or has been and was not looked at yet: since this position in the WAL there may
+   * be more than is said here.
+   */
   readonly changingSince?: Lsn;
 }
 
@@ -42,8 +45,8 @@ export const LARGE_OBJECT_FUNCTIONS: readonly string[] = [
 ];
 
 /**
- * Built-in functions that a read must not be passed on with: they change something that read-only mode does not stop, or
- * tell that the session runs read-only.
+ * Built-in functions that a read must not be passed on with: they change something that read-only mode does not stop,
+ * or tell that the session runs read-only.
  */
 const EFFECTFUL_FUNCTIONS: readonly string[] = [
   ...['nextval', 'setval', 'set_config', 'current_setting'],

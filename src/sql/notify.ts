@@ -50,7 +50,9 @@ export function withoutNotify({ name, node }: RawStatement, written: () => strin
   };
 }
 
-/** The column of the query that a rule has for its NOTIFY, by which the session keeps that empty result from clients. */
+/**
+ * The column of the query that a rule has for its NOTIFY, by which the session keeps that empty result from clients.
+ */
 export const RULE_COLUMN = 'pgmm: in the place of NOTIFY';
 
 /** The subquery runs once for a statement, however many rows that has, as a rule's NOTIFY does. It is never null. */
@@ -136,7 +138,9 @@ function asCall(statement: string, language: string): string | undefined {
   return language === 'sql' ? `SELECT ${callOf(parsed.node)}` : `IF ${callOf(parsed.node)} IS NULL THEN END IF`;
 }
 
-/** The statements that may be or hold a NOTIFY. `notify boolean;` among declarations is none, nor is a rule's action. */
+/**
+ * The statements that may be or hold a NOTIFY. `notify boolean;` among declarations is none, nor is a rule's action.
+ */
 function* candidates(words: readonly Token[], language: string): Iterable<Place> {
   let [depth, declares] = [0, false];
   let start: number | undefined;

@@ -7,8 +7,9 @@ const TAGS: Readonly<Partial<Record<string, string>>> = { OBJECT_TABLE: 'DROP TA
 const NOTICE = `DO $$ BEGIN RAISE NOTICE 'schema "multimaster" belongs to pgmm, skipping'; END $$`;
 
 /**
- * DROP … IF EXISTS of nothing but the proxy's own objects, which changes nothing. Tools that bring a whole database to what its models say
- * write such statements for every schema that no model names, among those that the application needs.
+ * DROP … IF EXISTS of nothing but the proxy's own objects, which changes nothing. Tools that bring a whole database to
+ * what its models say write such statements for every schema that no model names, among those that the application
+ * needs.
  */
 export function dropOfOwn(node: Node): StatementKind | undefined {
   const tag = TAGS[text(node, 'removeType')];

@@ -10,7 +10,9 @@ export type Node = Readonly<Record<string, unknown>>;
 export interface RawStatement {
   readonly name: string;
   readonly node: Node;
-  /** Offsets into the text, without the white space and comments before it: UTF-16 units of a string, bytes of bytes. */
+  /**
+   * Offsets into the text, without the white space and comments before it: UTF-16 units of a string, bytes of bytes.
+   */
   readonly start: number;
   readonly end: number;
 }
@@ -23,8 +25,9 @@ export function loadParser(): Promise<void> {
 }
 
 /**
- * The statements of a query string; undefined when PostgreSQL's grammar refuses it, that of older versions included. Throws GrammarFailure where the parser can't tell, as
- * with an expression that is nested too deeply for the stack of this thread.
+ * The statements of a query string; undefined when PostgreSQL's grammar refuses it, that of older versions included.
+ * Throws GrammarFailure where the parser can't tell, as with an expression that is nested too deeply for the stack of
+ * this thread.
  */
 export function parse(text: string): RawStatement[] | undefined {
   const bytes = Buffer.from(text, 'utf8');

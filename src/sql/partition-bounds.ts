@@ -4,8 +4,8 @@ import { child, descendants, scan, type RawStatement } from './parser.ts';
 import { charactersOf } from './source.ts';
 
 /**
- * PostgreSQL computes the bounds of a partition once, when it is made. Bounds such as `current_date + 1` would be others
- * on each node, so the other nodes are given the values that the origin has come to.
+ * PostgreSQL computes the bounds of a partition once, when it is made. Bounds such as `current_date + 1` would be
+ * others on each node, so the other nodes are given the values that the origin has come to.
  */
 
 const COMPUTED = /"(FuncCall|SQLValueFunction)"|"sval":"[^"]*\b(now|today|tomorrow|yesterday)\b/i;

@@ -15,8 +15,9 @@ const BACKSLASH = 0x5c;
 const BLANK = 0x5f;
 
 /**
- * A text as the lexer and the parser here can read it: they know standard strings only, and encodings in which a byte below 0x80 is a character. Byte for byte
- * as long, so that what they find stands at the same place in the original. The same array where nothing is to be done.
+ * A text as the lexer and the parser here can read it: they know standard strings only, and encodings in which a byte
+ * below 0x80 is a character. Byte for byte as long, so that what they find stands at the same place in the original.
+ * The same array where nothing is to be done.
  */
 export function readable(text: Uint8Array, reading: Reading): Uint8Array {
   const isPlain = isSafe(reading.encoding) && (reading.standardStrings || !text.includes(BACKSLASH));
@@ -28,8 +29,8 @@ export function readable(text: Uint8Array, reading: Reading): Uint8Array {
 }
 
 /**
- * Words that the grammar here knows, which is that of PostgreSQL 18, and that are ordinary names to an older server. Most new keywords may be names
- * anywhere; these may not.
+ * Words that the grammar here knows, which is that of PostgreSQL 18, and that are ordinary names to an older server.
+ * Most new keywords may be names anywhere; these may not.
  */
 const NEW_KEYWORDS = [
   ...[
@@ -46,8 +47,8 @@ const NEW_KEYWORDS = [
 ];
 
 /**
- * What a readable text may be to a server whose version or encoding is another than the parser's: for a second look where the parser
- * refuses the text. Whether that server takes it is for the server to say.
+ * What a readable text may be to a server whose version or encoding is another than the parser's: for a second look
+ * where the parser refuses the text. Whether that server takes it is for the server to say.
  */
 export function lenient(text: Uint8Array): Uint8Array {
   const result = Uint8Array.from(text);

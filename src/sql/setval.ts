@@ -7,8 +7,8 @@ const UPPER_CASE = new Needle('SETVAL');
 export const SETVAL_OIDS: ReadonlySet<number> = new Set([1576, 1765]);
 
 /**
- * Whether a text may put a sequence somewhere. What is not found here, as in a function's body, is taken for that all the same where the sequence went
- * backwards; see catalog/sql/sequence-blocks.ts.
+ * Whether a text may put a sequence somewhere. What is not found here, as in a function's body, is taken for that all
+ * the same where the sequence went backwards; see catalog/sql/sequence-blocks.ts.
  */
 export function mentionsSetval(bytes: Buffer, start: number, end: number): boolean {
   return LOWER_CASE.find(bytes, start, end) >= 0 || UPPER_CASE.find(bytes, start, end) >= 0;

@@ -12,9 +12,9 @@ const CLOSE = 0x29;
 const DOT = 0x2e;
 
 /**
- * Cuts a query string at the semicolons between its statements, as psql does: those in parentheses (CREATE RULE) and in BEGIN ATOMIC … END
- * of a function separate nothing. Where the grammar sees it otherwise, a piece by itself makes no sense to the parser, or is two statements
- * to it: whoever uses this must ask it.
+ * Cuts a query string at the semicolons between its statements, as psql does: those in parentheses (CREATE RULE) and in
+ * BEGIN ATOMIC … END of a function separate nothing. Where the grammar sees it otherwise, a piece by itself makes no
+ * sense to the parser, or is two statements to it: whoever uses this must ask it.
  */
 export function* split(bytes: Uint8Array, start: number, end: number): Generator<Piece> {
   const words = new Words(bytes, start, end);

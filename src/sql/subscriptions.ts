@@ -47,7 +47,9 @@ export function dropSubscription(node: Node): StatementKind {
   return job('DROP', { verb: 'drop', name, sql });
 }
 
-/** In a block PostgreSQL refuses what needs the publisher, and catalog/sql/subscriptions.ts what would start a worker. */
+/**
+ * In a block PostgreSQL refuses what needs the publisher, and catalog/sql/subscriptions.ts what would start a worker.
+ */
 const job = (command: string, subscription: SubscriptionStatement, prelude?: string): StatementKind =>
   asJob({
     action: 'subscription',

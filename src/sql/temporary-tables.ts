@@ -13,7 +13,10 @@ const COUNTED = 'SELECT';
 const TELL_COUNT = `RAISE INFO USING ERRCODE = '${TAG_NOTICE}',
   MESSAGE = pg_catalog.current_setting('multimaster.tag_of_filled'); `;
 
-/** A statement that makes a temporary table, view or sequence, as catalog/sql/temporary-tables.ts makes it. Undefined for any other. */
+/**
+ * A statement that makes a temporary table, view or sequence, as catalog/sql/temporary-tables.ts makes it. Undefined
+ * for any other.
+ */
 export function temporaryRelation(statement: string): StatementKind | undefined {
   const only = parse(statement)?.at(0);
   if (only === undefined) return undefined;

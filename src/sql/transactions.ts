@@ -78,8 +78,9 @@ export function readBoolean(word: string): boolean | undefined {
 }
 
 /**
- * SET and RESET ("VariableSetStmt"). Server sessions run with default_transaction_read_only on, so the client's own value is kept by
- * the session. Making the current transaction READ WRITE must never happen in a statement that is passed on as a read.
+ * SET and RESET ("VariableSetStmt"). Server sessions run with default_transaction_read_only on, so the client's own
+ * value is kept by the session. Making the current transaction READ WRITE must never happen in a statement that is
+ * passed on as a read.
  */
 export function classifySet(node: Node): StatementKind {
   const [kind, serializes] = [classifySetting(node), madeSerializable(node)];

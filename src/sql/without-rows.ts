@@ -3,8 +3,8 @@ import type { Node } from './parser.ts';
 import { nameEnd, Source } from './source.ts';
 
 /**
- * A statement that fills a relation from a query, as the other nodes run it: the relation is made there, or emptied, and its rows come as
- * rows. Every other statement stays as it is.
+ * A statement that fills a relation from a query, as the other nodes run it: the relation is made there, or emptied,
+ * and its rows come as rows. Every other statement stays as it is.
  */
 export function withoutRows(statement: string): string {
   // Most statements are none of these, and a parse costs more than a look.

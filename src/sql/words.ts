@@ -1,4 +1,7 @@
-/** `string`: '…', N'…'. `escaped`: E'…'. `other`: B'…', X'…', U&'…'. `name`: "…", U&"…". `dollar`: $$…$$, $1. `sign`: one byte of anything else. */
+/**
+ * `string`: '…', N'…'. `escaped`: E'…'. `other`: B'…', X'…', U&'…'. `name`: "…", U&"…". `dollar`: $$…$$, $1. `sign`:
+ * one byte of anything else.
+ */
 export type WordKind = 'word' | 'name' | 'string' | 'escaped' | 'other' | 'dollar' | 'number' | 'sign';
 
 const QUOTE = 0x27;
@@ -15,8 +18,9 @@ const isSpace = (c: number): boolean => c === 0x20 || (c >= 0x09 && c <= 0x0d);
 const lower = (c: number): number => c | 0x20;
 
 /**
- * Goes over a query string word by word, by the rules of "Lexical Structure". For texts that the quick look of lexer.ts can't do, or that
- * are too long for the parser. What does not end, such as a string, is one word up to the end of the text: PostgreSQL refuses such a text.
+ * Goes over a query string word by word, by the rules of "Lexical Structure". For texts that the quick look of lexer.ts
+ * can't do, or that are too long for the parser. What does not end, such as a string, is one word up to the end of the
+ * text: PostgreSQL refuses such a text.
  */
 export class Words {
   kind: WordKind = 'sign';
@@ -134,8 +138,8 @@ export class Words {
   }
 
   /**
-   * Behind white space and comments. `continuing`: only what may stand between two parts of one string, which is white space with the end
-   * of a line in it, and comments of one line.
+   * Behind white space and comments. `continuing`: only what may stand between two parts of one string, which is white
+   * space with the end of a line in it, and comments of one line.
    */
   #skipBlank(from: number, continuing: boolean): number {
     const bytes = this.#bytes;

@@ -132,7 +132,9 @@ export class ApplyRun {
     this.#relations.set(relation.id, { relation, since });
   }
 
-  /** Those of these tables that are the subscription's, and whose copy lacks the change. Begins a transaction for them. */
+  /**
+   * Those of these tables that are the subscription's, and whose copy lacks the change. Begins a transaction for them.
+   */
   async #open(ids: readonly number[]): Promise<Relation[]> {
     const at = this.#commitLsn;
     if (at === undefined || this.#isSkipped) return [];

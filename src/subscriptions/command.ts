@@ -21,8 +21,8 @@ export interface CommandOptions {
 }
 
 /**
- * One statement about a subscription. PostgreSQL judges it first, as the client's, in a transaction that is rolled back.
- * Then the publisher does its part, and at last all nodes commit theirs.
+ * One statement about a subscription. PostgreSQL judges it first, as the client's, in a transaction that is rolled
+ * back. Then the publisher does its part, and at last all nodes commit theirs.
  */
 export class SubscriptionCommand {
   readonly #options: CommandOptions;

@@ -41,7 +41,10 @@ const TOO_EARLY = new PgError('0A000', 'this statement is not supported until al
 });
 const CANCELLED = new PgError('57014', 'canceling statement due to user request');
 
-/** The cluster as a subscriber (docs/how-to/subscriptions.md): takes clients' statements, and has a worker for each that is enabled. */
+/**
+ * The cluster as a subscriber (docs/how-to/subscriptions.md): takes clients' statements, and has a worker for each that
+ * is enabled.
+ */
 export class Subscriptions implements ClusterJobs {
   readonly #options: SubscriptionsOptions;
   readonly #known = new Map<number, FoundSubscription & { readonly worker: SubscriptionWorker | undefined }>();

@@ -11,7 +11,9 @@ import { SubscriberSession, type SubscriberNode } from './subscriber-session.ts'
 /** Milliseconds after a failure, as wal_retrieve_retry_interval has it; and after a lost conflict. */
 const RETRY = 5000;
 const SOON = 100;
-/** Classes of errors that say nothing against the data: connections, resources, a slot in use, nodes that come and go. */
+/**
+ * Classes of errors that say nothing against the data: connections, resources, a slot in use, nodes that come and go.
+ */
 const PASSES = /^(08|53|55|57|58)/;
 
 /** Keeps one subscription running on this node, by one definition. */

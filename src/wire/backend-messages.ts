@@ -86,7 +86,8 @@ function errorFields(error: PgError): [string, string | undefined][] {
 
 /**
  * Changes some fields of an ErrorResponse and leaves the bytes of all others alone: their encoding is the client's. An
- * undefined result of `change` keeps the field, null leaves it out; fields in `add` come last unless they are there already.
+ * undefined result of `change` keeps the field, null leaves it out; fields in `add` come last unless they are there
+ * already.
  */
 export function editError(
   original: Buffer,

@@ -13,8 +13,8 @@ const LONG: ReadonlySet<number> = new Set([
 
 /**
  * Cuts what a client sends into messages ("Message Flow" of the protocol chapter) without copying what arrives whole.
- * `next` exposes the message at `start`..`end` of `bytes`, valid until the following `next` or `push`. CopyData alone may be exposed
- * in part: the rest of it then comes as `continuation` ranges, so that its length bounds no memory.
+ * `next` exposes the message at `start`..`end` of `bytes`, valid until the following `next` or `push`. CopyData alone
+ * may be exposed in part: the rest of it then comes as `continuation` ranges, so that its length bounds no memory.
  */
 export class ClientStream {
   bytes: Buffer = Buffer.alloc(0);
@@ -133,7 +133,8 @@ export class ClientStream {
    * Answers whether it did.
    */
   lookAhead(visit: (type: number, bytes: Buffer, start: number, end: number) => boolean): boolean {
-    // One that begins with a large message is not copied for what stands behind that; offsets stay what they were if it must be.
+    // One that begins with a large message is not copied for what stands behind that; offsets stay what they were if it
+    // must be.
     if (this.#position > 0 || this.bytes.length <= LARGE) this.#gather();
     let at = this.#position;
     for (;;) {
@@ -160,7 +161,10 @@ export class ClientStream {
     return length + 1;
   }
 
-  /** Makes room for a large message that has begun to arrive. Not on the strength of its length alone, which anyone can claim. */
+  /**
+   * Makes room for a large message that has begun to arrive. Not on the strength of its length alone, which anyone can
+   * claim.
+   */
   #expect(length: number): false {
     if (length <= LARGE || this.buffered < LARGE || this.#large !== undefined) return false;
     const large = Buffer.from(new SharedArrayBuffer(length));

@@ -1,6 +1,9 @@
 import { cstringEnd } from './backend-messages.ts';
 
-/** Reads the names that lead the extended-protocol messages. Undefined where a message is malformed: the server will say so. */
+/**
+ * Reads the names that lead the extended-protocol messages. Undefined where a message is malformed: the server will say
+ * so.
+ */
 
 /** Where the name and the text of a Parse end, and where the text begins. */
 export interface ParseFields {

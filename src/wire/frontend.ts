@@ -22,17 +22,23 @@ const NO_VALUES = Buffer.alloc(6);
 const uncopied = (text: Text): number => (typeof text !== 'string' && isLarge(text.length) ? text.length : 0);
 
 const FIRST_SIZE = 4096;
-/** Bytes from which on a buffer is given away: copying it would cost more than another one, and it would be kept for nothing. */
+/**
+ * Bytes from which on a buffer is given away: copying it would cost more than another one, and it would be kept for
+ * nothing.
+ */
 const LARGE = 256 * 1024;
 
 /**
- * Writes frontend messages one after the other into one growing buffer ("Message Formats"). `take` gives what was written
- * since the last `take`: as a copy, since the buffer is used again, unless it is large.
+ * Writes frontend messages one after the other into one growing buffer ("Message Formats"). `take` gives what was
+ * written since the last `take`: as a copy, since the buffer is used again, unless it is large.
  */
 export class FrontendWriter {
   #buffer: Buffer;
   #length = 0;
-  /** What comes before the buffer: a value of some size stands among it as it is, as to copy it would hold up everything else. */
+  /**
+   * What comes before the buffer: a value of some size stands among it as it is, as to copy it would hold up everything
+   * else.
+   */
   #before: Buffer[] = [];
   #lengthBefore = 0;
 

@@ -17,8 +17,8 @@ export interface ServerSink {
 }
 
 /**
- * Cuts what a server sends into messages, looks at those the sink wants and lets the rest stream by in ranges as large as they
- * arrived: result rows are neither copied nor kept.
+ * Cuts what a server sends into messages, looks at those the sink wants and lets the rest stream by in ranges as large
+ * as they arrived: result rows are neither copied nor kept.
  */
 export class ServerStream {
   readonly #sink: ServerSink;
@@ -38,7 +38,10 @@ export class ServerStream {
     return this.#rest > 0 && this.#forwarding;
   }
 
-  /** The chunk may be reused as soon as what was forwarded of it is written. Throws MalformedMessage on an impossible length. */
+  /**
+   * The chunk may be reused as soon as what was forwarded of it is written. Throws MalformedMessage on an impossible
+   * length.
+   */
   push(chunk: Buffer): void {
     let at = 0;
     if (this.#rest > 0) at = this.#passRest(chunk, 0);

@@ -73,8 +73,8 @@ export function cancelRequest(pid: number, key: Buffer): Buffer {
 }
 
 /**
- * Splits `options` as PostgreSQL's pg_split_opts: at white space, a backslash keeps the next character. Returns the values
- * given for one setting (`-c name=value`, `-cname=value` or `--name=value`) in order, and the text without them.
+ * Splits `options` as PostgreSQL's pg_split_opts: at white space, a backslash keeps the next character. Returns the
+ * values given for one setting (`-c name=value`, `-cname=value` or `--name=value`) in order, and the text without them.
  */
 export function takeSetting(options: string, setting: string): { values: string[]; rest: string } {
   const words = options.match(/(?:\\.|[^\s\\])+/g) ?? [];

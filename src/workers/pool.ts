@@ -42,7 +42,9 @@ const SILENT_LOOKS = 20;
 /** Milliseconds that a worker gets to say that it has stopped. */
 const STOP_MARGIN = 1000;
 
-/** Takes clients at the port, and hands each to one of the processes in which sessions run (docs/internals/workers.md). */
+/**
+ * Takes clients at the port, and hands each to one of the processes in which sessions run (docs/internals/workers.md).
+ */
 export class WorkerPool implements Listener {
   readonly traffic: Traffic = { fromClients: 0, fromServer: 0 };
   readonly #options: WorkerPoolOptions;

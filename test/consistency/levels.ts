@@ -14,8 +14,9 @@ const ALLOWED: Record<Level, readonly string[]> = {
 export type CommitOrder = 'strict' | 'relaxed';
 
 /**
- * What readers of a node may see, for a moment, that commits in the order "relaxed": two commits of which neither can have seen the other, in
- * either order (docs/internals/commit-order.md). One that depends on another is still never seen without it, so a cycle needs two reads that disagree.
+ * What readers of a node may see, for a moment, that commits in the order "relaxed": two commits of which neither can
+ * have seen the other, in either order (docs/internals/commit-order.md). One that depends on another is still never
+ * seen without it, so a cycle needs two reads that disagree.
  */
 const ALLOWED_BY_ORDER: Record<CommitOrder, readonly string[]> = {
   strict: [],

@@ -136,7 +136,9 @@ async function prepare(target: Target, kinds: readonly WorkloadKind[]): Promise<
   await client.end();
 }
 
-/** A write comes after all that was decided before: a node that shows it to a strict read has all of that, without gaps. */
+/**
+ * A write comes after all that was decided before: a node that shows it to a strict read has all of that, without gaps.
+ */
 async function fence(nodes: readonly pg.Client[]): Promise<void> {
   const run = randomUUID();
   await nodes[0].query('CREATE TABLE IF NOT EXISTS fence (run text)');

@@ -20,14 +20,19 @@ export interface SessionOptions {
   readonly level: Level;
   /** Whether commits wait until every node shows them. */
   readonly remoteApply: boolean;
-  /** Draws the moments at which the client loses its connection in the middle of a COMMIT; without it, it does so never. */
+  /**
+   * Draws the moments at which the client loses its connection in the middle of a COMMIT; without it, it does so never.
+   */
   readonly losses?: Rng | undefined;
 }
 
 /** How likely it is to lose the connection in a COMMIT, and within how many milliseconds of sending it. */
 const LOSS = 0.05;
 const LOSS_WITHIN = 40;
-/** Milliseconds before the next attempt at a node that is down or takes no writes, so that it costs the others no processor. */
+/**
+ * Milliseconds before the next attempt at a node that is down or takes no writes, so that it costs the others no
+ * processor.
+ */
 const RECONNECT = 50;
 
 /** Numbers sessions: one that connects again is another, as its node may be another run of the node. */
@@ -54,8 +59,9 @@ export class Session {
   }
 
   /**
-   * One transaction; what became of it. Errors that are not PostgreSQL's or the connection's are thrown. When the answer
-   * is `unknown`, `settle` is called after the run with what the cluster says, if the transaction had asked for its name.
+   * One transaction; what became of it. Errors that are not PostgreSQL's or the connection's are thrown. When the
+   * answer is `unknown`, `settle` is called after the run with what the cluster says, if the transaction had asked for
+   * its name.
    */
   async transact(body: (client: pg.Client) => Promise<unknown>, settle: Doubt['settle'] = ignore): Promise<Outcome> {
     let committing = false;

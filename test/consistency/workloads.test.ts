@@ -12,7 +12,10 @@ import { listAppend } from './workloads/list-append.ts';
 import { monotonic } from './workloads/monotonic.ts';
 import { bank, counters, uniqueRace, writeSkew } from './workloads/small.ts';
 
-/** PGMM_CONSISTENCY_SEED tries other transactions, _SECONDS more of them in each run, _ORDER nodes that commit in the order "relaxed". */
+/**
+ * PGMM_CONSISTENCY_SEED tries other transactions, _SECONDS more of them in each run, _ORDER nodes that commit in the
+ * order "relaxed".
+ */
 const SEED = seedFrom('PGMM_CONSISTENCY_SEED');
 const SECONDS = Number(process.env['PGMM_CONSISTENCY_SECONDS'] ?? 1.5);
 /** The control only shows that the checks ask of nobody what one server does not keep. */

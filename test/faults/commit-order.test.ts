@@ -13,7 +13,10 @@ const PATIENCE = { timeoutMs: 120_000 };
 const CLIENTS = 6;
 const ROUNDS = 3;
 
-/** What the clients of a node are told whose proxy or PostgreSQL is killed: the connection ends, or the node says that it can't write now or doesn't know. */
+/**
+ * What the clients of a node are told whose proxy or PostgreSQL is killed: the connection ends, or the node says that
+ * it can't write now or doesn't know.
+ */
 const OF_A_KILLED_NODE = ['ECONNREFUSED', 'ECONNRESET', 'EPIPE', 'ended', '57P01', '57P03', '08006', '08007', '40001'];
 
 /** An SQLSTATE, a system's error, or `ended` for what node-postgres says of a connection that ended without a word. */
@@ -30,7 +33,10 @@ interface Target {
   readonly takesWrites: () => Promise<boolean>;
 }
 
-/** Keeps inserting, over a new connection where one breaks; what it was told is committed. It ends at an error that nothing explains. */
+/**
+ * Keeps inserting, over a new connection where one breaks; what it was told is committed. It ends at an error that
+ * nothing explains.
+ */
 class Writer {
   readonly acknowledged: number[] = [];
   unexplained: unknown;

@@ -23,7 +23,10 @@ interface Case {
   readonly dies: 'proxy' | 'postgres';
 }
 
-/** Every point, with the proxy dying; where the coordinator also leads; and with PostgreSQL dying, of which PGMM_FAULT_ALL=1 tries all. */
+/**
+ * Every point, with the proxy dying; where the coordinator also leads; and with PostgreSQL dying, of which
+ * PGMM_FAULT_ALL=1 tries all.
+ */
 export const CASES: readonly Case[] = Object.entries(FAULT_POINTS).flatMap(([role, points]) =>
   points.flatMap((name): Case[] => {
     const point = `${role}.${name}`;

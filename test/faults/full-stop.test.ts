@@ -1,4 +1,7 @@
-/** All processes stop and start again, in every order of the nodes. `start` waits for a proxy to serve, not for a majority. */
+/**
+ * All processes stop and start again, in every order of the nodes. `start` waits for a proxy to serve, not for a
+ * majority.
+ */
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
@@ -62,7 +65,8 @@ describe(`all nodes stop and start, seed ${SEED} (PGMM_FAULT_SEED)`, () => {
     async ({ down, up }) => {
       for (const node of down) {
         await write(node);
-        // Some are still being committed when their node dies; a client of a node without PostgreSQL waits for as long as its proxy lives.
+        // Some are still being committed when their node dies; a client of a node without PostgreSQL waits for as long
+        // as its proxy lives.
         const late = Promise.all(NODES.map(write));
         for (const what of shuffled(['proxy', 'postgres'])) await cluster.dev('kill', String(node), what);
         await late;

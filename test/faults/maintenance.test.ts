@@ -40,7 +40,10 @@ describe('a node in maintenance', () => {
     return client;
   }
 
-  /** In blocks, so that a session has a transaction open most of the time. Whoever is sent away has lost nothing that it was told to have. */
+  /**
+   * In blocks, so that a session has a transaction open most of the time. Whoever is sent away has lost nothing that it
+   * was told to have.
+   */
   async function write(node: number): Promise<void> {
     const client = await connect(node);
     try {

@@ -11,7 +11,9 @@ import { waitFor } from '../support/wait-for.ts';
 
 const run = promisify(execFile);
 
-/** One client that inserts numbered rows until it is told to stop, and knows which of them it was told are committed. */
+/**
+ * One client that inserts numbered rows until it is told to stop, and knows which of them it was told are committed.
+ */
 class Writer {
   readonly acknowledged: number[] = [];
   /** The longest time between two acknowledgements, in milliseconds. */

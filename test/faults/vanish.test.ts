@@ -18,7 +18,9 @@ const run = promisify(execFile);
 const PATIENCE = { timeoutMs: 120_000, everyMs: 200 };
 /** Silence of at most 1 s, then 2 probes, or 3 s for what was sent. */
 const KEEPALIVE = { idle: '1s', interval: '1s', count: 2, user_timeout: '3s' };
-/** Several times what the settings say, for a slow machine, and much less than the 16 s or two hours of other settings. */
+/**
+ * Several times what the settings say, for a slow machine, and much less than the 16 s or two hours of other settings.
+ */
 const NOTICED_WITHIN = { timeoutMs: 14_000, everyMs: 50 };
 
 describe.runIf(has('psql', 'network namespaces (root and ip)'))('machines that vanish without a word', () => {

@@ -59,7 +59,10 @@ describe.each([
       return state;
     }
 
-    /** The key is waited for by one session at least: one that tries is refused, and would be anyway; the log tells the rest. */
+    /**
+     * The key is waited for by one session at least: one that tries is refused, and would be anyway; the log tells the
+     * rest.
+     */
     async function isFree(key: string, node = 3): Promise<boolean> {
       const client = await connect(node);
       const free = (await tries(client, key)) === true;
@@ -476,7 +479,8 @@ describe.each([
           await client.query('BEGIN');
           await client.query(`SELECT takes(${key})`);
         }
-        // A node that has not read of the other's lock yet lets its session take it, which then loses instead of waiting.
+        // A node that has not read of the other's lock yet lets its session take it, which then loses instead of
+        // waiting.
         expect([await tries(await connect(1), '204'), await tries(await connect(2), '203')]).toEqual([false, false]);
         const one = begin(a.query('SELECT takes(204)'));
         await waitFor('a waits', () => waits(1, 204));

@@ -50,7 +50,10 @@ describe('pgmm dev, with stand-ins for the proxies', () => {
       () => false,
     );
 
-  /** A connection from one node to another's peer port, made as the proxy of `from` would; the stand-in repeats what it gets. */
+  /**
+   * A connection from one node to another's peer port, made as the proxy of `from` would; the stand-in repeats what it
+   * gets.
+   */
   function peerLink(from: number, to: number): { send(text: string): void; received(): string } {
     const { config } = new PlaygroundDirectory(cluster.dir).node(from);
     const { nodes } = parse(readFileSync(config, 'utf8')) as ProxyConfig;

@@ -2,7 +2,10 @@ import pg from 'pg';
 import { Rng } from '../sim/rng.ts';
 import { waitFor } from '../support/wait-for.ts';
 
-/** One transaction of a writer: its statements, in a block where there are several. `unique` is a number that never comes again. */
+/**
+ * One transaction of a writer: its statements, in a block where there are several. `unique` is a number that never
+ * comes again.
+ */
 export type WriterTransaction = (rng: Rng, unique: number) => readonly (string | pg.QueryConfig)[];
 
 export interface WriterOptions {
@@ -13,7 +16,10 @@ export interface WriterOptions {
   readonly transactions: readonly WriterTransaction[];
 }
 
-/** One client that writes without a pause until it is stopped. What failed is not tried again: the next transaction is another. */
+/**
+ * One client that writes without a pause until it is stopped. What failed is not tried again: the next transaction is
+ * another.
+ */
 export class LoadWriter {
   readonly node: number;
   readonly #transactions: readonly WriterTransaction[];

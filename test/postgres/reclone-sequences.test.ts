@@ -11,7 +11,10 @@ import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 120_000 };
 
-/** A logical copy needs the pg_dump of the machine's PostgreSQL; a physical one is what the playground's settings are for. */
+/**
+ * A logical copy needs the pg_dump of the machine's PostgreSQL; a physical one is what the playground's settings are
+ * for.
+ */
 const methods = [
   ['physical', undefined, {}],
   ['logical', installedBin, { reclone: { mode: 'automatic', method: 'logical', keep_old: false } }],

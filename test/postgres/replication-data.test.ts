@@ -56,7 +56,10 @@ const SAMPLES = [
   '{"[2024-01-01,2024-02-01)"}',
 ];
 
-/** All types that a column can have, but the ones that hold a catalog's rows; with a value of each that one was found for. */
+/**
+ * All types that a column can have, but the ones that hold a catalog's rows; with a value of each that one was found
+ * for.
+ */
 const TYPES = `
   SELECT format_type(t.oid, -1) AS type, sample($1, format_type(t.oid, -1)) AS sample
   FROM pg_type t LEFT JOIN pg_type e ON e.oid = t.typelem AND t.typcategory = 'A'

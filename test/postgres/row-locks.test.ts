@@ -89,7 +89,10 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
     );
   });
 
-  /** Both run all they have, each on its node, and commit, together or one after the other: the SQLSTATEs of those that failed. */
+  /**
+   * Both run all they have, each on its node, and commit, together or one after the other: the SQLSTATEs of those that
+   * failed.
+   */
   async function race(one: Session, two: Session, inTurn = true): Promise<string[]> {
     const clients = [c.client(1), c.client(2)];
     for (const [i, statements] of [one, two].entries()) {

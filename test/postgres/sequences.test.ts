@@ -42,7 +42,8 @@ describe('sequences', () => {
 
   it('give each node values of its own, also where many are wanted at once', async () => {
     await Promise.all([ids(1), ids(2), ids(3)]);
-    // No room behind the first block: the statement is run again with values from elsewhere, and its client hears nothing of that.
+    // No room behind the first block: the statement is run again with values from elsewhere, and its client hears
+    // nothing of that.
     await nodes[0].query('INSERT INTO t (v) SELECT 0 FROM generate_series(1, 50000)');
     await Promise.all([ids(1, 10), ids(2, 10), ids(3, 10)]);
     expect(await value(1, 'SELECT count(DISTINCT id) FROM t')).toBe(50_033);

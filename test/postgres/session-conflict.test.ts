@@ -68,7 +68,8 @@ describe('a client whose transaction is in the way of another node', () => {
     expect(proxy.commits.prepared).toHaveLength(1);
   });
 
-  // On one server the savepoint would have saved the rest: code that goes on after it must not take what follows for done.
+  // On one server the savepoint would have saved the rest: code that goes on after it must not take what follows for
+  // done.
   it.each(['SELECT 1', 'COMMIT'])('finds the error again when it goes on after ROLLBACK TO, by %s', async (next) => {
     const { client, lose } = await connect();
     await client.query('BEGIN');

@@ -176,7 +176,9 @@ export class RawClient {
   }
 }
 
-/** Fields of an error or notice that mean something to a client; file and line differ where the proxy answers itself. */
+/**
+ * Fields of an error or notice that mean something to a client; file and line differ where the proxy answers itself.
+ */
 export function errorFields(body: Buffer): Partial<Record<string, string>> {
   const fields: Partial<Record<string, string>> = {};
   for (const field of body.toString().split('\0')) if (field !== '') fields[field[0]] = field.slice(1);

@@ -144,7 +144,8 @@ describe('a single statement that loses a conflict, with session.statement_retri
   });
 
   it('is run again after a deadlock on its own server', async () => {
-    // The first attempt waits for t when the other waits for u already: it is the one that finds the deadlock. The second lets the other go first.
+    // The first attempt waits for t when the other waits for u already: it is the one that finds the deadlock. The
+    // second lets the other go first.
     await admin.query(`
       CREATE SEQUENCE attempts;
       CREATE FUNCTION gate() RETURNS trigger LANGUAGE plpgsql AS $$

@@ -119,7 +119,10 @@ describe('what a write costs', () => {
     expect((await reports()) - before).toBe(TRANSACTIONS);
   });
 
-  /** Bytes of WAL that each node writes for one of so many transactions: the least of some runs, as autovacuum writes too. */
+  /**
+   * Bytes of WAL that each node writes for one of so many transactions: the least of some runs, as autovacuum writes
+   * too.
+   */
   async function walOf(transactions: number, work: () => Promise<unknown>): Promise<number[]> {
     const position = `SELECT pg_current_wal_insert_lsn() - '0/0' AS bytes`;
     const positions = () => Promise.all(NODES.map(async (node) => Number((await directly(node, position))[0].bytes)));

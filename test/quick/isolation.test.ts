@@ -9,7 +9,9 @@ import { COMMITTED } from '../consistency/scenarios/run-order.ts';
 import { LEVELS, type Level, type Scenario } from '../consistency/scenarios/scenario.ts';
 import { stepCounts, Target, type Outcome } from '../consistency/scenarios/target.ts';
 
-/** PGMM_SCENARIO_ORDERS: how many orders of the steps run on the cluster, or `all`; PGMM_SCENARIO_SEED chooses others. */
+/**
+ * PGMM_SCENARIO_ORDERS: how many orders of the steps run on the cluster, or `all`; PGMM_SCENARIO_SEED chooses others.
+ */
 const ORDERS = process.env['PGMM_SCENARIO_ORDERS'] ?? '2';
 const SEED = seedFrom('PGMM_SCENARIO_SEED');
 const COUNT = ORDERS === 'all' ? Infinity : Number(ORDERS);
@@ -39,7 +41,10 @@ describe('transactions on two nodes end as on one server', () => {
     await server.stop();
   });
 
-  /** All orders, also those of fewer sessions: a transaction that lost a conflict on the cluster is as if it had never been. */
+  /**
+   * All orders, also those of fewer sessions: a transaction that lost a conflict on the cluster is as if it had never
+   * been.
+   */
   async function possible(scenario: Scenario, level: Level): Promise<Possible> {
     const result = new Possible();
     const counts = stepCounts(scenario);

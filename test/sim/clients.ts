@@ -45,7 +45,10 @@ class Client {
   #everywhere = false;
   /** It is SERIALIZABLE: when it began, and what of the log it can have seen. */
   #serializable: { readonly since: number; readonly seen: LogIndex } | undefined;
-  /** It is as good as a lock of whole tables, has its name from the beginning, and gives way to older ones only (session/features/exclusive.ts). */
+  /**
+   * It is as good as a lock of whole tables, has its name from the beginning, and gives way to older ones only
+   * (session/features/exclusive.ts).
+   */
   #stands = false;
   /** What it will run again, and how often it has lost since it began to. */
   #again: readonly Statement[] | undefined;
@@ -368,7 +371,8 @@ export class Clients {
   overrule(pid: number): void {
     const client = this.#clients.find((one) => one.busy && one.pid === pid);
     if (client !== undefined) return client.overrule();
-    // A stranger's, such as one that an earlier run of the proxy left behind: it may wait for a lock, and notice nothing.
+    // A stranger's, such as one that an earlier run of the proxy left behind: it may wait for a lock, and notice
+    // nothing.
     const { postgres, world } = this.#node;
     const backend = postgres.backend(pid);
     if (backend?.isClients !== true) return;
@@ -409,7 +413,10 @@ export class Clients {
     postgres.breakConnection(backend);
   }
 
-  /** The connection of a client to the server breaks, and the server goes on with what it was sent: mostly of one that is at PREPARE. */
+  /**
+   * The connection of a client to the server breaks, and the server goes on with what it was sent: mostly of one that
+   * is at PREPARE.
+   */
   loseOne(hold: number): void {
     const { rng } = this.#node.world;
     const busy = this.#clients.filter((client) => client.busy);

@@ -9,8 +9,8 @@ export function takeCopy(world: World, node: SimNode): void {
 }
 
 /**
- * Only a node that the log has excluded may lose what it voted for: a while is waited for that. And the donor must be a member at work that has
- * all that the log commits, or the only copy of a commit could be thrown away.
+ * Only a node that the log has excluded may lose what it voted for: a while is waited for that. And the donor must be a
+ * member at work that has all that the log commits, or the only copy of a commit could be thrown away.
  */
 function copyWhenOut(world: World, node: SimNode, patience: number): void {
   world.loop.after(world.rng.between(10, 60), () => {

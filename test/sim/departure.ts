@@ -5,7 +5,10 @@ const LOOK = 3;
 /** Ticks of Raft after which the next node is tried. */
 const PATIENCE = 8;
 
-/** Stops a proxy on purpose, as cluster/departure.ts does, and calls `gone` when its process has ended by that. It may die before. */
+/**
+ * Stops a proxy on purpose, as cluster/departure.ts does, and calls `gone` when its process has ended by that. It may
+ * die before.
+ */
 export function stopOnPurpose(node: SimNode, gone: (hasLeft: boolean) => void): void {
   const { world, process } = node;
   const { loop, settings, rng } = world;

@@ -136,7 +136,9 @@ class LockClient {
     });
   }
 
-  /** Wants a row of a session that waits for an advisory lock, if there is one: until that one's transaction is over. */
+  /**
+   * Wants a row of a session that waits for an advisory lock, if there is one: until that one's transaction is over.
+   */
   #change(): void {
     const { rng } = this.#node.world;
     const others = this.#neighbours().filter((one) => one !== this && one.waits);
@@ -284,7 +286,10 @@ export class LockClients {
     return this.#clients[0];
   }
 
-  /** Calls back for what clients believe to hold, as long as the proxy acts for them: a paused one looks at its clock before it goes on. */
+  /**
+   * Calls back for what clients believe to hold, as long as the proxy acts for them: a paused one looks at its clock
+   * before it goes on.
+   */
   believed(each: (lock: string, shared: boolean, session: number) => void): void {
     if (this.#clients.every(({ held }) => held.size === 0)) return;
     const { process, core, now } = this.#node;

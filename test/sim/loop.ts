@@ -1,6 +1,6 @@
 /**
- * Virtual time. What happens is an event at a time; events of one time happen in the order they were asked for. An event
- * may belong to a process: it is dropped if the process has died since, and waits while the process is stopped.
+ * Virtual time. What happens is an event at a time; events of one time happen in the order they were asked for. An
+ * event may belong to a process: it is dropped if the process has died since, and waits while the process is stopped.
  */
 export class Process {
   readonly name: string;

@@ -1,6 +1,6 @@
 /**
- * `npm run sim -- --seed 17 [--verbose]` plays one run again, `--seeds 1..10000` many, on all cores. `--steps` is how long
- * faults go on in each, `--jobs` how many processes work, `--stop` ends at the first failure.
+ * `npm run sim -- --seed 17 [--verbose]` plays one run again, `--seeds 1..10000` many, on all cores. `--steps` is how
+ * long faults go on in each, `--jobs` how many processes work, `--stop` ends at the first failure.
  */
 import { spawn } from 'node:child_process';
 import { availableParallelism } from 'node:os';

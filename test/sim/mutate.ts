@@ -34,7 +34,10 @@ async function copyWith(mutation: Mutation): Promise<string> {
   return directory;
 }
 
-/** Whether the tests that a mutation names fail with it, and pass without; true if it names none, as there is nothing to notice. */
+/**
+ * Whether the tests that a mutation names fail with it, and pass without; true if it names none, as there is nothing to
+ * notice.
+ */
 export async function isNoticedByTests(mutation: Mutation): Promise<boolean> {
   const { noticedBy } = mutation;
   if (noticedBy === undefined) return true;

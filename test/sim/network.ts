@@ -15,8 +15,8 @@ const RECONNECT = 60;
 const SILENCE = 400;
 
 /**
- * One direction between two nodes: a connection that the sender dials. It keeps the order, and loses the end of what was
- * said when it breaks; some of that may still arrive late, beside what the next connection carries.
+ * One direction between two nodes: a connection that the sender dials. It keeps the order, and loses the end of what
+ * was said when it breaks; some of that may still arrive late, beside what the next connection carries.
  */
 class Link {
   readonly from: Endpoint;

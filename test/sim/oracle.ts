@@ -23,8 +23,8 @@ interface Logged {
 }
 
 /**
- * Knows what no node knows: the log as it was first delivered anywhere, what clients were told, and every server's data.
- * Keeps its own account of membership, so that a fault in the cores can't mislead it. Each rule is a method here.
+ * Knows what no node knows: the log as it was first delivered anywhere, what clients were told, and every server's
+ * data. Keeps its own account of membership, so that a fault in the cores can't mislead it. Each rule is a method here.
  */
 export class Oracle {
   readonly #nodes: () => readonly SimNode[];
@@ -341,8 +341,8 @@ export class Oracle {
   }
 
   /**
-   * Of two that are in each other's way the one with the older clock reading wins, on every node alike. Within one millisecond it is one of the two
-   * nodes, and the same for all transactions of that millisecond.
+   * Of two that are in each other's way the one with the older clock reading wins, on every node alike. Within one
+   * millisecond it is one of the two nodes, and the same for all transactions of that millisecond.
    */
   #olderWins(gid: Gid, detail: string | undefined): void {
     const winner = /^Transaction "(pgmm:[^"]+)" of node \d+ won/.exec(detail ?? '')?.[1];

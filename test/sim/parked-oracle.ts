@@ -33,7 +33,10 @@ export class ParkedOracle {
     return this.#nodes().some(({ postgres }) => postgres.prepared.has(gid));
   }
 
-  /** A node that has voted for it and was excluded before the PARK entry may have it still, but nobody can count on that. */
+  /**
+   * A node that has voted for it and was excluded before the PARK entry may have it still, but nobody can count on
+   * that.
+   */
   isWithHolder(gid: Gid): boolean {
     const holders = this.open.get(gid)?.holders ?? [];
     return this.#nodes().some(({ id, postgres }) => holders.includes(id) && postgres.prepared.has(gid));

@@ -25,7 +25,9 @@ export interface Backend {
   /** Which run of the proxy opened it, and in which life of the server. */
   readonly run: number;
   readonly life: number;
-  /** A client's, or one of the proxy's own: only those does a new run of the proxy end before it looks at the server. */
+  /**
+   * A client's, or one of the proxy's own: only those does a new run of the proxy end before it looks at the server.
+   */
   readonly isClients: boolean;
   tx: Tx | undefined;
   /** Commands that were sent and have not arrived. They are carried out even if the connection breaks meanwhile. */
@@ -97,7 +99,10 @@ export class PostgresModel {
   readonly #calls = new Set<() => void>();
   #pid = 100;
   slowness = 1;
-  /** How often somebody took the committer's origin to see how far it is: a session that was to commit with it before can't any more. */
+  /**
+   * How often somebody took the committer's origin to see how far it is: a session that was to commit with it before
+   * can't any more.
+   */
   #looks = 0;
   /** Sessions that have it, and are committing. */
   #committingHeld = 0;
@@ -131,7 +136,9 @@ export class PostgresModel {
     return backend;
   }
 
-  /** Sends a command. It is carried out even if the caller dies meanwhile; the reply is for the caller's present life. */
+  /**
+   * Sends a command. It is carried out even if the caller dies meanwhile; the reply is for the caller's present life.
+   */
   call<T>(caller: Process, backend: Backend, command: (reply: Reply<T>) => void, reply: Reply<T>): void {
     let done = false;
     const callerLife = caller.life;
@@ -174,7 +181,10 @@ export class PostgresModel {
     if (!backend.orphaned) this.close(backend);
   }
 
-  /** The connection breaks, and the server process is held up: what was sent is carried out all the same, if it lives, when nobody expects it any more. */
+  /**
+   * The connection breaks, and the server process is held up: what was sent is carried out all the same, if it lives,
+   * when nobody expects it any more.
+   */
   loseConnection(backend: Backend, hold: number): void {
     backend.heldUntil = this.#loop.now + hold;
     backend.orphaned = true;
@@ -243,8 +253,9 @@ export class PostgresModel {
   }
 
   /**
-   * Changes one row under its lock. `change` gets the newest committed version (READ COMMITTED looks again after a wait),
-   * or the transaction's own, and says what to write, or the SQLSTATE of an error. An error ends the transaction.
+   * Changes one row under its lock. `change` gets the newest committed version (READ COMMITTED looks again after a
+   * wait), or the transaction's own, and says what to write, or the SQLSTATE of an error. An error ends the
+   * transaction.
    */
   write(
     backend: Backend,
@@ -491,7 +502,10 @@ export class PostgresModel {
     this.historyFrom = this.progress.highest;
   }
 
-  /** Makes the live slot, once all that is under way now has ended. Clients that are in the way are named again and again until they are not. */
+  /**
+   * Makes the live slot, once all that is under way now has ended. Clients that are in the way are named again and
+   * again until they are not.
+   */
   makeSlot(backend: Backend, inTheWay: (pid: number) => void, reply: Reply<null>): void {
     // It can be ended at any moment.
     backend.busy = false;

@@ -7,7 +7,10 @@ import { Summary } from './summary.ts';
 export const SEEDS = Number(process.env['SEEDS'] ?? (process.env['CI'] === undefined ? 100 : 300));
 export const STEPS = 2000;
 
-/** Runs are numbered from 1, and their seeds follow the seed of the test run. Every run keeps every rule, and what is usual has happened in them. */
+/**
+ * Runs are numbered from 1, and their seeds follow the seed of the test run. Every run keeps every rule, and what is
+ * usual has happened in them.
+ */
 export function runShare(first: number, last: number): void {
   const summary = new Summary();
   for (let run = first; run <= last; run++) {

@@ -1,4 +1,7 @@
-/** A share of the simulator's runs. `SEEDS=5000 npx vitest run test/sim` runs more; `npm run sim` runs them on all cores. */
+/**
+ * A share of the simulator's runs. `SEEDS=5000 npx vitest run test/sim` runs more; `npm run sim` runs them on all
+ * cores.
+ */
 import { expect, test } from 'vitest';
 import { runSeed } from './run.ts';
 import { runShare, SEEDS, STEPS } from './share.ts';

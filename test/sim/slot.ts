@@ -1,8 +1,9 @@
 import type { Tx } from './locks.ts';
 
 /**
- * The slot through which a proxy reads its server's WAL at once. Durable; it can be lost. A new one hands over what is prepared when it is there, by
- * transactions that began after it was asked for; of others it has a part of the changes only.
+ * The slot through which a proxy reads its server's WAL at once. Durable; it can be lost. A new one hands over what is
+ * prepared when it is there, by transactions that began after it was asked for; of others it has a part of the changes
+ * only.
  */
 export class LiveSlot {
   #asked = 1;

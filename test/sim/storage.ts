@@ -37,7 +37,10 @@ export class RaftStorage {
     this.#durable = EMPTY;
   }
 
-  /** Whether it is kept here, or was before the disk was emptied: what was acknowledged then may have been counted later. */
+  /**
+   * Whether it is kept here, or was before the disk was emptied: what was acknowledged then may have been counted
+   * later.
+   */
   had(index: number, term: number): boolean {
     return [this.#durable, ...this.#former].some((disk) => this.#has(disk, index, term));
   }

@@ -4,7 +4,10 @@ import type { Host } from './hosts.ts';
 export const appUri = (hosts: readonly Host[], port = 6432): string =>
   `'postgresql://app:app@${hosts.map(({ address }) => `${address}:${port}`).join()}/app?connect_timeout=10'`;
 
-/** Two seconds of transfers, each on a connection of its own. pgbench tries again after 40001, and ends at any other error. */
+/**
+ * Two seconds of transfers, each on a connection of its own. pgbench tries again after 40001, and ends at any other
+ * error.
+ */
 const PGBENCH = 'pgbench --no-vacuum --builtin simple-update --connect --time 2 --max-tries 100';
 
 /** pgbench on a test host, without a pause. Each client prefers another node. */

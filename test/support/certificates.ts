@@ -37,7 +37,10 @@ export class TestAuthority {
     return new TestAuthority(folder, name, { cert, key });
   }
 
-  /** For a host name or address, in `FILE.crt` and `FILE.key`. `days`: how long it is still valid; less than 0, it has expired. */
+  /**
+   * For a host name or address, in `FILE.crt` and `FILE.key`. `days`: how long it is still valid; less than 0, it has
+   * expired.
+   */
   async issue(name: string, { file = name, days = 365 } = {}): Promise<CertificateFiles> {
     const pems = await generate([{ name: 'commonName', value: name }], {
       keyType: 'ec',

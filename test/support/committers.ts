@@ -17,7 +17,10 @@ export async function restartProxy(cluster: TestCluster, node: number): Promise<
   return timesSaid(cluster, node) === before;
 }
 
-/** Until every node of a fresh cluster uses its committers: not where something in progress began before they were there. */
+/**
+ * Until every node of a fresh cluster uses its committers: not where something in progress began before they were
+ * there.
+ */
 export async function useCommitters(cluster: TestCluster, nodes: readonly number[]): Promise<void> {
   for (const node of nodes) if (timesSaid(cluster, node) > 0) while (!(await restartProxy(cluster, node)));
 }

@@ -1,4 +1,7 @@
-/** `forwarder.ts HOST PORT TARGET…`: passes TCP connections on, to a unix socket's path or to HOST PORT. For other network namespaces. */
+/**
+ * `forwarder.ts HOST PORT TARGET…`: passes TCP connections on, to a unix socket's path or to HOST PORT. For other
+ * network namespaces.
+ */
 import { connect, createServer } from 'node:net';
 
 const [host, port, target, ...rest] = process.argv.slice(2);

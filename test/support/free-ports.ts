@@ -5,8 +5,8 @@ import { createServer } from 'node:net';
 const LOWEST = 10_000;
 const HIGHEST = 32_000;
 /**
- * Test files that run at a time each draw from a range of their own: what is free now may be taken before it is used. The last ports that
- * are derived from the first one stand some hundreds above it.
+ * Test files that run at a time each draw from a range of their own: what is free now may be taken before it is used.
+ * The last ports that are derived from the first one stand some hundreds above it.
  */
 const RANGES = 4;
 const RANGE = Math.floor((HIGHEST - LOWEST) / RANGES);

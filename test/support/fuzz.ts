@@ -58,7 +58,10 @@ function apply(bytes: Buffer, one: Change): Buffer {
   }
 }
 
-/** Valid input with some bytes wrong, missing or too many, and lengths that promise anything; now and then no such input at all. */
+/**
+ * Valid input with some bytes wrong, missing or too many, and lengths that promise anything; now and then no such input
+ * at all.
+ */
 export function damaged(valid: fc.Arbitrary<Buffer>): fc.Arbitrary<Buffer> {
   const changed = fc
     .tuple(valid, fc.array(change, { minLength: 1, maxLength: 4 }))
@@ -76,7 +79,9 @@ export function cut(bytes: Buffer, at: readonly number[]): Buffer[] {
   return [0, ...places].map((from, i) => bytes.subarray(from, places[i] ?? bytes.length));
 }
 
-/** What JavaScript says when a program relies on what is not there: nobody learns from it what is wrong with the input. */
+/**
+ * What JavaScript says when a program relies on what is not there: nobody learns from it what is wrong with the input.
+ */
 const FROM_WITHIN =
   /Cannot (?:read|destructure|convert|mix)|is not (?:iterable|a function|defined|valid JSON)|out of (?:range|bounds)|Invalid (?:array|typed array|string|count) |Unexpected (?:token|end)|argument must be|call stack|allocation failed|undefined|NaN/;
 

@@ -11,7 +11,9 @@ import { copyDataDirectory } from './initdb.ts';
 import { DEBIAN_BIN, has } from './programs.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 
-/** The programs of the PostgreSQL 15 that Debian installs, the oldest that is supported; undefined where it is missing. */
+/**
+ * The programs of the PostgreSQL 15 that Debian installs, the oldest that is supported; undefined where it is missing.
+ */
 export const installedBin: string | undefined = has('postgresql-15') ? DEBIAN_BIN : undefined;
 
 /** What tests run on unless they name another: the same on every machine, unless PGMM_TEST_POSTGRES_BIN says where. */

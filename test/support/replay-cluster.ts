@@ -17,8 +17,8 @@ type Row = Record<string, unknown>;
 const AS_TEXT: pg.CustomTypesConfig = { getTypeParser: () => String };
 
 /**
- * A cluster with a client on each node. What one of them has committed the next one sees (`remote_apply`), so statements
- * may go to the nodes in turn and still follow one another.
+ * A cluster with a client on each node. What one of them has committed the next one sees (`remote_apply`), so
+ * statements may go to the nodes in turn and still follow one another.
  */
 export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
   readonly cluster: Cluster;

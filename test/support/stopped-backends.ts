@@ -1,7 +1,10 @@
 import pg from 'pg';
 import type { TestCluster } from './cluster.ts';
 
-/** Stops the backends of a node's PostgreSQL that this query gives as `pid`, and has them go on after `work`. PostgreSQL answers everybody else as ever. */
+/**
+ * Stops the backends of a node's PostgreSQL that this query gives as `pid`, and has them go on after `work`. PostgreSQL
+ * answers everybody else as ever.
+ */
 async function withStopped(
   cluster: TestCluster,
   node: number,

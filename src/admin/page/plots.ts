@@ -1,6 +1,6 @@
 /**
- * Rates from what /status has counted, and plots of them. `remember` keeps one minute; a poll that failed, a restart of the node or a page that was
- * hidden leaves a gap in the lines.
+ * Rates from what /status has counted, and plots of them. `remember` keeps one minute; a poll that failed, a restart of
+ * the node or a page that was hidden leaves a gap in the lines.
  */
 export const PLOT_SCRIPT = `
 const SPAN = 60000;

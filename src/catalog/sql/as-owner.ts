@@ -1,9 +1,9 @@
 import type { CatalogModule } from '../module.ts';
 
 /**
- * Planning a query of a relation runs the functions in its indexes, and its owner may have written those. So the proxy's
- * own queries of a materialized view run as its owner, as PostgreSQL's do. Only within a SECURITY DEFINER function can
- * nobody take the role of the caller back. Its owner could alter it, so each is called once.
+ * Planning a query of a relation runs the functions in its indexes, and its owner may have written those. So the
+ * proxy's own queries of a materialized view run as its owner, as PostgreSQL's do. Only within a SECURITY DEFINER
+ * function can nobody take the role of the caller back. Its owner could alter it, so each is called once.
  */
 export const AS_OWNER: CatalogModule = {
   install: `

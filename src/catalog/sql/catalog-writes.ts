@@ -25,13 +25,17 @@ const LOCKED = `SELECT l.relation, k.catalog FROM pg_locks l,
 /** By the object id of what is locked: how many rows of its catalog were changed when that was accounted for. */
 const EXPLAINED = `coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb`;
 
-/** Goes up with every schema statement that begins while catalogs are locked; no rollback takes a count of scans back. */
+/**
+ * Goes up with every schema statement that begins while catalogs are locked; no rollback takes a count of scans back.
+ */
 const BEGUN = `pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text`;
 
 /** Changed rows of pg_class from which on a transaction has so many locks that reading them all takes too long. */
 const MANY_RELATIONS = 2000;
 
-/** Whether it has changed one of the catalogs that hold the schema, or of `others`: by counters, for any search_path. */
+/**
+ * Whether it has changed one of the catalogs that hold the schema, or of `others`: by counters, for any search_path.
+ */
 export const changedCatalogs = (others: readonly number[]): string => `EXISTS (
     SELECT FROM pg_catalog.unnest(${listOf(others)}) c WHERE ${changedRows('c')} OPERATOR(pg_catalog.>) 0)`;
 

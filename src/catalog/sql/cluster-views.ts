@@ -1,8 +1,8 @@
 import type { CatalogModule } from '../module.ts';
 
 /**
- * What the status says, for SQL: the proxy hands it to PostgreSQL before a statement that names one of these views (session/features/questions.ts), as it does for the functions
- * in outcome.ts.
+ * What the status says, for SQL: the proxy hands it to PostgreSQL before a statement that names one of these views
+ * (session/features/questions.ts), as it does for the functions in outcome.ts.
  */
 export const CLUSTER_VIEWS: CatalogModule = {
   install: `

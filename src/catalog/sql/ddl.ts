@@ -9,15 +9,17 @@ const EXTENSION = `tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$'`;
 /**
  * What happens around DDL.
  *
- * The proxy announces every top-level DDL statement of a client by `set_config('multimaster.ddl', <anything>, true)` just
- * before it; the announcement is used up when the statement starts. DDL that was not announced runs inside a function, a
- * DO block, a trigger or a query. Its text stands in the call stack, and goes into `multimaster.statement` when it has
- * succeeded: as a row that is deleted at once, which the decoder finds in the WAL, in its place among the rows and in its transaction
- * (`nested-statement.ts`). Only a superuser can write there, so nobody can forge what other nodes run with a superuser's
- * rights, and what a savepoint takes back is gone from the WAL as well. What concerns temporary objects only stays here.
+ * The proxy announces every top-level DDL statement of a client by `set_config('multimaster.ddl', <anything>, true)`
+ * just before it; the announcement is used up when the statement starts. DDL that was not announced runs inside a
+ * function, a DO block, a trigger or a query. Its text stands in the call stack, and goes into `multimaster.statement`
+ * when it has succeeded: as a row that is deleted at once, which the decoder finds in the WAL, in its place among the
+ * rows and in its transaction (`nested-statement.ts`). Only a superuser can write there, so nobody can forge what other
+ * nodes run with a superuser's rights, and what a savepoint takes back is gone from the WAL as well. What concerns
+ * temporary objects only stays here.
  *
- * `multimaster.ddl_stack` remembers for every statement in progress how it began: `a`nnounced, `u`nannounced, or as a part of
- * CREATE or ALTER `e`xtension. An unannounced one that drops something permanent becomes `d`, one that names both kinds `m`: the others are told of what was permanent.
+ * `multimaster.ddl_stack` remembers for every statement in progress how it began: `a`nnounced, `u`nannounced, or as a
+ * part of CREATE or ALTER `e`xtension. An unannounced one that drops something permanent becomes `d`, one that names
+ * both kinds `m`: the others are told of what was permanent.
  *
  * The proxy says by `multimaster.of_temporary` that a statement about to come names temporary tables only.
  *

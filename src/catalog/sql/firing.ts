@@ -3,7 +3,9 @@ import type { CatalogModule } from '../module.ts';
 import { GENERATED_TRIGGER } from './generated-columns.ts';
 import { TRIGGER_NAMES } from './triggers.ts';
 
-/** A trigger `t` that fires under session_replication_role = replica, and is not the proxy's check of generated columns. */
+/**
+ * A trigger `t` that fires under session_replication_role = replica, and is not the proxy's check of generated columns.
+ */
 const FIRES_AS_REPLICA = `t.tgenabled IN ('A', 'R') AND t.tgname <> '${GENERATED_TRIGGER}'`;
 /** Such a trigger checks a deferrable key. */
 const CHECKS_KEY = `EXISTS (
@@ -31,9 +33,9 @@ FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled IN ('A', 'R') AND e.evtnam
 ORDER BY 1`;
 
 /**
- * False for the rows that the proxy writes itself, all under session_replication_role = replica: in a session that is no
- * client's, or quietly in one that is. True on a server that is no node, where a dump may take it. Written as PostgreSQL
- * writes it, so that it is known again.
+ * False for the rows that the proxy writes itself, all under session_replication_role = replica: in a session that is
+ * no client's, or quietly in one that is. True on a server that is no node, where a dump may take it. Written as
+ * PostgreSQL writes it, so that it is known again.
  */
 const NOT_REPLAYED = plainLiteral(
   `((current_setting('session_replication_role'::text) <> 'replica'::text)` +
@@ -59,8 +61,8 @@ const CONDITION = plainLiteral(
 
 /**
  * A trigger that is ENABLE ALWAYS or REPLICA fires for clients as on one server, and has a condition that keeps it from
- * firing once more on replay. Rules and the triggers of foreign keys can't have one: their ENABLE ALWAYS is kept as "here,
- * as ever", and ENABLE REPLICA as "never here". What an extension brings about without ALTER TABLE is refused.
+ * firing once more on replay. Rules and the triggers of foreign keys can't have one: their ENABLE ALWAYS is kept as
+ * "here, as ever", and ENABLE REPLICA as "never here". What an extension brings about without ALTER TABLE is refused.
  */
 export const FIRING: CatalogModule = {
   install: `

@@ -9,10 +9,10 @@ export const GATE_SQLSTATE = 'PGMM1';
 const MAILBOX = `'pg_stat_tmp/pgmm_mailbox_' || mailbox`;
 
 /**
- * Procedures that commit (docs/internals/unprepared.md). PostgreSQL runs the query of a cursor WITH HOLD as the last thing before a
- * COMMIT that can still fail: there the procedure stops at a gate, and runs what its proxy tells it. A backend reads
- * nothing from its client in the midst of a statement, and a table would be hidden by its snapshot: so it asks by a
- * notice, and finds the answer in a file.
+ * Procedures that commit (docs/internals/unprepared.md). PostgreSQL runs the query of a cursor WITH HOLD as the last
+ * thing before a COMMIT that can still fail: there the procedure stops at a gate, and runs what its proxy tells it. A
+ * backend reads nothing from its client in the midst of a statement, and a table would be hidden by its snapshot: so it
+ * asks by a notice, and finds the answer in a file.
  */
 export const GATE: CatalogModule = {
   install: `

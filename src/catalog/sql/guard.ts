@@ -8,11 +8,12 @@ const IS_UNGUARDED = `c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.o
 
 /**
  * `guard: on`: ordinary roles can't write straight on this server. Every session of the proxy carries a setting
- * (session/frontend/startup.ts); a trigger per statement on every permanent table looks for it, and so do the event triggers. Its
- * WHEN clause is all that a statement through the proxy pays for. Replay runs under session_replication_role = replica and pays nothing.
+ * (session/frontend/startup.ts); a trigger per statement on every permanent table looks for it, and so do the event
+ * triggers. Its WHEN clause is all that a statement through the proxy pays for. Replay runs under
+ * session_replication_role = replica and pays nothing.
  *
- * The triggers are marked as internal, as those of foreign keys are: they are this node's own affair, so neither dumps nor `\d` show
- * them, and nobody but a superuser switches them off.
+ * The triggers are marked as internal, as those of foreign keys are: they are this node's own affair, so neither dumps
+ * nor `\d` show them, and nobody but a superuser switches them off.
  *
  * This guards against accidents: who gives his session the setting by hand gets what he asked for.
  */

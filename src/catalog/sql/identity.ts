@@ -2,8 +2,9 @@ import type { CatalogModule } from '../module.ts';
 
 /**
  * Replica identities. A published table without one can't be updated (55000), and each partition leaf needs its own. So
- * a table without an immediate, valid primary key that is sent as a whole gets REPLICA IDENTITY FULL, and DEFAULT again once it has one. An
- * identity that the user chose and that works is left alone. Deferrable keys are made to hold on replay.
+ * a table without an immediate, valid primary key that is sent as a whole gets REPLICA IDENTITY FULL, and DEFAULT again
+ * once it has one. An identity that the user chose and that works is left alone. Deferrable keys are made to hold on
+ * replay.
  */
 export const IDENTITY: CatalogModule = {
   install: `

@@ -1,8 +1,8 @@
 import type { CatalogModule } from '../module.ts';
 
 /**
- * IMPORT FOREIGN SCHEMA asks the foreign server, which no replay may: its transaction could not be prepared then, and the
- * answer could be another one. The other nodes are told each table that it has made.
+ * IMPORT FOREIGN SCHEMA asks the foreign server, which no replay may: its transaction could not be prepared then, and
+ * the answer could be another one. The other nodes are told each table that it has made.
  */
 export const IMPORTED_TABLES: CatalogModule = {
   install: `

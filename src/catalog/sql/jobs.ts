@@ -11,11 +11,12 @@ EXCEPTION WHEN lock_not_available THEN RETURN;
 END $do$`;
 
 /**
- * Jobs: what every node runs for itself, as it takes no transaction (src/jobs). That one was ordered, what came of it on each node, and what follows
- * from that, is written by coordinated transactions that call these functions; so all nodes have it, in log order, one that was away when it returns.
+ * Jobs: what every node runs for itself, as it takes no transaction (src/jobs). That one was ordered, what came of it
+ * on each node, and what follows from that, is written by coordinated transactions that call these functions; so all
+ * nodes have it, in log order, one that was away when it returns.
  *
- * `job_state` is this node's own. A job's end is written only when all members have come to its goal, and waits, on a node that catches up, until that
- * one has, too: whatever the log holds behind it may need what the job has made.
+ * `job_state` is this node's own. A job's end is written only when all members have come to its goal, and waits, on a
+ * node that catches up, until that one has, too: whatever the log holds behind it may need what the job has made.
  */
 export const JOBS: CatalogModule = {
   install: `

@@ -12,16 +12,19 @@ const isOwn = (xmin: string): string => `age(${xmin}) <= 0 AND ${madeByOwn(xmin)
 const COUNT = (kind: string): string => `pg_stat_get_xact_tuples_${kind}('pg_largeobject'::regclass)`;
 
 /**
- * Logical decoding shows nothing of large objects. So before a transaction is prepared, the rows of `multimaster.large_object` tell what it has done to them: each is there
- * for a moment, on its way through the WAL. Only a superuser can write there, so replay may trust it.
+ * Logical decoding shows nothing of large objects. So before a transaction is prepared, the rows of
+ * `multimaster.large_object` tell what it has done to them: each is there for a moment, on its way through the WAL.
+ * Only a superuser can write there, so replay may trust it.
  *
  * - `{"removed": [oid, …]}`: lo_unlink leaves a lock on the object until the transaction ends.
  * - `{"object": oid, "owner": …, "acl": …, "comment": …}`: it was made, or one of those was changed.
  * - `{"object": oid, "pages": [[number, length], …]}`: these were written; `content` has them one behind the other.
- * - `{"object": oid, "kept": …}`: these are all the pages it has now; lo_truncate removes some, and always writes the one at the cut.
+ * - `{"object": oid, "kept": …}`: these are all the pages it has now; lo_truncate removes some, and always writes the
+ *   one at the cut.
  *
- * Who changes an object updates its row in pg_largeobject_metadata here, and so does replay: of two nodes that change the same one at a time, one loses. A lock would not
- * do: REPEATABLE READ would not notice that the object has got pages which it does not see, and tell the others that they are gone.
+ * Who changes an object updates its row in pg_largeobject_metadata here, and so does replay: of two nodes that change
+ * the same one at a time, one loses. A lock would not do: REPEATABLE READ would not notice that the object has got
+ * pages which it does not see, and tell the others that they are gone.
  */
 export const LARGE_OBJECTS: CatalogModule = {
   install: `

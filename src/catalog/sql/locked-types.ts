@@ -4,8 +4,9 @@ import { madeByOwn } from './own-rows.ts';
 const REACHES = `d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid`;
 
 /**
- * Refuses rows that hold a value of a row type which the same transaction has made or changed, and so locked. PostgreSQL's decoder opens the type to write the value as text,
- * and waits for the lock; the lock is kept until the transaction is decided, which waits for the decoder, as all others do behind it.
+ * Refuses rows that hold a value of a row type which the same transaction has made or changed, and so locked.
+ * PostgreSQL's decoder opens the type to write the value as text, and waits for the lock; the lock is kept until the
+ * transaction is decided, which waits for the decoder, as all others do behind it.
  *
  * Types lead to others that are made of them: arrays, domains, ranges, and row types with such a column.
  */

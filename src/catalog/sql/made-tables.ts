@@ -2,9 +2,9 @@ import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /**
- * Tables that a query has made which the other nodes can't run: it has the client's parameters, a prepared statement's name or the variables of
- * a function in it. Or no event trigger has seen them, as those that EXPLAIN ANALYZE makes inside a function. The others are told what was made, and get
- * its rows behind that (rows.ts).
+ * Tables that a query has made which the other nodes can't run: it has the client's parameters, a prepared statement's
+ * name or the variables of a function in it. Or no event trigger has seen them, as those that EXPLAIN ANALYZE makes
+ * inside a function. The others are told what was made, and get its rows behind that (rows.ts).
  */
 export const MADE_TABLES: CatalogModule = {
   install: `

@@ -1,8 +1,8 @@
 import type { CatalogModule } from '../module.ts';
 
 /**
- * ALTER TABLE ALL IN TABLESPACE and its relatives. PostgreSQL tells event triggers nothing that the other nodes could do the same by, so each is moved by a statement of its
- * own.
+ * ALTER TABLE ALL IN TABLESPACE and its relatives. PostgreSQL tells event triggers nothing that the other nodes could
+ * do the same by, so each is moved by a statement of its own.
  */
 export const MOVE_ALL: CatalogModule = {
   install: `

@@ -2,9 +2,10 @@ import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /**
- * Names that PostgreSQL chose: of indexes, constraints, sequences of columns, statistics. It takes one that nothing has that it can see, so two nodes that
- * create something at once may come to different ones. The origin tells what it made (`pgmm:names`, behind the statement), and a node that made
- * something else renames it. If the name is taken it refuses: then one of the two transactions loses, as it would on one server.
+ * Names that PostgreSQL chose: of indexes, constraints, sequences of columns, statistics. It takes one that nothing has
+ * that it can see, so two nodes that create something at once may come to different ones. The origin tells what it made
+ * (`pgmm:names`, behind the statement), and a node that made something else renames it. If the name is taken it
+ * refuses: then one of the two transactions loses, as it would on one server.
  */
 export const NAMES: CatalogModule = {
   install: `

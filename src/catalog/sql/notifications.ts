@@ -3,8 +3,8 @@ import type { CatalogModule } from '../module.ts';
 
 /**
  * PostgreSQL gives a notification the process ID of the proxy's connection that delivers it. On this channel that one
- * says whose the following notifications are, and then, by an empty payload, that they are over. A session listens to it
- * beside its client's channels (session/features/notifications.ts); who listens past the proxy hears nothing of it.
+ * says whose the following notifications are, and then, by an empty payload, that they are over. A session listens to
+ * it beside its client's channels (session/features/notifications.ts); who listens past the proxy hears nothing of it.
  */
 export const SENDER_CHANNEL = 'pgmm:sender';
 
@@ -22,11 +22,13 @@ $do$;
 `;
 
 /**
- * A transaction that has notified can't be prepared. So for the proxy's sessions pg_notify() writes a message into the WAL instead, which takes part in savepoints as a notification
- * does, and every node notifies its own listeners when the transaction is committed there (replication/notifications.ts). PostgreSQL's own function is what other sessions get.
+ * A transaction that has notified can't be prepared. So for the proxy's sessions pg_notify() writes a message into the
+ * WAL instead, which takes part in savepoints as a notification does, and every node notifies its own listeners when
+ * the transaction is committed there (replication/notifications.ts). PostgreSQL's own function is what other sessions
+ * get.
  *
- * A built-in function can't be replaced, but it can have another name. What is here needs nothing of schema multimaster, as a view or a function of the user's may keep it when
- * that is gone.
+ * A built-in function can't be replaced, but it can have another name. What is here needs nothing of schema
+ * multimaster, as a view or a function of the user's may keep it when that is gone.
  */
 export const NOTIFICATIONS: CatalogModule = {
   install: `

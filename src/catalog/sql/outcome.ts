@@ -1,9 +1,9 @@
 import type { CatalogModule } from '../module.ts';
 
 /**
- * What clients may ask about transactions. The proxy knows the answers, and sets multimaster.answers just before a statement that
- * calls one of these (session/features/questions.ts): `{ current, token, outcomes: { gid: outcome }, inDoubt, error }`. Whoever sets it himself deceives
- * nobody else.
+ * What clients may ask about transactions. The proxy knows the answers, and sets multimaster.answers just before a
+ * statement that calls one of these (session/features/questions.ts): `{ current, token, outcomes: { gid: outcome },
+ * inDoubt, error }`. Whoever sets it himself deceives nobody else.
  */
 export const OUTCOME: CatalogModule = {
   install: `

@@ -20,7 +20,10 @@ const OWN = `
 
 const IS_MEMBER = `d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = ${EXTENSION} AND d.deptype = 'e'`;
 
-/** Own objects that are no members, or whose privileges are not those that they became members with (pg_dump would tell the difference). */
+/**
+ * Own objects that are no members, or whose privileges are not those that they became members with (pg_dump would tell
+ * the difference).
+ */
 const UNCLAIMED = `
   SELECT o.catalog, o.object, m.is_member FROM (${OWN}) o
   CROSS JOIN LATERAL (SELECT EXISTS (
@@ -31,11 +34,11 @@ const UNCLAIMED = `
   WHERE NOT m.is_member OR NOT (p.now @> p.before AND p.now <@ p.before)`;
 
 /**
- * Own objects belong to extension plpgsql. So PostgreSQL refuses to drop them, whoever asks and with CASCADE too, and no dump has them. A
- * publication can't be made a member by a command, but is treated as one all the same.
+ * Own objects belong to extension plpgsql. So PostgreSQL refuses to drop them, whoever asks and with CASCADE too, and
+ * no dump has them. A publication can't be made a member by a command, but is treated as one all the same.
  *
- * What a member lets be done to it is refused by an event trigger and, for the rows of tables, by a trigger that only sessions of the proxy's
- * clients meet.
+ * What a member lets be done to it is refused by an event trigger and, for the rows of tables, by a trigger that only
+ * sessions of the proxy's clients meet.
  */
 export const OWN_OBJECTS: CatalogModule = {
   install: `

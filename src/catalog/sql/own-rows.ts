@@ -1,6 +1,7 @@
 /**
- * SQL: whether a row that is visible here was made by a transaction in progress, so by this one, `own`, or a subtransaction of it, which have no lower id.
- * (A frozen row of a former round of ids may look like one; then the answer is yes.)
+ * SQL: whether a row that is visible here was made by a transaction in progress, so by this one, `own`, or a
+ * subtransaction of it, which have no lower id. (A frozen row of a former round of ids may look like one; then the
+ * answer is yes.)
  */
 export const madeByOwn = (xmin: string): string =>
   `(SELECT d.later < 2147483648 AND CASE

@@ -2,10 +2,12 @@ import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /**
- * REASSIGN OWNED inside a function or a DO block fires no event trigger. What it changes is who owns what: the other nodes are told that of everything the
- * transaction has touched, before the next schema statement, which may be DROP OWNED, and before its end.
+ * REASSIGN OWNED inside a function or a DO block fires no event trigger. What it changes is who owns what: the other
+ * nodes are told that of everything the transaction has touched, before the next schema statement, which may be DROP
+ * OWNED, and before its end.
  *
- * `multimaster.owners`: how many rows of pg_shdepend had changed after the last schema statement, which has told its own.
+ * `multimaster.owners`: how many rows of pg_shdepend had changed after the last schema statement, which has told its
+ * own.
  */
 export const OWNERS: CatalogModule = {
   install: `

@@ -1,8 +1,9 @@
 import type { CatalogModule } from '../module.ts';
 
 /**
- * REFRESH MATERIALIZED VIEW CONCURRENTLY. PostgreSQL's own uses a temporary table, so its transaction can't be prepared. Here the rows that have changed are changed, and
- * nothing else, which readers don't wait for on any node: on the others they arrive as rows (apply/filled-views.ts).
+ * REFRESH MATERIALIZED VIEW CONCURRENTLY. PostgreSQL's own uses a temporary table, so its transaction can't be
+ * prepared. Here the rows that have changed are changed, and nothing else, which readers don't wait for on any node: on
+ * the others they arrive as rows (apply/filled-views.ts).
  */
 export const REFRESH: CatalogModule = {
   install: `

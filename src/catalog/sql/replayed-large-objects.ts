@@ -1,7 +1,10 @@
 import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
-/** Carries out what the rows of `multimaster.large_object` tell (large-objects.ts), as a superuser; this node's own WAL tells it as well, for those who read its history. */
+/**
+ * Carries out what the rows of `multimaster.large_object` tell (large-objects.ts), as a superuser; this node's own WAL
+ * tells it as well, for those who read its history.
+ */
 export const REPLAYED_LARGE_OBJECTS: CatalogModule = {
   install: `
 CREATE OR REPLACE FUNCTION multimaster.replay_large_object(change jsonb, content bytea) RETURNS void

@@ -1,9 +1,15 @@
 import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
-/** PostgreSQL keeps nothing longer in one piece (MaxAllocSize in memutils.h), less what else a message about a row has in it. */
+/**
+ * PostgreSQL keeps nothing longer in one piece (MaxAllocSize in memutils.h), less what else a message about a row has
+ * in it.
+ */
 const MOST = 1_073_000_000;
-/** Pieces that a value is stored in which is longer than that as text, at the least: compression makes a hundredth of it at best. */
+/**
+ * Pieces that a value is stored in which is longer than that as text, at the least: compression makes a hundredth of it
+ * at best.
+ */
 const LEAST_PIECES = 1000;
 /** No server makes such a value in less. */
 const LEAST_TIME = '200 ms';
@@ -12,8 +18,9 @@ const LEAST_TIME = '200 ms';
 const LENGTH = `format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)`;
 
 /**
- * Refuses rows that can be stored, and not be decoded: a bytea above 512 MB, or several values that are as long together. PostgreSQL's own subscriptions stop at such a row for
- * good. Asked of every transaction that has written; the counters say in which tables to look. Where the old row travels as well it counts too.
+ * Refuses rows that can be stored, and not be decoded: a bytea above 512 MB, or several values that are as long
+ * together. PostgreSQL's own subscriptions stop at such a row for good. Asked of every transaction that has written;
+ * the counters say in which tables to look. Where the old row travels as well it counts too.
  */
 export const ROW_SIZE: CatalogModule = {
   install: `

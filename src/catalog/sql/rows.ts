@@ -1,12 +1,15 @@
 import type { CatalogModule } from '../module.ts';
 
 /**
- * What a schema statement makes of rows and values, where PostgreSQL does not decode it and the other nodes would come to something else. The origin tells it behind
- * the statement, in the same transaction. Nobody but a superuser can write what tells it, so replay may trust it.
+ * What a schema statement makes of rows and values, where PostgreSQL does not decode it and the other nodes would come
+ * to something else. The origin tells it behind the statement, in the same transaction. Nobody but a superuser can
+ * write what tells it, so replay may trust it.
  *
- * - `run_on_others`: a statement that belongs to the one before, such as the value that 'now' stood for. A row of `replayed_statement` that is there for a moment.
- * - `send_rows`: "these are now all the rows of this relation". A message names it, and a table made for this is emptied, filled with them and
- *   dropped. Replay does the same to the relation itself (apply/sent-rows.ts), so the WAL of the other nodes tells it as changes of that one.
+ * - `run_on_others`: a statement that belongs to the one before, such as the value that 'now' stood for. A row of
+ *   `replayed_statement` that is there for a moment.
+ * - `send_rows`: "these are now all the rows of this relation". A message names it, and a table made for this is
+ *   emptied, filled with them and dropped. Replay does the same to the relation itself (apply/sent-rows.ts), so the WAL
+ *   of the other nodes tells it as changes of that one.
  */
 export const ROWS: CatalogModule = {
   install: `

@@ -1,8 +1,9 @@
 import type { CatalogModule } from '../module.ts';
 
 /**
- * The schema and its tables. Their rows describe this server only (object ids, this node's sequence classes), so a change
- * to a relation of schema `multimaster` must never be replayed on another node, although the publication contains it.
+ * The schema and its tables. Their rows describe this server only (object ids, this node's sequence classes), so a
+ * change to a relation of schema `multimaster` must never be replayed on another node, although the publication
+ * contains it.
  *
  * Objects are held as regclass rather than oid, so that a dump names them.
  */

@@ -1,18 +1,21 @@
 import type { CatalogModule } from '../module.ts';
 
 /**
- * Sequences in blocks: a sequence is what its owner declared, and which node hands out which of its values stands in a table that all nodes have alike.
+ * Sequences in blocks: a sequence is what its owner declared, and which node hands out which of its values stands in a
+ * table that all nodes have alike.
  *
- * A node's nextval() asks nobody. At COMMIT the session looks at the sequences that its transaction has used (`claim_values`): as long as their
- * values lie in what the node holds, that is all. With its first value a block becomes *used*: the transaction writes that down here, and tells the
- * others in its own changes. Blocks that are not used are in nobody's way: who needs their values takes them, and their nodes get others further
- * ahead. So a sequence that one node uses counts on without a gap; and who holds what is decided as conflicts over a row are, one row a node.
+ * A node's nextval() asks nobody. At COMMIT the session looks at the sequences that its transaction has used
+ * (`claim_values`): as long as their values lie in what the node holds, that is all. With its first value a block
+ * becomes *used*: the transaction writes that down here, and tells the others in its own changes. Blocks that are not
+ * used are in nobody's way: who needs their values takes them, and their nodes get others further ahead. So a sequence
+ * that one node uses counts on without a gap; and who holds what is decided as conflicts over a row are, one row a
+ * node.
  *
- * Near the end of a block the session takes the next one, in a transaction of its own (`extend_values`). Where another node uses what follows, the
- * sequence goes on behind all that is held.
+ * Near the end of a block the session takes the next one, in a transaction of its own (`extend_values`). Where another
+ * node uses what follows, the sequence goes on behind all that is held.
  *
- * To have one direction only, positions are values times the sign of the increment, as numeric, in ranges without their upper bound: neighbours merge,
- * and nothing overflows.
+ * To have one direction only, positions are values times the sign of the increment, as numeric, in ranges without their
+ * upper bound: neighbours merge, and nothing overflows.
  */
 export const SEQUENCE_BLOCKS: CatalogModule = {
   install: `

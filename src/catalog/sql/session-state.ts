@@ -18,8 +18,9 @@ const CLOCKS = '1299, 2647, 2648, 2649';
 const VALUE_OF_SESSION = '\\{SQLVALUEFUNCTION :op ([0-25-9]|1\\d) ';
 
 /**
- * Whether a tree has a value that is turned into text, or read from it, by settings or the search_path: functions of such types are not immutable, but for bytea's. Those of enums
- * are stable because labels can be renamed, those of domains because of their constraints, which are looked at for themselves. Arrays are like their elements.
+ * Whether a tree has a value that is turned into text, or read from it, by settings or the search_path: functions of
+ * such types are not immutable, but for bytea's. Those of enums are stable because labels can be renamed, those of
+ * domains because of their constraints, which are looked at for themselves. Arrays are like their elements.
  */
 const TEXT_DEPENDS = (tree: string): string => `EXISTS (
     SELECT FROM pg_catalog.regexp_matches(${tree}, ':(?:[a-z_]*type(?:id)?|typeId) (\\d+)', 'g') m
@@ -47,12 +48,14 @@ export const EXPRESSIONS = `
   SELECT ${version('p')}, p.partexprs::pg_catalog.text, false FROM pg_catalog.pg_partitioned_table p WHERE p.partexprs IS NOT NULL`;
 
 /**
- * Whether something that is computed with a row (a CHECK, a generated column, an expression or predicate of an index or a partition key, a domain's constraint) may depend on the
- * session that writes it: `names` is null where nothing does, and else has the settings that are asked for by name; `of_user`: current_user or a relative of it is.
+ * Whether something that is computed with a row (a CHECK, a generated column, an expression or predicate of an index or
+ * a partition key, a domain's constraint) may depend on the session that writes it: `names` is null where nothing does,
+ * and else has the settings that are asked for by name; `of_user`: current_user or a relative of it is.
  *
- * Functions in C that are declared immutable are taken at their word: those of extensions such as citext and PostGIS are everywhere. Others can call what they find by
- * search_path, or turn values into text. pg_settings does not list the settings of applications, so their names are read from the constants in
- * trees, which stand there byte by byte behind the four of their length, and from the text of functions. `only`: a condition on `e`, one of EXPRESSIONS.
+ * Functions in C that are declared immutable are taken at their word: those of extensions such as citext and PostGIS
+ * are everywhere. Others can call what they find by search_path, or turn values into text. pg_settings does not list
+ * the settings of applications, so their names are read from the constants in trees, which stand there byte by byte
+ * behind the four of their length, and from the text of functions. `only`: a condition on `e`, one of EXPRESSIONS.
  */
 export const sessionDependence = (only = 'true'): string => `
 WITH expression (content, is_generated) AS MATERIALIZED (
@@ -89,15 +92,19 @@ SELECT CASE WHEN EXISTS (SELECT FROM dependent) THEN
   EXISTS (SELECT FROM tree t WHERE t.content ~ '\\{SQLVALUEFUNCTION :op (9|10|11|12) ')
     OR EXISTS (SELECT FROM body b WHERE b.content ~* '\\m(current_user|session_user|current_role|user)\\M') AS of_user`;
 
-/** Settings of PostgreSQL's that a value can depend on, beyond search_path, and that change nothing in how replay reads the values that it is sent. */
+/**
+ * Settings of PostgreSQL's that a value can depend on, beyond search_path, and that change nothing in how replay reads
+ * the values that it is sent.
+ */
 const VALUE_SETTINGS = [
   ...['DateStyle', 'IntervalStyle', 'TimeZone', 'bytea_output', 'xmlbinary'],
   ...['lc_numeric', 'lc_time', 'default_text_search_config', 'transform_null_equals', 'application_name'],
 ];
 
 /**
- * Leaves in the transaction's WAL what its session is like, for the rows before it: by that the other nodes compute what is computed with a row. `names` and `of_user`: see
- * above; null where nobody has looked since the schema changed. `path`: the schemas that are searched, as this function has a search_path of its own.
+ * Leaves in the transaction's WAL what its session is like, for the rows before it: by that the other nodes compute
+ * what is computed with a row. `names` and `of_user`: see above; null where nobody has looked since the schema changed.
+ * `path`: the schemas that are searched, as this function has a search_path of its own.
  */
 export const SESSION_STATE: CatalogModule = {
   install: `

@@ -2,12 +2,12 @@ import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /**
- * Roles, their memberships, settings and comments, and the privileges for databases, as a function or a DO block may change them: no event trigger tells
- * of that. So the other nodes are told what has come of it (`run_on_others`): before the next schema statement, which may name a new role, and before the end
- * of the transaction.
+ * Roles, their memberships, settings and comments, and the privileges for databases, as a function or a DO block may
+ * change them: no event trigger tells of that. So the other nodes are told what has come of it (`run_on_others`):
+ * before the next schema statement, which may name a new role, and before the end of the transaction.
  *
- * `known`: what another connection finds meanwhile, which is how it was before. Only that tells what was renamed or is gone; without it, new
- * and changed things are told alone.
+ * `known`: what another connection finds meanwhile, which is how it was before. Only that tells what was renamed or is
+ * gone; without it, new and changed things are told alone.
  */
 export const SHARED_OBJECTS: CatalogModule = {
   install: `

@@ -1,8 +1,9 @@
 import type { CatalogModule } from '../module.ts';
 
 /**
- * Functions in schema pg_temp. PostgreSQL prepares no transaction that has made one there by that name, or dropped one. It does where the schema is called by its own name,
- * and where the function goes with something else that is dropped. Both run as the client, whose names and rights count.
+ * Functions in schema pg_temp. PostgreSQL prepares no transaction that has made one there by that name, or dropped one.
+ * It does where the schema is called by its own name, and where the function goes with something else that is dropped.
+ * Both run as the client, whose names and rights count.
  */
 export const TEMPORARY_FUNCTIONS: CatalogModule = {
   install: `

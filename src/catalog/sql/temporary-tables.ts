@@ -5,13 +5,15 @@ import { madeByOwn } from './own-rows.ts';
 const NAME = String.raw`(?:"(?:[^"]|"")*"|[^\s."(]+)`;
 
 /**
- * Temporary tables, and the views and sequences beside them. PostgreSQL prepares no transaction that has touched one of its own, as they are kept in the backend's memory. An unlogged table in the session's
- * temporary schema is found by the same names, is the session's alone, goes with it, and can be a part of a prepared transaction; neither its rows nor, since
- * nobody announces it, itself reach any other node.
+ * Temporary tables, and the views and sequences beside them. PostgreSQL prepares no transaction that has touched one of
+ * its own, as they are kept in the backend's memory. An unlogged table in the session's temporary schema is found by
+ * the same names, is the session's alone, goes with it, and can be a part of a prepared transaction; neither its rows
+ * nor, since nobody announces it, itself reach any other node.
  *
- * PostgreSQL tells temporary schemas by their names, and makes nothing else there. So the schema has another name while the table is made: nobody else sees that, as
- * it has its own again when the transaction ends. A backend whose client is gone waits until the transaction that it has prepared is decided, and then removes what is
- * in its schema; after a crash the next one that gets the schema does.
+ * PostgreSQL tells temporary schemas by their names, and makes nothing else there. So the schema has another name while
+ * the table is made: nobody else sees that, as it has its own again when the transaction ends. A backend whose client
+ * is gone waits until the transaction that it has prepared is decided, and then removes what is in its schema; after a
+ * crash the next one that gets the schema does.
  */
 export const TEMPORARY_TABLES: CatalogModule = {
   install: `

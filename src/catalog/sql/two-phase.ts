@@ -19,7 +19,10 @@ const ANSWER = `nullif(current_setting('${PREPARED_SETTING}', true), '')`;
 /** Any other statement would find the answer to an earlier one. */
 const IS_ANSWERED = `(SELECT ${ANSWER} IS NOT NULL AND current_query() ~* 'pg_prepared_xacts')`;
 
-/** A client's own two-phase commit (docs/reference/two-phase.md). Past the proxy, pg_prepared_xacts shows what it always does. */
+/**
+ * A client's own two-phase commit (docs/reference/two-phase.md). Past the proxy, pg_prepared_xacts shows what it always
+ * does.
+ */
 export const TWO_PHASE: CatalogModule = {
   install: `
 -- Only once: a prepared transaction that has read the view keeps a lock on it.

@@ -1,6 +1,9 @@
 import type { CatalogModule } from '../module.ts';
 
-/** Types that PostgreSQL writes as text and can't read again: only its catalogs are made of them. What is copied from there becomes text, on every node. */
+/**
+ * Types that PostgreSQL writes as text and can't read again: only its catalogs are made of them. What is copied from
+ * there becomes text, on every node.
+ */
 export const UNREADABLE_TYPES: CatalogModule = {
   install: `
 CREATE OR REPLACE FUNCTION multimaster.fix_unreadable(relation regclass) RETURNS void

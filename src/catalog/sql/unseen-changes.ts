@@ -16,8 +16,8 @@ const LARGE_OBJECTS = [2995, 2613];
 const LARGE_OBJECT_ROWS = TOTAL(...LARGE_OBJECTS);
 
 /**
- * pg_authid, pg_auth_members, pg_db_role_setting, pg_database, pg_tablespace, pg_parameter_acl, pg_shdescription, pg_shseclabel: system oids never
- * change. And pg_event_trigger, which is each database's own, but as little seen.
+ * pg_authid, pg_auth_members, pg_db_role_setting, pg_database, pg_tablespace, pg_parameter_acl, pg_shdescription,
+ * pg_shseclabel: system oids never change. And pg_event_trigger, which is each database's own, but as little seen.
  */
 const SHARED = [1260, 1261, 2964, 1262, 1213, 6243, 2396, 3592, 3466];
 const SHARED_ROWS = TOTAL(...SHARED);
@@ -32,7 +32,8 @@ export const UNSEEN_CATALOGS = [...LARGE_OBJECTS, ...SHARED, 1214];
 export const UNSEEN_ROWS = `${LARGE_OBJECT_ROWS} + ${SHARED_ROWS}`;
 
 /**
- * Above 0 where it has made tables, which all have columns in pg_attribute, or changed owners, which nobody may have told the other nodes; or added to a row type.
+ * Above 0 where it has made tables, which all have columns in pg_attribute, or changed owners, which nobody may have
+ * told the other nodes; or added to a row type.
  */
 export const UNTOLD_ROWS = [
   'pg_catalog.pg_stat_get_xact_tuples_inserted(1249)',
@@ -40,16 +41,19 @@ export const UNTOLD_ROWS = [
 ].join(' + ');
 
 /**
- * What the open transaction changed that no decoder sees: large objects, and roles, databases and other objects of the whole server, whose
- * statements fire no event triggers. The latter only inside a function, a DO block or by hand, where the session did not announce them. The session has the other
- * nodes told of those (shared-objects.ts); what can be told at once is, as large objects are (large-objects.ts).
+ * What the open transaction changed that no decoder sees: large objects, and roles, databases and other objects of the
+ * whole server, whose statements fire no event triggers. The latter only inside a function, a DO block or by hand,
+ * where the session did not announce them. The session has the other nodes told of those (shared-objects.ts); what can
+ * be told at once is, as large objects are (large-objects.ts).
  *
- * The backend's counters of changed rows say at little cost that nothing was. They may stem from an earlier transaction whose counts were not reported
- * yet, and aren't kept without track_counts: then the functions look. `announced`: what shared_rows() said after the last schema statement that
- * was announced in this transaction, and so whatever was changed before is accounted for.
+ * The backend's counters of changed rows say at little cost that nothing was. They may stem from an earlier transaction
+ * whose counts were not reported yet, and aren't kept without track_counts: then the functions look. `announced`: what
+ * shared_rows() said after the last schema statement that was announced in this transaction, and so whatever was
+ * changed before is accounted for.
  *
- * Commands for roles, their settings and comments leave a lock on their catalog until the transaction ends, or the subtransaction
- * that is rolled back. The others leave a row that the transaction has made, unless it is one that they delete.
+ * Commands for roles, their settings and comments leave a lock on their catalog until the transaction ends, or the
+ * subtransaction that is rolled back. The others leave a row that the transaction has made, unless it is one that they
+ * delete.
  */
 export const UNSEEN_CHANGES: CatalogModule = {
   install: `

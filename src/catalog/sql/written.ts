@@ -21,7 +21,10 @@ const FIND_QUIET = from(`PERFORM FROM multimaster.sequence_run k
         AND pg_catalog.pg_sequence_last_value(one) >= k.quiet_low AND pg_catalog.pg_sequence_last_value(one) <= k.quiet_high;`);
 /** The session has it locked, as nextval() leaves a sequence until the transaction ends. */
 const LOCKED = from(`l.pid = pg_catalog.pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.locktype = 'relation'`);
-/** Size of pg_sequence (2224, which never changes), with some 600 sequences: to go through all locks of the server takes as long as to ask so many. */
+/**
+ * Size of pg_sequence (2224, which never changes), with some 600 sequences: to go through all locks of the server takes
+ * as long as to ask so many.
+ */
 const MANY_SEQUENCES = from('pg_catalog.pg_relation_size(2224) > 131072');
 
 const IS_SPECIAL = from(`pg_catalog.current_setting('session_replication_role') = 'replica'
@@ -34,15 +37,17 @@ const named = (answer: string): string =>
   `CASE WHEN pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', gid) IS NOT NULL THEN ${answer} END`;
 
 /**
- * What every transaction is asked before it is prepared, in one short call: an empty text when it wrote nothing but temporary tables, which it may not from here on; else
- * synchronous_commit, behind what held.ts says of it, and the transaction's name stands in its WAL. Null when the session has to look closer (session/commit/probe.ts): it did what must be attended
- * to, or has used a sequence out of the range in which nothing is to be done.
+ * What every transaction is asked before it is prepared, in one short call: an empty text when it wrote nothing but
+ * temporary tables, which it may not from here on; else synchronous_commit, behind what held.ts says of it, and the
+ * transaction's name stands in its WAL. Null when the session has to look closer (session/commit/probe.ts): it did what
+ * must be attended to, or has used a sequence out of the range in which nothing is to be done.
  *
  * Sessions call `probe`, which starts no query for a confined transaction (sql/reach.ts), but one for each sequence of
  * `confined_to` that it has used. For all others that is null, and `written` goes through the counters of all catalogs
  * and sequences.
  *
- * A condition is parsed and planned when it is first met, which is half of what a session's first write costs: so what is seldom asked stands within another one.
+ * A condition is parsed and planned when it is first met, which is half of what a session's first write costs: so what
+ * is seldom asked stands within another one.
  *
  * Without a search_path of its own, which would cost a third of it: so every name and operator says where it is from.
  */

@@ -15,19 +15,26 @@ export interface Needs {
   readonly each: { readonly slots: number; readonly origins: number; readonly connections: number };
 }
 
-/** Connections for control, of each kind one per database: control, decoder, conflict checks, a spare, what transactions have locked. */
+/**
+ * Connections for control, of each kind one per database: control, decoder, conflict checks, a spare, what transactions
+ * have locked.
+ */
 const CONTROL_CONNECTIONS = 5;
 /** And for all: one asks whom PostgreSQL lets in, one which databases there are. */
 const SHARED_CONNECTIONS = 2;
 
-/** `created`: databases that the configuration does not name. `leftOrigins`: replication origins that others use, or did. */
+/**
+ * `created`: databases that the configuration does not name. `leftOrigins`: replication origins that others use, or
+ * did.
+ */
 export function needs(config: Config, created = 0, leftOrigins = 0): Needs {
   const { nodes, session, apply, commit } = config;
   const databases = namedDatabases(config);
   const sessions = apply.sessions * databases.length;
   const isStrict = commit.order === 'strict';
   const committers = databases.length * (isStrict ? 1 : commit.committers);
-  // The node's own changes, and one slot kept for every other node to return from; one more while a node copies this one's data.
+  // The node's own changes, and one slot kept for every other node to return from; one more while a node copies this
+  // one's data.
   const slots = nodes.length * (databases.length + created) + 1;
   const each = { slots: nodes.length, origins: 2, connections: 6 };
   const own = CONTROL_CONNECTIONS * databases.length + SHARED_CONNECTIONS;

@@ -40,7 +40,10 @@ async function readSettings(client: pg.Client): Promise<Settings> {
   return new Map(rows.map(({ name, setting }) => [name, setting]));
 }
 
-/** Replication origins that take room and that this configuration does not need: subscriptions', and what another one has used. */
+/**
+ * Replication origins that take room and that this configuration does not need: subscriptions', and what another one
+ * has used.
+ */
 async function countLeftOrigins(client: pg.Client, { commit }: Config): Promise<number> {
   const { rows: may } = await client.query<{ read: boolean }>(
     `SELECT pg_catalog.current_setting('is_superuser') = 'on' AS read`,

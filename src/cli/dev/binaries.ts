@@ -48,7 +48,8 @@ export async function findBinaries(options: FindOptions): Promise<PostgresBinari
 }
 
 /**
- * An installed PostgreSQL goes before the one from npm: its packager mends it, and who has one knows where it came from.
+ * An installed PostgreSQL goes before the one from npm: its packager mends it, and who has one knows where it came
+ * from.
  */
 async function findInstalled({ user, major, installed }: FindOptions): Promise<PostgresBinaries | undefined> {
   for (const directory of installed ?? installedDirectories()) {
@@ -115,8 +116,9 @@ function embeddedDirectory(): string {
 }
 
 /**
- * npm packages can't hold symbolic links, so the package lists its libraries' links for an install script to make; where
- * install scripts don't run, that is done here. A package that we may not write to is copied later, since it won't start.
+ * npm packages can't hold symbolic links, so the package lists its libraries' links for an install script to make;
+ * where install scripts don't run, that is done here. A package that we may not write to is copied later, since it
+ * won't start.
  */
 function hydrateSymlinks(packaged: string): void {
   const list = JSON.parse(readFileSync(join(packaged, 'native', 'pg-symlinks.json'), 'utf8')) as {

@@ -9,7 +9,9 @@ const PLACES = [
   { parent: '/usr/local/opt', version: /^postgresql@(\d+)$/ },
 ] as const;
 
-/** The directories with programs of an installed PostgreSQL: those on PATH in its order, then the others, newest first. */
+/**
+ * The directories with programs of an installed PostgreSQL: those on PATH in its order, then the others, newest first.
+ */
 export function installedDirectories(path = process.env['PATH'] ?? '', places: readonly Place[] = PLACES): string[] {
   const onPath = path.split(delimiter).filter((directory) => directory.startsWith('/'));
   const packaged = places

@@ -93,7 +93,9 @@ export class PostgresServer extends Service {
     }
   }
 
-  /** Makes the data directory unless it is there. It gets its name when it is complete, so half of one is never used. */
+  /**
+   * Makes the data directory unless it is there. It gets its name when it is complete, so half of one is never used.
+   */
   async init(signal?: AbortSignal): Promise<void> {
     const { dataDir, binaries } = this.#options;
     if (existsSync(dataDir)) {

@@ -11,8 +11,8 @@ export interface RunUser {
 }
 
 /**
- * Undefined when PostgreSQL can run as who we are. It refuses to run as root, and initdb wants its user to have an entry
- * in /etc/passwd; so root's servers run as `postgres`, or where no such user exists as `nobody`.
+ * Undefined when PostgreSQL can run as who we are. It refuses to run as root, and initdb wants its user to have an
+ * entry in /etc/passwd; so root's servers run as `postgres`, or where no such user exists as `nobody`.
  */
 export function runUser(uid = process.getuid?.(), passwd = '/etc/passwd'): RunUser | undefined {
   if (uid !== 0) return undefined;
@@ -38,7 +38,10 @@ export function asUser(user: RunUser | undefined): { uid?: number; gid?: number 
   return user === undefined ? {} : { uid: user.uid, gid: user.gid };
 }
 
-/** Whether the user can enter the directory, or the nearest of its parents that exists. Asked of the kernel, as that user. */
+/**
+ * Whether the user can enter the directory, or the nearest of its parents that exists. Asked of the kernel, as that
+ * user.
+ */
 export function canReach(user: RunUser | undefined, directory: string): boolean {
   let path = directory;
   while (!existsSync(path)) path = dirname(path);

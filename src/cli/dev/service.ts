@@ -16,8 +16,8 @@ export interface StopStep {
 const SIGNAL_TIMEOUT_MS = 10_000;
 
 /**
- * A server process that can be started, stopped in good order, killed as in a crash, and frozen. Every operation returns
- * when its effect is there. One operation at a time; the caller sees to that.
+ * A server process that can be started, stopped in good order, killed as in a crash, and frozen. Every operation
+ * returns when its effect is there. One operation at a time; the caller sees to that.
  */
 export abstract class Service {
   /** As messages name it, such as `node 2's proxy`. */

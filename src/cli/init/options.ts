@@ -72,7 +72,10 @@ export function peerTlsOf(options: MachineOptions, mode: 'prefer' | 'require'): 
 
 export const absolute = (path: string | undefined): string | undefined => (path === undefined ? path : resolve(path));
 
-/** The databases of a server that hold something of somebody: all but templates, and `postgres` only where there is no other. */
+/**
+ * The databases of a server that hold something of somebody: all but templates, and `postgres` only where there is no
+ * other.
+ */
 export async function ownDatabases(postgres: PostgresConfig): Promise<string[]> {
   const client = new pg.Client(clientConfig(postgres));
   client.on('error', () => undefined);

@@ -17,7 +17,10 @@ interface Commit {
 export interface History {
   readonly name: string;
   readonly commits: readonly Commit[];
-  /** Of a node that commits in the order "relaxed", sorted: at either end some may be missing that are there on the other side of it. */
+  /**
+   * Of a node that commits in the order "relaxed", sorted: at either end some may be missing that are there on the
+   * other side of it.
+   */
   readonly isSorted?: boolean;
 }
 
@@ -32,8 +35,9 @@ export interface OrderReport {
 const TIMEOUT = 60_000;
 
 /**
- * Whether all nodes have committed the same transactions in the same order, proven from what each PostgreSQL has written
- * into its WAL: a copy of the node's history slot is read from its start, and everything that all of them still have is compared.
+ * Whether all nodes have committed the same transactions in the same order, proven from what each PostgreSQL has
+ * written into its WAL: a copy of the node's history slot is read from its start, and everything that all of them still
+ * have is compared.
  */
 export async function compareOrder(targets: readonly Target[], database: string): Promise<OrderReport> {
   const histories = await Promise.all(targets.map((target) => readHistory(target, database)));
@@ -50,8 +54,9 @@ export async function compareOrder(targets: readonly Target[], database: string)
 }
 
 /**
- * What every node's WAL still tells, by log index. Each node lets go of its WAL by itself, so that histories begin at different
- * places, and one can be empty. That a node has not committed what others have shows in its committed index, not here.
+ * What every node's WAL still tells, by log index. Each node lets go of its WAL by itself, so that histories begin at
+ * different places, and one can be empty. That a node has not committed what others have shows in its committed index,
+ * not here.
  */
 export function commonPart(histories: readonly History[]): History[] {
   const margin = ({ isSorted }: History) => (isSorted === true ? COMMIT_WINDOW : 0);

@@ -130,7 +130,10 @@ SELECT 'type ' || t.oid::regtype AS object, ${all(
 FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace
 WHERE t.typtype IN ('e', 'd', 'r', 'b') AND t.typcategory <> 'A' AND ${USER_SCHEMA}`;
 
-/** Not the position, of which every node has its own; nor INCREMENT and START, and for CYCLE the bounds, where it counts in steps of its own. */
+/**
+ * Not the position, of which every node has its own; nor INCREMENT and START, and for CYCLE the bounds, where it counts
+ * in steps of its own.
+ */
 const sequences = `
 SELECT 'sequence definition ' || s.seqrelid::regclass AS object, ${all(
   's.seqtypid::regtype',

@@ -48,7 +48,10 @@ async function majorOf({ client }: Snapshot): Promise<number> {
   return rows[0].major;
 }
 
-/** What servers of different versions have in common: 17 added the privilege MAINTAIN (m), 16 names a view's columns bare. */
+/**
+ * What servers of different versions have in common: 17 added the privilege MAINTAIN (m), 16 names a view's columns
+ * bare.
+ */
 function relax(definition: string): string {
   return definition
     .replaceAll(/=([A-Za-z*]+)\//g, (_, privileges: string) => `=${privileges.replace(/m\*?/, '')}/`)

@@ -25,8 +25,8 @@ SELECT external_id AS name, remote_lsn::text AS lsn FROM pg_catalog.pg_replicati
 WHERE external_id LIKE 'pgmm\\_commit\\_%'`;
 
 /**
- * A snapshot of every node, all at the same place of the commit order if they come to one within `waitMs`. Where nodes are
- * being written to, that takes a pause in the writing.
+ * A snapshot of every node, all at the same place of the commit order if they come to one within `waitMs`. Where nodes
+ * are being written to, that takes a pause in the writing.
  */
 export async function openSnapshots(targets: readonly Target[], database: string, waitMs: number): Promise<Snapshot[]> {
   const clients: pg.Client[] = [];

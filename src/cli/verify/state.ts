@@ -3,10 +3,16 @@ import { agree, describeCommitted } from './snapshot.ts';
 import type { Snapshot } from './snapshot.ts';
 import { byNode } from './tables.ts';
 
-/** Bytes more that the slots of all databases but the first may lag, as their readers rest (replication/decode/live-reader.ts). */
+/**
+ * Bytes more that the slots of all databases but the first may lag, as their readers rest
+ * (replication/decode/live-reader.ts).
+ */
 const RESTING_LAG = 1024 ** 3;
 
-/** What a cluster at rest has none of: prepared transactions, slots that lag, nodes that have committed less than others. */
+/**
+ * What a cluster at rest has none of: prepared transactions, slots that lag, nodes that have committed less than
+ * others.
+ */
 export async function checkState(
   snapshots: readonly Snapshot[],
   maxSlotLag: number,

@@ -21,7 +21,10 @@ const MAX_BUCKETS = 65_536;
 /** Buckets read for one table until enough differing rows are found. */
 const BUCKETS_READ = 16;
 
-/** Ordinary tables (so also each leaf of a partitioned one), materialized views, and large objects as two tables: what is in them, and what they are. */
+/**
+ * Ordinary tables (so also each leaf of a partitioned one), materialized views, and large objects as two tables: what
+ * is in them, and what they are.
+ */
 const TABLES = `
 SELECT format('%I.%I', n.nspname, c.relname) AS name, c.relpersistence = 'u' AS unlogged,
   'ROW(' || coalesce((

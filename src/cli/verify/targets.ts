@@ -59,7 +59,10 @@ export function targetsOfUris(uris: readonly string[]): Targets {
   return { targets, databases: [databaseOf(urls[0])], isCluster: false };
 }
 
-/** Why a target can't be asked. What node-postgres says when a server wants a password and there is none tells nobody what to do. */
+/**
+ * Why a target can't be asked. What node-postgres says when a server wants a password and there is none tells nobody
+ * what to do.
+ */
 export function failureAt(target: Target, database: string, error: unknown): Error {
   const { message } = error as Error;
   const reason = message.includes('client password must be a string')

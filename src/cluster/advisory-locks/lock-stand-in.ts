@@ -47,11 +47,12 @@ WHERE l.locktype = 'advisory' AND NOT l.granted AND pg_catalog.pg_backend_pid() 
 ORDER BY l.waitstart, l.pid`;
 
 /**
- * Holds in one database of this node's PostgreSQL the advisory locks that sessions of other nodes have in the cluster. Statements that take locks
- * which nobody can foresee, in functions, triggers or for each row, find them taken there, and wait or are told false as on one server.
+ * Holds in one database of this node's PostgreSQL the advisory locks that sessions of other nodes have in the cluster.
+ * Statements that take locks which nobody can foresee, in functions, triggers or for each row, find them taken there,
+ * and wait or are told false as on one server.
  *
- * It begins with the first such statement. What it lacks for a moment does no harm: whatever such a statement was given is claimed in the
- * decision log before its client is answered.
+ * It begins with the first such statement. What it lacks for a moment does no harm: whatever such a statement was given
+ * is claimed in the decision log before its client is answered.
  */
 export class LockStandIn {
   readonly #options: StandInOptions;
@@ -77,7 +78,10 @@ export class LockStandIn {
     return this.#seen === this.#options.changed() || (this.isIdle && this.#options.elsewhere().size === 0);
   }
 
-  /** Until all that other nodes hold by now is held here, as far as no session of this node has it at the moment, and `free` is not. */
+  /**
+   * Until all that other nodes hold by now is held here, as far as no session of this node has it at the moment, and
+   * `free` is not.
+   */
   settle(free?: string): Promise<void> {
     this.#isDue = true;
     const settled = this.#last.then(() => this.#settle(free));
@@ -132,8 +136,8 @@ export class LockStandIn {
   }
 
   /**
-   * Who waits for another node in PostgreSQL is to wait in the log as well. For each lock the first of them is enough: those behind him wait for him.
-   * Answers for which locks somebody does.
+   * Who waits for another node in PostgreSQL is to wait in the log as well. For each lock the first of them is enough:
+   * those behind him wait for him. Answers for which locks somebody does.
    */
   async enqueueWaiters(): Promise<ReadonlySet<string>> {
     if (this.isIdle || this.#connection === undefined) return NOBODY;

@@ -43,8 +43,9 @@ export interface NodeLocksOptions {
 const WAIT_CHECKS = [20, 50, 100, 250];
 
 /**
- * Joins the sessions of this node with the core's part for advisory locks (lock-agent.ts): numbers them, times their waits, asks for the
- * read index that their lease rests on, and looks whether a wait stands in a circle that goes through PostgreSQL.
+ * Joins the sessions of this node with the core's part for advisory locks (lock-agent.ts): numbers them, times their
+ * waits, asks for the read index that their lease rests on, and looks whether a wait stands in a circle that goes
+ * through PostgreSQL.
  */
 export class NodeLocks implements ClusterLocks {
   readonly #options: NodeLocksOptions;
@@ -136,7 +137,10 @@ export class NodeLocks implements ClusterLocks {
     return standIn;
   }
 
-  /** Of statements that take locks of their own accord, who waits in PostgreSQL for another node is to wait in the log, too. */
+  /**
+   * Of statements that take locks of their own accord, who waits in PostgreSQL for another node is to wait in the log,
+   * too.
+   */
   #checkWaits(count: number): void {
     if (this.#checks !== undefined) return;
     this.#checks = setTimeout(
@@ -166,7 +170,10 @@ export class NodeLocks implements ClusterLocks {
     if (index !== undefined) this.#options.step({ type: 'locks-confirmed', sentAt, index });
   }
 
-  /** Who waits in PostgreSQL for sessions that wait for an advisory lock: whether that closes a circle is seen in the log. */
+  /**
+   * Who waits in PostgreSQL for sessions that wait for an advisory lock: whether that closes a circle is seen in the
+   * log.
+   */
   async #look(): Promise<void> {
     if (this.#looking) return;
     this.#looking = true;
@@ -209,8 +216,8 @@ const NO_LIMITS = { lockTimeout: 0, statementTimeout: 0 };
 /** As PostgreSQL's default. */
 const DEADLOCK_TIMEOUT = 1000;
 /**
- * The same for a claim. Another session of this node may have been given the lock by the log, while PostgreSQL had given it to the one that claims it: each waits
- * for the other.
+ * The same for a claim. Another session of this node may have been given the lock by the log, while PostgreSQL had
+ * given it to the one that claims it: each waits for the other.
  */
 const CLAIM_PATIENCE = 100;
 
@@ -294,7 +301,10 @@ class Session implements LockSession {
     };
   }
 
-  /** Its statement waits in PostgreSQL for another node: from now on in the log, too, so that it gets the lock in its turn. */
+  /**
+   * Its statement waits in PostgreSQL for another node: from now on in the log, too, so that it gets the lock in its
+   * turn.
+   */
   enqueue(lock: HeldLock): boolean {
     const { took, failed, backend } = this.#unforeseen ?? {};
     if (took === undefined || failed === undefined || backend === undefined) return false;
@@ -336,7 +346,9 @@ class Session implements LockSession {
     wait?.end(new PgError(sqlstate, message, { detail, hint }));
   }
 
-  /** Nobody stands in for another node's session in this PostgreSQL, which may have had the lock that this one is given. */
+  /**
+   * Nobody stands in for another node's session in this PostgreSQL, which may have had the lock that this one is given.
+   */
   get isFreeHere(): boolean {
     return this.#parts.standIn().isIdle;
   }

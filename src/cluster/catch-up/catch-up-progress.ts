@@ -6,7 +6,10 @@ export interface Progress {
   /** Bytes of changes read from donors since then. */
   readonly bytes: number;
   readonly entriesPerSecond: number;
-  /** Until it has caught up with what is decided by now, at the rate by which the distance shrinks; null while that is unknown. */
+  /**
+   * Until it has caught up with what is decided by now, at the rate by which the distance shrinks; null while that is
+   * unknown.
+   */
   readonly secondsLeft: number | null;
 }
 

@@ -14,8 +14,8 @@ interface Trouble {
 }
 
 /**
- * Why a node gets on no further with catching up, by what it needs: a database's history may be gone while that of another is read all the time, and how long it has been gone
- * counts.
+ * Why a node gets on no further with catching up, by what it needs: a database's history may be gone while that of
+ * another is read all the time, and how long it has been gone counts.
  */
 export class CatchUpTroubles {
   readonly #troubles = new Map<string, Trouble>();

@@ -22,11 +22,14 @@ export interface CatchUpOptions {
   /** Those that this node has, by what the log calls them. */
   readonly databases: () => readonly string[];
   /**
-   * The configuration does not name this database any more, and nobody keeps its history: what the log has of it is passed over. Resolves when it is noted
-   * down that the database has stayed behind.
+   * The configuration does not name this database any more, and nobody keeps its history: what the log has of it is
+   * passed over. Resolves when it is noted down that the database has stayed behind.
    */
   readonly leaveOut: (database: string) => Promise<boolean>;
-  /** The database was dropped on the other nodes, so it will be here: until then it lacks something. Resolves when that is noted down. */
+  /**
+   * The database was dropped on the other nodes, so it will be here: until then it lacks something. Resolves when that
+   * is noted down.
+   */
   readonly isDropped: (database: string) => Promise<void>;
   readonly history: HistoryClient;
   readonly spool: CatchUpSpool;
@@ -35,8 +38,8 @@ export interface CatchUpOptions {
   readonly committed: () => LogIndex;
   readonly apply: (gid: Gid, database: string, source: RecordSource) => void;
   /**
-   * This database has a job to be done, whose end stands further on in the log. The job waits for whatever is prepared beside it; so nothing may be
-   * that can be committed only behind that end.
+   * This database has a job to be done, whose end stands further on in the log. The job waits for whatever is prepared
+   * beside it; so nothing may be that can be committed only behind that end.
    */
   readonly inOrder: (database: string) => boolean;
   readonly caughtUp: (gid: Gid, index: LogIndex, database: string) => void;
@@ -225,7 +228,8 @@ export class CatchUp {
     const isLeftOut = await this.#options.leaveOut(database);
     while (!this.#stopped && this.#isWanted(database)) {
       this.#forgetCommitted();
-      // Of all databases together. Their transactions are committed in one order: while the next one is still to be read, none of the others' gets out of the way.
+      // Of all databases together. Their transactions are committed in one order: while the next one is still to be
+      // read, none of the others' gets out of the way.
       if (this.#available.size > READ_AHEAD && !this.#isMissing(database)) {
         await pause(RETRY_DELAY / 10);
         continue;
@@ -305,7 +309,10 @@ export class CatchUp {
     if (isNeeded) this.#tryApply(index);
   }
 
-  /** Throws when it does not follow what is here: whole records may be missing in between, and nothing else would show that. */
+  /**
+   * Throws when it does not follow what is here: whole records may be missing in between, and nothing else would show
+   * that.
+   */
   async #keep(key: Gid, { index, offset, bytes }: HistoryPiece, cursor: Cursor): Promise<void> {
     const { spool } = this.#options;
     if (offset === 0) {
@@ -405,7 +412,8 @@ export class CatchUp {
   /** This node's PostgreSQL is looked at anew: what was wanted is asked for again. */
   reset(): void {
     this.#wanted.clear();
-    // What was lost with a connection gives no result. Any other comes before PostgreSQL has been looked at, while the core knows of no such replay.
+    // What was lost with a connection gives no result. Any other comes before PostgreSQL has been looked at, while the
+    // core knows of no such replay.
     this.#applying.clear();
     this.#troubles.clear();
   }

@@ -68,7 +68,9 @@ export class HistoryClient {
     this.#timeout = options.timeout;
   }
 
-  /** Rejects with NoDonor and every donor's reason when none can help, and with DroppedDatabase as soon as one says so. */
+  /**
+   * Rejects with NoDonor and every donor's reason when none can help, and with DroppedDatabase as soon as one says so.
+   */
   async read(request: HistoryQuestion): Promise<HistoryPart> {
     const current = this.#current.get(request.database);
     const donors = this.#donors();

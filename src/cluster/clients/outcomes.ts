@@ -13,7 +13,10 @@ const ASK_AGAIN = 50;
 export interface OutcomesOptions {
   readonly self: NodeId;
   readonly log: {
-    /** Everything that was committed to the log before the call stands at or before the answer. Rejects unless this node leads. */
+    /**
+     * Everything that was committed to the log before the call stands at or before the answer. Rejects unless this node
+     * leads.
+     */
     readIndex(): Promise<LogIndex>;
     entries(from: LogIndex, to: LogIndex): readonly Entry[];
     readonly firstIndex: LogIndex;
@@ -52,9 +55,9 @@ export class OutcomeUnavailable extends Error {
 }
 
 /**
- * What became of any transaction of the cluster, asked of any node. The decision log says which committed; what it does not have and
- * can't get any more is aborted. For that the answering node first reads the log up to the present (Raft's read index), so that an
- * answer is never older than the question.
+ * What became of any transaction of the cluster, asked of any node. The decision log says which committed; what it does
+ * not have and can't get any more is aborted. For that the answering node first reads the log up to the present (Raft's
+ * read index), so that an answer is never older than the question.
  */
 export class Outcomes {
   readonly #options: OutcomesOptions;
@@ -66,7 +69,10 @@ export class Outcomes {
     this.#options = options;
   }
 
-  /** Rejects with OutcomeUnavailable while there is no leader to be reached, or not for long enough. The name must be one of this cluster's. */
+  /**
+   * Rejects with OutcomeUnavailable while there is no leader to be reached, or not for long enough. The name must be
+   * one of this cluster's.
+   */
   async outcome(gid: Gid): Promise<TransactionOutcome> {
     const { self } = this.#options;
     const parts = parseGid(gid);
@@ -113,7 +119,8 @@ export class Outcomes {
     const index = await this.readIndex();
     if (this.#options.applied() >= index) return;
     await new Promise<void>((resolve, reject) => {
-      // The entries come from the leader: a node that was cut off since it was told of them waits for as long as that lasts.
+      // The entries come from the leader: a node that was cut off since it was told of them waits for as long as that
+      // lasts.
       const giveUp = () => {
         this.#waiting.delete(reader);
         const known = `it has read the decision log up to entry ${this.#options.applied()}`;
@@ -125,8 +132,8 @@ export class Outcomes {
   }
 
   /**
-   * Everything that was decided before the call stands in the log at or before the answer. Rejects with OutcomeUnavailable: at once where no leader is to
-   * be expected, and else if a change of leaders takes too long.
+   * Everything that was decided before the call stands in the log at or before the answer. Rejects with
+   * OutcomeUnavailable: at once where no leader is to be expected, and else if a change of leaders takes too long.
    */
   async readIndex(): Promise<LogIndex> {
     const { log, awaitsLeader, timeout } = this.#options;

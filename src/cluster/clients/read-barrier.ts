@@ -22,9 +22,9 @@ export interface ReadBarrierOptions {
 const TOKEN = /^([a-z][a-z0-9_-]*):(\d{1,15})$/;
 
 /**
- * Lets reads wait until this node has committed what they must see: what a token names, or all that was decided when they began. For the
- * latter the leader is asked for the read index; reads that come while it is being asked share the next question, since the answer
- * on its way may be older than they are.
+ * Lets reads wait until this node has committed what they must see: what a token names, or all that was decided when
+ * they began. For the latter the leader is asked for the read index; reads that come while it is being asked share the
+ * next question, since the answer on its way may be older than they are.
  */
 export class ReadBarrier implements Reads {
   readonly #options: ReadBarrierOptions;

@@ -3,9 +3,10 @@ import { PgError } from '../../runtime/errors.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 
 /**
- * Whether this node takes a SERIALIZABLE transaction that writes. Two that ran on different nodes never overlap: what another one committed of them stands before the
- * log entry that brought them here, and those are taken that began when all of that was committed in this node's PostgreSQL. One that another node has under way then
- * is refused by the log (LogState.check).
+ * Whether this node takes a SERIALIZABLE transaction that writes. Two that ran on different nodes never overlap: what
+ * another one committed of them stands before the log entry that brought them here, and those are taken that began when
+ * all of that was committed in this node's PostgreSQL. One that another node has under way then is refused by the log
+ * (LogState.check).
  */
 export class SerializableHome {
   readonly #self: NodeId;
@@ -19,7 +20,10 @@ export class SerializableHome {
     this.#self = self;
   }
 
-  /** To be called whenever the log, which has been read up to `index`, or what is committed in this node's PostgreSQL may have moved on. */
+  /**
+   * To be called whenever the log, which has been read up to `index`, or what is committed in this node's PostgreSQL
+   * may have moved on.
+   */
   look(home: Home | undefined, index: LogIndex, committed: LogIndex, now: number): void {
     if (home?.node !== this.#home?.node || home?.term !== this.#home?.term) {
       this.#from = index;
@@ -35,8 +39,8 @@ export class SerializableHome {
   }
 
   /**
-   * The term in which this node takes a transaction that has written, or why it does not; `after`: it began later than that, in monotonic milliseconds. `moves`: this
-   * node can have them, if they are at another one.
+   * The term in which this node takes a transaction that has written, or why it does not; `after`: it began later than
+   * that, in monotonic milliseconds. `moves`: this node can have them, if they are at another one.
    */
   admit(after: number, moves: boolean): LogIndex | PgError {
     const { node, term } = this.#home ?? {};

@@ -1,7 +1,10 @@
 import { ADMIT_WITHIN } from './leader-duties.ts';
 
 export interface AdmissionSettings {
-  /** Milliseconds that a member's vote is waited for, which is what it costs the others to let in a node that can't keep up. */
+  /**
+   * Milliseconds that a member's vote is waited for, which is what it costs the others to let in a node that can't keep
+   * up.
+   */
   readonly voteTimeout: number;
   readonly resendAfter: number;
 }
@@ -14,8 +17,9 @@ const STEADY = 20;
 const PATIENCE = 4;
 
 /**
- * When a node that is out may ask to be let in. Every member's vote is waited for, so one that can't keep up stops the others' writes until it is excluded
- * again; were it to ask again at once, it would stop them for good. Times are monotonic milliseconds.
+ * When a node that is out may ask to be let in. Every member's vote is waited for, so one that can't keep up stops the
+ * others' writes until it is excluded again; were it to ask again at once, it would stop them for good. Times are
+ * monotonic milliseconds.
  */
 export class Admission {
   readonly #settings: AdmissionSettings;
@@ -54,8 +58,8 @@ export class Admission {
   }
 
   /**
-   * Asks at intervals, when little is left to be committed here (`remaining` entries) and that little gets less: what is missing may not be to be had
-   * from anyone.
+   * Asks at intervals, when little is left to be committed here (`remaining` entries) and that little gets less: what
+   * is missing may not be to be had from anyone.
    */
   isTime(now: number, remaining: number): boolean {
     const { resendAfter } = this.#settings;

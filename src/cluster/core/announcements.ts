@@ -39,9 +39,10 @@ interface Own {
 }
 
 /**
- * This node's own transactions on their way to the members, from `begin` until the coordinator releases them. What comes out of the WAL while nothing of this node
- * waits for its decision, and little for its commit, goes at once; what comes meanwhile waits, and then goes as one group, with the clients of the group before if
- * they come back (returning-clients.ts). So groups are as large as the load makes them, and a single client never waits.
+ * This node's own transactions on their way to the members, from `begin` until the coordinator releases them. What
+ * comes out of the WAL while nothing of this node waits for its decision, and little for its commit, goes at once; what
+ * comes meanwhile waits, and then goes as one group, with the clients of the group before if they come back
+ * (returning-clients.ts). So groups are as large as the load makes them, and a single client never waits.
  */
 export class Announcements {
   readonly #limits: GroupLimits;
@@ -95,8 +96,8 @@ export class Announcements {
   }
 
   /**
-   * What goes to the members next, as one; undefined when nothing is ready, or what is has to wait. `canJoin`: whether a transaction may go with others;
-   * undefined: none may. `now` in monotonic milliseconds.
+   * What goes to the members next, as one; undefined when nothing is ready, or what is has to wait. `canJoin`: whether
+   * a transaction may go with others; undefined: none may. `now` in monotonic milliseconds.
    */
   next(canJoin: ((gid: Gid) => boolean) | undefined, now: number): readonly Gid[] | undefined {
     this.#waitsUntil = undefined;

@@ -3,8 +3,8 @@ import { parseGid } from '../../commit/gid.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 
 /**
- * Under `remote_apply` a client waits until every member has committed its transaction. Beats say how far a node is, but
- * only every `heartbeat.interval`: so the client's node is told at once. Where that is lost, the next beat does.
+ * Under `remote_apply` a client waits until every member has committed its transaction. Beats say how far a node is,
+ * but only every `heartbeat.interval`: so the client's node is told at once. Where that is lost, the next beat does.
  */
 export class CommitReports {
   readonly #self: NodeId;

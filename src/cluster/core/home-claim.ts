@@ -13,7 +13,10 @@ export interface HomeClaimView {
   readonly propose: (command: LogCommand) => void;
 }
 
-/** Asks for the SERIALIZABLE transactions to come to this node (commit/core/home.ts). The leader lets each node have them for a while (leader-duties.ts). */
+/**
+ * Asks for the SERIALIZABLE transactions to come to this node (commit/core/home.ts). The leader lets each node have
+ * them for a while (leader-duties.ts).
+ */
 export class HomeClaim {
   readonly #self: NodeId;
   readonly #view: HomeClaimView;

@@ -45,7 +45,10 @@ export class Inquiries {
     if (gids.length > 0) this.#parts.send(peer, { t: 'ask', gids });
   }
 
-  /** A participant wants to know what became of these. Only this very epoch's can be answered for; others the log settles. */
+  /**
+   * A participant wants to know what became of these. Only this very epoch's can be answered for; others the log
+   * settles.
+   */
   onAsk(from: NodeId, gids: readonly Gid[]): void {
     const { coordinator, epoch, readUpTo, send } = this.#parts;
     if (epoch() === 0) return;

@@ -10,10 +10,16 @@ export const ADMIT_WITHIN = 32;
 
 /** Heartbeat timeouts for which a session may go on with its advisory locks when its node last knew to be a member. */
 export const LOCK_LEASE = 2;
-/** After as many, on the leader's clock, the locks of an ended epoch are given away: clocks may differ in speed by less than half. */
+/**
+ * After as many, on the leader's clock, the locks of an ended epoch are given away: clocks may differ in speed by less
+ * than half.
+ */
 const FREE_LOCKS_AFTER = 3;
 
-/** Milliseconds for which a node keeps the SERIALIZABLE transactions, however much others want them, so that each gets some done: at least, and while it commits some. */
+/**
+ * Milliseconds for which a node keeps the SERIALIZABLE transactions, however much others want them, so that each gets
+ * some done: at least, and while it commits some.
+ */
 const HOME_TURN = { least: 100, busy: 500 };
 
 export interface LeaderSettings {
@@ -29,8 +35,8 @@ export interface LeaderSettings {
 
 /**
  * What only the leader does: it holds proposals against everything its log contains, committed or not, and it excludes
- * members that are silent. Exists from the moment the leader's own no-op is committed until its term is over; at its birth
- * nothing uncommitted stands in the log, so the log state of the applied entries is the right start.
+ * members that are silent. Exists from the moment the leader's own no-op is committed until its term is over; at its
+ * birth nothing uncommitted stands in the log, so the log state of the applied entries is the right start.
  */
 export class LeaderDuties {
   readonly term: number;
@@ -127,8 +133,8 @@ export class LeaderDuties {
   }
 
   /**
-   * Members to exclude now: silent, without their PostgreSQL, or under an epoch that they do not know of, for longer than
-   * `heartbeat.timeout`. The reason is for operators.
+   * Members to exclude now: silent, without their PostgreSQL, or under an epoch that they do not know of, for longer
+   * than `heartbeat.timeout`. The reason is for operators.
    */
   overdue(now: number): { node: NodeId; epoch: Epoch; reason: string }[] {
     this.#discountStall(now);
@@ -155,8 +161,8 @@ export class LeaderDuties {
   }
 
   /**
-   * Ended epochs whose locks may be given away now: so long after their end was seen in the log that no session of theirs is left
-   * (LOCK_LEASE). `now` must be a clock reading taken after `applied` came to be.
+   * Ended epochs whose locks may be given away now: so long after their end was seen in the log that no session of
+   * theirs is left (LOCK_LEASE). `now` must be a clock reading taken after `applied` came to be.
    */
   freeable(applied: LogState, now: number): { node: NodeId; epoch: Epoch }[] {
     const orphans = applied.orphans();

@@ -2,7 +2,10 @@ import type { LockCommand, LockOutcome, LockWaits } from '../../commit/core/advi
 import type { ErrorReport, LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, LogIndex, NodeId } from '../../runtime/ids.ts';
 
-/** What sessions of this node ask for. A session has one request under way at a time, except that it may withdraw one or close. */
+/**
+ * What sessions of this node ask for. A session has one request under way at a time, except that it may withdraw one or
+ * close.
+ */
 export type LockRequest =
   | {
       readonly type: 'acquire';
@@ -25,8 +28,9 @@ export type LockRequest =
   | { readonly type: 'blocks'; readonly session: number; readonly blocks: readonly number[] };
 
 /**
- * The session's own PostgreSQL gave it the lock already, as a statement took it that did not show it. So it does not wait while another node has
- * the lock, or is to have it before: it is denied. `since`: all that was committed here when the statement began.
+ * The session's own PostgreSQL gave it the lock already, as a statement took it that did not show it. So it does not
+ * wait while another node has the lock, or is to have it before: it is denied. `since`: all that was committed here
+ * when the statement began.
  */
 export interface Claim {
   readonly since: LogIndex;
@@ -34,8 +38,8 @@ export interface Claim {
 
 export type LockAnswer =
   /**
-   * Only if the clock has not come to `until`: else tell the core (`lock-late`). `doubtful`: it was claimed, and another node may have had it
-   * since, so what the statement has seen may be older than that.
+   * Only if the clock has not come to `until`: else tell the core (`lock-late`). `doubtful`: it was claimed, and
+   * another node may have had it since, so what the statement has seen may be older than that.
    */
   | { readonly type: 'granted'; readonly until: number; readonly doubtful?: true }
   | { readonly type: 'denied' | 'released' }
@@ -104,13 +108,14 @@ const MAX_REMEMBERED = 10_000;
 const RENEWALS = 8;
 
 /**
- * Advisory locks for the sessions of one node: brings their requests into the log, whoever leads it, and tells them what follows from that
- * (advisory-locks.ts). A session is told of a lock when this node has committed all that was committed before it was granted, so that it
- * sees what the former holder did.
+ * Advisory locks for the sessions of one node: brings their requests into the log, whoever leads it, and tells them
+ * what follows from that (advisory-locks.ts). A session is told of a lock when this node has committed all that was
+ * committed before it was granted, so that it sees what the former holder did.
  *
- * Nobody may be given a lock while a session here believes to hold it. So what sessions hold rests on a lease: it runs from the moment at which
- * this node was a member for certain, which is when it sent a request that the log took, or a question for the read index whose answer showed no
- * end of its epoch. The leader frees the locks of an epoch only when the lease has run out since its end (LeaderDuties.freeable).
+ * Nobody may be given a lock while a session here believes to hold it. So what sessions hold rests on a lease: it runs
+ * from the moment at which this node was a member for certain, which is when it sent a request that the log took, or a
+ * question for the read index whose answer showed no end of its epoch. The leader frees the locks of an epoch only when
+ * the lease has run out since its end (LeaderDuties.freeable).
  */
 export class LockAgent {
   readonly #settings: LockAgentSettings;
@@ -124,7 +129,10 @@ export class LockAgent {
   #askedAt = -Infinity;
   /** Read index that an answer brought, once the log is read up to there. */
   #unread: { readonly sentAt: number; readonly index: LogIndex }[] = [];
-  /** By which entry another node's session has last let go of a lock; of those that are not listed by this one, or before. */
+  /**
+   * By which entry another node's session has last let go of a lock; of those that are not listed by this one, or
+   * before.
+   */
   readonly #leftElsewhere = new Map<string, LogIndex>();
   #allLeftElsewhere = 0 as LogIndex;
 
@@ -278,7 +286,10 @@ export class LockAgent {
     this.#leftElsewhere.clear();
   }
 
-  /** Whether a session of another node may have had the lock since. What was read before this node's present epoch is forgotten. */
+  /**
+   * Whether a session of another node may have had the lock since. What was read before this node's present epoch is
+   * forgotten.
+   */
   #wasElsewhere(lock: string, { since }: Claim): boolean {
     const left = Math.max(this.#leftElsewhere.get(lock) ?? 0, this.#allLeftElsewhere, this.#view.epoch());
     return left > since;

@@ -22,8 +22,8 @@ import { Voice } from './voice.ts';
 
 /**
  * Everything that one node decides, without doing any of it: the parts of the commit protocol joined with membership.
- * Production feeds it from sockets, PostgreSQL and the Raft driver; the simulator from its model. Effects must be carried
- * out in order, before the next event.
+ * Production feeds it from sockets, PostgreSQL and the Raft driver; the simulator from its model. Effects must be
+ * carried out in order, before the next event.
  */
 export class NodeCore {
   readonly #settings: NodeSettings;
@@ -40,7 +40,10 @@ export class NodeCore {
   #groups = 0;
   readonly #proposals: Proposals;
   #state: NodeState = 'recovering';
-  /** A snapshot told of members that the coordinator does not know yet: what all that it knows have committed, some member may lack. */
+  /**
+   * A snapshot told of members that the coordinator does not know yet: what all that it knows have committed, some
+   * member may lack.
+   */
   #isOutdated = false;
   /** What was found prepared, while a gap keeps this node from making use of it. */
   #found: ReadonlyMap<Gid, string> | undefined;
@@ -50,10 +53,15 @@ export class NodeCore {
   readonly #parkedMeanwhile = new Map<Gid, string>();
   /** The last ROLLBACK entry. A node that has not read it would vote against those who have taken the rows since. */
   #lastRollback = 0 as LogIndex;
-  /** The log was read up to here without a hole: what a proposal may claim. Behind the log state while there is a gap. */
+  /**
+   * The log was read up to here without a hole: what a proposal may claim. Behind the log state while there is a gap.
+   */
   #readUpTo: LogIndex;
   #fenced: string | undefined;
-  /** Why this node can't be the origin of anything, though its PostgreSQL is up and others' transactions are replayed and voted for. */
+  /**
+   * Why this node can't be the origin of anything, though its PostgreSQL is up and others' transactions are replayed
+   * and voted for.
+   */
   #unready: string | undefined;
   #isHistoryGone = false;
   /** It is being stopped, and does not come back in this run. */
@@ -187,8 +195,9 @@ export class NodeCore {
   }
 
   /**
-   * Whether a transaction that is prepared here is an own one that nothing waits for: named in this epoch, or in one that ended without its
-   * COMMIT, which no snapshot hides. A PREPARE whose connection broke may be carried out that late.
+   * Whether a transaction that is prepared here is an own one that nothing waits for: named in this epoch, or in one
+   * that ended without its COMMIT, which no snapshot hides. A PREPARE whose connection broke may be carried out that
+   * late.
    */
   isAbandoned(gid: Gid): boolean {
     const parts = parseGid(gid);
@@ -198,7 +207,10 @@ export class NodeCore {
     return parts.epoch === this.#epoch || this.#logState.hasEnded(parts.node, parts.epoch);
   }
 
-  /** Whether the last leader was lost so lately that the next one is to be awaited; else this node is cut off, or too few are there to elect one. */
+  /**
+   * Whether the last leader was lost so lately that the next one is to be awaited; else this node is cut off, or too
+   * few are there to elect one.
+   */
   get awaitsLeader(): boolean {
     return !this.hasLeader && this.#now - this.#leaderLostAt < this.#settings.heartbeatTimeout;
   }
@@ -220,7 +232,10 @@ export class NodeCore {
     return 'it is catching up with the cluster';
   }
 
-  /** Whether a node that leaves has nothing more to wait for: the log says that it is out, or the members would be too few without it. */
+  /**
+   * Whether a node that leaves has nothing more to wait for: the log says that it is out, or the members would be too
+   * few without it.
+   */
   get hasLeft(): boolean {
     const { members } = this.#logState;
     if (this.#state === 'joining') return false; // it has asked to be let in, and may yet be
@@ -380,7 +395,9 @@ export class NodeCore {
     this.#participate({ type: 'log-applied', index: this.#readUpTo });
   }
 
-  /** A snapshot stands for COMMIT entries not known here: nothing may be taken to be aborted because it is not found. */
+  /**
+   * A snapshot stands for COMMIT entries not known here: nothing may be taken to be aborted because it is not found.
+   */
   get #isBlind(): boolean {
     return !this.#queue.isComplete;
   }
@@ -575,7 +592,9 @@ export class NodeCore {
     else if (this.#announcements.sendEarly(gid, database, this.#instant)) this.#announceToMembers(gid);
   }
 
-  /** The decoder has all changes of an own prepared transaction; `data` when they are small enough to travel at once. */
+  /**
+   * The decoder has all changes of an own prepared transaction; `data` when they are small enough to travel at once.
+   */
   #onDecoded({ gid, database, data, alone }: Extract<NodeEvent, { type: 'decoded' }>): void {
     // One that was named under an ended epoch, and is about to be aborted for it, must not take others with it.
     const isAlone = alone || parseGid(gid)?.epoch !== this.#epoch;
@@ -718,7 +737,10 @@ export class NodeCore {
     this.#voice.ask(this.#proposals.leader?.node);
   }
 
-  /** A member that is being stopped, or is without its PostgreSQL, asks to be excluded, rather than let the others wait for its votes. */
+  /**
+   * A member that is being stopped, or is without its PostgreSQL, asks to be excluded, rather than let the others wait
+   * for its votes.
+   */
   #askForExclusion(): void {
     const { self } = this.#settings;
     // One that leaves may have been let in without having noticed.
@@ -732,7 +754,8 @@ export class NodeCore {
   #askForAdmission(): void {
     if (!this.hasLeader || this.#fenced !== undefined || this.#isHistoryGone || this.#isLeaving) return;
     if (this.#state !== 'catching-up' && this.#state !== 'joining') return;
-    // A log that was lost holds admissions of an earlier life, which must not be taken for the answer: what lets its voice count comes after them.
+    // A log that was lost holds admissions of an earlier life, which must not be taken for the answer: what lets its
+    // voice count comes after them.
     if (this.#voice.problem !== undefined) return;
     if (!this.#admission.isTime(this.#now, this.#queue.length)) return;
     this.#state = 'joining';
@@ -842,7 +865,9 @@ export class NodeCore {
     }
   }
 
-  /** Something that must never be has been seen: this node stops taking part until an operator, or a re-clone, helps. */
+  /**
+   * Something that must never be has been seen: this node stops taking part until an operator, or a re-clone, helps.
+   */
   #fence(reason: string): void {
     if (this.#fenced !== undefined) return;
     this.#fenced = reason;

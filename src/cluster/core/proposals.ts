@@ -22,8 +22,8 @@ export interface ProposalsView {
 }
 
 /**
- * How commands come into the decision log: they are proposed to whoever leads, and a node that leads checks and appends them (leader-duties.ts). Its
- * own take the same way.
+ * How commands come into the decision log: they are proposed to whoever leads, and a node that leads checks and appends
+ * them (leader-duties.ts). Its own take the same way.
  */
 export class Proposals {
   readonly #settings: NodeSettings;
@@ -34,8 +34,9 @@ export class Proposals {
   #refusedAfter: { readonly index: LogIndex; readonly duties: LeaderDuties } | undefined;
 
   /**
-   * This node leads the term and has not read all that was committed before: what it is asked for meanwhile. Others hear of a new leader with the very
-   * entry that makes it ready, so most of them are too early, and would ask again much later.
+   * This node leads the term and has not read all that was committed before: what it is asked for meanwhile. Others
+   * hear of a new leader with the very entry that makes it ready, so most of them are too early, and would ask again
+   * much later.
    */
   #early: { readonly term: number; readonly proposals: (readonly [NodeId, Proposal])[] } | undefined;
 
@@ -69,8 +70,8 @@ export class Proposals {
   }
 
   /**
-   * Raft does not lead any more, which it tells next; or it has too much under way. Its log lacks what the duties' view of
-   * it has, so that view is of no use; a new one can be had when all that was appended before is applied.
+   * Raft does not lead any more, which it tells next; or it has too much under way. Its log lacks what the duties' view
+   * of it has, so that view is of no use; a new one can be had when all that was appended before is applied.
    */
   onAppendRefused(index: LogIndex | undefined): void {
     const duties = this.#duties;
@@ -162,7 +163,10 @@ export class Proposals {
       });
   }
 
-  /** Upgrades the log, excludes silent members, and frees the locks of epochs whose sessions must have heard of their end. */
+  /**
+   * Upgrades the log, excludes silent members, and frees the locks of epochs whose sessions must have heard of their
+   * end.
+   */
   tick(now: number): void {
     this.#upgrade();
     for (const { node, epoch, reason } of this.#duties?.overdue(now) ?? []) this.exclude(node, epoch, reason, false);

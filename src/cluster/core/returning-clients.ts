@@ -1,8 +1,14 @@
-/** The clients of a group are awaited for so many times as long as their group took, from its announcement to its commit. */
+/**
+ * The clients of a group are awaited for so many times as long as their group took, from its announcement to its
+ * commit.
+ */
 const WAIT = 2;
 /** Groups that go without waiting after waits in vain, at the most. */
 const LONGEST_REST = 128;
-/** Waits that pay in a row, after which those in vain are forgotten. Clients that come by chance bring about two or three. */
+/**
+ * Waits that pay in a row, after which those in vain are forgotten. Clients that come by chance bring about two or
+ * three.
+ */
 const STREAK = 8;
 /** Of so many that are awaited, one need not come. It then loses a whole turn, as it goes with the group after. */
 const STRAGGLER = 16;

@@ -40,17 +40,21 @@ export type NodeEvent =
   | { readonly type: 'install'; readonly snapshot: LogSnapshot }
   | { readonly type: 'leadership'; readonly leader: NodeId | null; readonly term: number; readonly ready: boolean }
   /**
-   * Raft did not take what `append` asked for, at that index: this node does not lead that term any more, or it hands over,
-   * or it has too much under way. Without the index a leader that goes on leading takes no proposals for the rest of its term.
+   * Raft did not take what `append` asked for, at that index: this node does not lead that term any more, or it hands
+   * over, or it has too much under way. Without the index a leader that goes on leading takes no proposals for the rest
+   * of its term.
    */
   | { readonly type: 'append-refused'; readonly index?: LogIndex | undefined }
   | { readonly type: 'message'; readonly from: NodeId; readonly message: PeerMessage }
   | { readonly type: 'link-up'; readonly peer: NodeId }
-  /** This node's log is known to be its own: it takes part in elections if its memory counts, and sees to it that it does. */
+  /**
+   * This node's log is known to be its own: it takes part in elections if its memory counts, and sees to it that it
+   * does.
+   */
   | { readonly type: 'voting'; readonly memory: Memory }
   /**
-   * What PostgreSQL has, read when nothing of this proxy ran there: everything up to `committed`, of what comes later what `progress` says,
-   * and the cluster's prepared transactions with their databases.
+   * What PostgreSQL has, read when nothing of this proxy ran there: everything up to `committed`, of what comes later
+   * what `progress` says, and the cluster's prepared transactions with their databases.
    */
   | {
       readonly type: 'postgres-up';
@@ -60,19 +64,22 @@ export type NodeEvent =
     }
   | { readonly type: 'postgres-down' }
   /**
-   * Why what is written to PostgreSQL would reach no other node, so that none may be; undefined: it would. Told while PostgreSQL is taken to be down. Such a
-   * node may be a member, and may have to be: its former epoch ends by that, and with it what is in doubt of it.
+   * Why what is written to PostgreSQL would reach no other node, so that none may be; undefined: it would. Told while
+   * PostgreSQL is taken to be down. Such a node may be a member, and may have to be: its former epoch ends by that, and
+   * with it what is in doubt of it.
    */
   | { readonly type: 'readiness'; readonly problem: string | undefined }
   /** Whether what this node lacks is gone from the others' histories: as a member it would only hold them up. */
   | { readonly type: 'history-gone'; readonly isSo: boolean }
-  /** This run is about to end on purpose: the node takes no writes any more, and has itself taken out of the membership. */
+  /**
+   * This run is about to end on purpose: the node takes no writes any more, and has itself taken out of the membership.
+   */
   | { readonly type: 'leave' }
   | { readonly type: 'committed'; readonly index: LogIndex }
   | From<CoordinatorEvent, 'member-committed'>
   /**
-   * The answer to `gap`: all COMMIT entries after `from` and up to `to`, as a donor's history has them. `dependsOn` may be
-   * any index from the true one up to that of the COMMIT before.
+   * The answer to `gap`: all COMMIT entries after `from` and up to `to`, as a donor's history has them. `dependsOn` may
+   * be any index from the true one up to that of the COMMIT before.
    */
   | {
       readonly type: 'gap-filled';
@@ -95,7 +102,10 @@ export type NodeEvent =
       readonly alone: boolean;
     }
   | Omit<From<CoordinatorEvent, 'begin'>, 'dependsOn' | 'now'>
-  /** A session of this node has a SERIALIZABLE transaction that writes, or is about to begin one, and another node takes those. */
+  /**
+   * A session of this node has a SERIALIZABLE transaction that writes, or is about to begin one, and another node takes
+   * those.
+   */
   | { readonly type: 'want-home' }
   | FinishRequest
   | { readonly type: 'prepared'; readonly gid: Gid }
@@ -119,8 +129,8 @@ export type NodeEffect =
    */
   | { readonly type: 'append'; readonly term: number; readonly index: LogIndex; readonly command: LogCommand }
   /**
-   * COMMIT PREPARED, after all that were handed out before; of one that a session holds, that session's COMMIT. Of a group that is prepared here in parts the entry counts as committed with the last one only.
-   * Answer with `committed`.
+   * COMMIT PREPARED, after all that were handed out before; of one that a session holds, that session's COMMIT. Of a
+   * group that is prepared here in parts the entry counts as committed with the last one only. Answer with `committed`.
    */
   | { readonly type: 'commit'; readonly entry: DueCommit }
   | From<CoordinatorEffect, 'answer' | 'confirm-held' | 'release' | 'rollback-prepared'>
@@ -128,9 +138,10 @@ export type NodeEffect =
   /** Look at PostgreSQL anew, once nothing of this proxy runs there; answer with `postgres-up` or `postgres-down`. */
   | { readonly type: 'recover' }
   /**
-   * The log's entries up to `to` were compacted away before this node read them, and PostgreSQL has committed up to `from`
-   * only. Until `gap-filled` brings what lies between, the node takes no part. Repeated if the gap changes; a node whose
-   * donors do not reach back to `from` has to be cloned anew, and then comes up with another committed index.
+   * The log's entries up to `to` were compacted away before this node read them, and PostgreSQL has committed up to
+   * `from` only. Until `gap-filled` brings what lies between, the node takes no part. Repeated if the gap changes; a
+   * node whose donors do not reach back to `from` has to be cloned anew, and then comes up with another committed
+   * index.
    */
   | { readonly type: 'gap'; readonly from: LogIndex; readonly to: LogIndex }
   | LockEffect

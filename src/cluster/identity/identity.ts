@@ -11,9 +11,10 @@ import { count, readNoted } from '../../runtime/noted.ts';
 import type { PeerLogNotes } from './peer-logs.ts';
 
 /**
- * Who this node is: its decision log in `data_dir` and its PostgreSQL belong together, and neither may go back in time. A voter that
- * forgot its log could help to elect a leader that lacks what is committed; a PostgreSQL that went back lacks what this node has voted
- * yes for. So both sides bear the same mark, and what was seen of them is noted down every second (docs/internals/recovery.md).
+ * Who this node is: its decision log in `data_dir` and its PostgreSQL belong together, and neither may go back in time.
+ * A voter that forgot its log could help to elect a leader that lacks what is committed; a PostgreSQL that went back
+ * lacks what this node has voted yes for. So both sides bear the same mark, and what was seen of them is noted down
+ * every second (docs/internals/recovery.md).
  */
 export interface Identity {
   readonly cluster: string;
@@ -24,7 +25,10 @@ export interface Identity {
   readonly postgres: PostgresIdentity | null;
   /** The last log entry that was known to be decided: no honest disk has less. */
   readonly decided: LogIndex;
-  /** Whether this log's voice counts in elections; see Memory. Undefined where a version that did not know of this made it. */
+  /**
+   * Whether this log's voice counts in elections; see Memory. Undefined where a version that did not know of this made
+   * it.
+   */
   readonly voice?: { readonly counts: boolean; readonly founders: Founders | null };
   /** Undefined where a version made it that did not ask pg_hba.conf about clients; see `session.unlisted_clients`. */
   readonly judgesClients?: true;
@@ -49,7 +53,10 @@ export interface Refusal {
 
 const refusal = (code: Refusal['code'], reason: string): Refusal => ({ code, reason });
 
-/** Whether the log that was restored from disk can be this node's; `isNew` if there was none. Undefined: it can, and may vote. */
+/**
+ * Whether the log that was restored from disk can be this node's; `isNew` if there was none. Undefined: it can, and may
+ * vote.
+ */
 export function judgeLog(own: Identity | undefined, lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
   if (own === undefined) return undefined;
   if (isNew && own.voice?.counts === true)

@@ -36,7 +36,10 @@ export class NodeIdentity {
   readonly #file: IdentityFile;
   readonly #isNew: boolean;
   #own: Identity;
-  /** A PostgreSQL bears the mark of this very log, or was never part of a cluster: so the log can't be a new one in the place of a lost one. */
+  /**
+   * A PostgreSQL bears the mark of this very log, or was never part of a cluster: so the log can't be a new one in the
+   * place of a lost one.
+   */
   #confirmed = false;
 
   constructor(directory: string, cluster: string, node: NodeId) {
@@ -53,8 +56,8 @@ export class NodeIdentity {
   }
 
   /**
-   * Whether the log may be used, for voting above all. An empty one in a data_dir without an identity may be lost as well as new: PostgreSQL
-   * knows, so it is not used before one was `adopt`ed, or bears its mark already.
+   * Whether the log may be used, for voting above all. An empty one in a data_dir without an identity may be lost as
+   * well as new: PostgreSQL knows, so it is not used before one was `adopt`ed, or bears its mark already.
    */
   get mayVote(): boolean {
     return this.#own.postgres !== null || this.#confirmed;
@@ -80,8 +83,8 @@ export class NodeIdentity {
   }
 
   /**
-   * Another node remembers that this node's log had an entry that it has not. True if that is news: it is durable then, and the next run's `logRefusal`
-   * says so. Where that fails it is news again the next time.
+   * Another node remembers that this node's log had an entry that it has not. True if that is news: it is durable then,
+   * and the next run's `logRefusal` says so. Where that fails it is news again the next time.
    */
   async wentBack(had: LogIndex): Promise<boolean> {
     if (had <= (this.#file.current?.decided ?? 0)) return false;
@@ -103,7 +106,10 @@ export class NodeIdentity {
     if (this.#file.current === undefined) await this.#save(this.#own);
   }
 
-  /** The same for a server that no proxy has ever used, and that lacks databases which it must have before it can be marked. */
+  /**
+   * The same for a server that no proxy has ever used, and that lacks databases which it must have before it can be
+   * marked.
+   */
   async examineNew(found: FoundPostgres, lastIndex: LogIndex): Promise<void> {
     await this.examine(found, lastIndex);
     this.#confirmed = true;
@@ -111,7 +117,8 @@ export class NodeIdentity {
 
   async adopt(found: FoundPostgres): Promise<void> {
     const { systemIdentifier, timeline, flushed } = found;
-    // An origin that was lent may say too much until it is settled (replication/commit/lent-origins.ts): `note` moves this on.
+    // An origin that was lent may say too much until it is settled (replication/commit/lent-origins.ts): `note` moves
+    // this on.
     const committed = Math.min(found.committed, this.#own.postgres?.committed ?? Infinity) as LogIndex;
     await this.#save({ ...this.#own, postgres: { systemIdentifier, timeline, committed, flushed } });
   }

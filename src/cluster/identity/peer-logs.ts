@@ -27,8 +27,9 @@ export interface WentBack {
 }
 
 /**
- * What this node remembers of its peers' decision logs. A node's own notes lie beside its log, so an older copy of both, such as the snapshot of a whole
- * machine, looks whole to the node itself: then only the others know better (docs/internals/recovery.md).
+ * What this node remembers of its peers' decision logs. A node's own notes lie beside its log, so an older copy of
+ * both, such as the snapshot of a whole machine, looks whole to the node itself: then only the others know better
+ * (docs/internals/recovery.md).
  */
 export class PeerLogs {
   readonly #known = new Map<NodeId, PeerLog>();
@@ -47,8 +48,8 @@ export class PeerLogs {
   }
 
   /**
-   * What is known of a peer's log now, as a judgement of the log that it shows hereafter: undefined if that may be this peer's, a new one included. What is
-   * heard of the peer between the two says nothing against it.
+   * What is known of a peer's log now, as a judgement of the log that it shows hereafter: undefined if that may be this
+   * peer's, a new one included. What is heard of the peer between the two says nothing against it.
    */
   remember(node: NodeId): (shown: ShownLog) => WentBack | undefined {
     const known = this.#known.get(node);
@@ -61,8 +62,9 @@ export class PeerLogs {
   }
 
   /**
-   * From a heartbeat of a peer that was met. A new log takes the place of the one before once its vote counts, as then nobody may go on with the other: a
-   * second process that was set up as the same node by mistake takes nothing from the first.
+   * From a heartbeat of a peer that was met. A new log takes the place of the one before once its vote counts, as then
+   * nobody may go on with the other: a second process that was set up as the same node by mistake takes nothing from
+   * the first.
    */
   heard(node: NodeId, decided: LogIndex, votes: boolean): void {
     const log = this.#shown.get(node);

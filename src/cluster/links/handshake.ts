@@ -7,11 +7,11 @@ import type { ShownLog, WentBack } from '../identity/peer-logs.ts';
 /**
  * Mutual proof of the cluster's secret at the start of a peer connection, by challenge and response; the secret itself
  * does not travel. Three lines of JSON: the dialler's hello, the acceptor's challenge with its own proof, the dialler's
- * proof with what it shows of its decision log. An acceptor that remembers more of that log says so in a fourth line and hangs up; else it says nothing
- * more.
+ * proof with what it shows of its decision log. An acceptor that remembers more of that log says so in a fourth line
+ * and hangs up; else it says nothing more.
  *
- * A dialler that has TLS says so in its hello. An acceptor that has it as well answers with `START_TLS`, and all begins anew within TLS; any other goes on
- * in clear, as earlier versions do.
+ * A dialler that has TLS says so in its hello. An acceptor that has it as well answers with `START_TLS`, and all begins
+ * anew within TLS; any other goes on in clear, as earlier versions do.
  */
 export interface Hello {
   readonly protocol: number;
@@ -125,7 +125,10 @@ export interface DiallerTls {
   begin(socket: Socket): Promise<TLSSocket>;
 }
 
-/** The dialler's side. `ownLog` is asked when the acceptor's challenge is there. Rejects with the acceptor's reason if it refuses. */
+/**
+ * The dialler's side. `ownLog` is asked when the acceptor's challenge is there. Rejects with the acceptor's reason if
+ * it refuses.
+ */
 export async function greet(
   socket: Socket,
   secret: string,
@@ -150,7 +153,10 @@ export async function greet(
   return { socket, hello, challenge };
 }
 
-/** Reads on after `greet`: the acceptor's word that the log went back. Rejects when the connection ends without one, or anything else comes. */
+/**
+ * Reads on after `greet`: the acceptor's word that the log went back. Rejects when the connection ends without one, or
+ * anything else comes.
+ */
 export async function objection(socket: Socket, secret: string, { hello, challenge }: Greeting): Promise<WentBack> {
   const line = await readLine(socket);
   const { refused, had, proof: given } = readRecord(line);
@@ -160,8 +166,9 @@ export async function objection(socket: Socket, secret: string, { hello, challen
 }
 
 /**
- * The acceptor's side. `check` gives the reason to refuse a caller, if there is one; `remember`, asked before the challenge goes out, what the log that is
- * shown after it must have. Earlier versions show none. `hasTls`: a caller that can go on in TLS is told to, and the result is undefined.
+ * The acceptor's side. `check` gives the reason to refuse a caller, if there is one; `remember`, asked before the
+ * challenge goes out, what the log that is shown after it must have. Earlier versions show none. `hasTls`: a caller
+ * that can go on in TLS is told to, and the result is undefined.
  */
 export async function receive(
   socket: Socket,

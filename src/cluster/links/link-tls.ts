@@ -10,7 +10,9 @@ export const LINK_TLS = { minVersion: 'TLSv1.3' } as const;
 const HANDSHAKE_TIMEOUT = 2000;
 
 export interface LinkTlsOptions {
-  /** Nobody is talked to in clear, nor without a certificate that names the node. Else a link takes what both ends have. */
+  /**
+   * Nobody is talked to in clear, nor without a certificate that names the node. Else a link takes what both ends have.
+   */
   readonly isRequired: boolean;
   readonly files: TlsFiles;
   /** What the certificate of each node must name: a DNS name or an address. */
@@ -50,7 +52,10 @@ export class LinkTls {
     this.#server.emit('connection', socket);
   }
 
-  /** Goes on in TLS with a node that was called and has agreed to it. Rejects where its certificate is required and does not name it. */
+  /**
+   * Goes on in TLS with a node that was called and has agreed to it. Rejects where its certificate is required and does
+   * not name it.
+   */
   async begin(socket: Socket, node: NodeId): Promise<TLSSocket> {
     const secured = await connectTls(socket, this.#files.current);
     const problem = this.isRequired ? this.problem(secured, node) : undefined;
@@ -73,7 +78,10 @@ export class LinkTls {
   }
 }
 
-/** Whoever is refused is told why, which an alert of TLS would not say: so the certificate is judged later, by `problem`. */
+/**
+ * Whoever is refused is told why, which an alert of TLS would not say: so the certificate is judged later, by
+ * `problem`.
+ */
 const ASK_FOR_CERTIFICATE = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: HANDSHAKE_TIMEOUT };
 
 function connectTls(socket: Duplex, { context }: Credentials): Promise<TLSSocket> {

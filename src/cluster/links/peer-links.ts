@@ -215,7 +215,10 @@ class Outgoing {
     return true;
   }
 
-  /** Sends and waits until the kernel has room again. False when the link is down, or broke meanwhile; never rejects for that. */
+  /**
+   * Sends and waits until the kernel has room again. False when the link is down, or broke meanwhile; never rejects for
+   * that.
+   */
   async sendAndDrain(message: BulkMessage): Promise<boolean> {
     if (!this.send(message)) return false;
     const socket = this.#socket;
@@ -236,13 +239,19 @@ class Outgoing {
   }
 }
 
-/** The links between this proxy and its peers. Each node dials each other, so a link that works in one direction only shows as such. */
+/**
+ * The links between this proxy and its peers. Each node dials each other, so a link that works in one direction only
+ * shows as such.
+ */
 export class PeerLinks {
   readonly #options: PeerLinksOptions;
   readonly #control = new Map<NodeId, Outgoing>();
   readonly #bulk = new Map<NodeId, Outgoing>();
   readonly #incoming = new Set<net.Socket>();
-  /** The control connection of each peer: a new one of the same process ends the one before, so that what was sent earlier can't arrive later. */
+  /**
+   * The control connection of each peer: a new one of the same process ends the one before, so that what was sent
+   * earlier can't arrive later.
+   */
   readonly #current = new Map<NodeId, Caller>();
   /** Why connections were refused of late, by where they came from. */
   readonly #refused = new Map<string, Set<string>>();
@@ -309,7 +318,10 @@ export class PeerLinks {
     if (this.#tls !== undefined) this.#looking = setInterval(() => this.#lookAtFiles(), LOOK_AT_FILES);
   }
 
-  /** Where certificates are not required yet, what was wrong with one shows until its link is made anew. Where they are, links that are up have shown theirs. */
+  /**
+   * Where certificates are not required yet, what was wrong with one shows until its link is made anew. Where they are,
+   * links that are up have shown theirs.
+   */
   #lookAtFiles(): void {
     if (this.#tls?.changed() !== true) return;
     this.#options.log.info('peer_tls: the certificates have changed, and have been read anew');
@@ -390,7 +402,9 @@ export class PeerLinks {
     );
   }
 
-  /** Whoever is refused comes again ten times a second: each reason is told once, until somebody from there is let in. */
+  /**
+   * Whoever is refused comes again ten times a second: each reason is told once, until somebody from there is let in.
+   */
   #reportRefused(address: string | undefined, reason: string): void {
     const remote = address ?? 'unknown';
     const told = this.#refused.get(remote) ?? new Set();
@@ -416,8 +430,8 @@ export class PeerLinks {
   }
 
   /**
-   * Two processes that run as one node, by mistake: a copied configuration, a clone of a machine. Whoever came first stays until its connection ends, be it
-   * by silence. Both would vote, or each take the other's place again and again.
+   * Two processes that run as one node, by mistake: a copied configuration, a clone of a machine. Whoever came first
+   * stays until its connection ends, be it by silence. Both would vote, or each take the other's place again and again.
    */
   #doubled({ node, run }: Hello): string | undefined {
     const current = this.#current.get(node as NodeId);

@@ -8,8 +8,9 @@ import type { LinkKind } from './handshake.ts';
 import type { BulkMessage, Chunk, CloneMessage, HistoryMessage, PeerMessage } from '../messages.ts';
 
 /**
- * Whether what a peer has sent has the form of a message. Its parts rely on that, and what they throw ends the process; here it ends the connection.
- * Fields that this version does not know are let through, as are kinds of messages: later versions have some.
+ * Whether what a peer has sent has the form of a message. Its parts rely on that, and what they throw ends the process;
+ * here it ends the connection. Fields that this version does not know are let through, as are kinds of messages: later
+ * versions have some.
  */
 export function assertReadable(kind: LinkKind, message: unknown): void {
   const problem = kind === 'control' ? problemOfMessage(message) : BULK(message);
@@ -90,7 +91,9 @@ function oneOf(field: string, kinds: Readonly<Record<string, Check>>, unknown: C
   };
 }
 
-/** Nobody proposes what others can't read (protocol-version.ts), so a leader would write down something that nobody can. */
+/**
+ * Nobody proposes what others can't read (protocol-version.ts), so a leader would write down something that nobody can.
+ */
 const refused: Check = () => ' is of an unknown kind';
 const passed: Check = () => undefined;
 

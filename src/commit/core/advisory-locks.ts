@@ -57,8 +57,8 @@ interface Session {
   readonly held: Map<string, Held>;
   waiter: Waiter | undefined;
   /**
-   * Sessions of the same node whose transactions it waits for in PostgreSQL, and by which requests they wait here themselves: what was said
-   * of a request that is over does not count.
+   * Sessions of the same node whose transactions it waits for in PostgreSQL, and by which requests they wait here
+   * themselves: what was said of a request that is over does not count.
    */
   readonly blockers: Map<Session, number>;
 }
@@ -84,16 +84,19 @@ interface Lock {
 const NONE: readonly LockOutcome[] = [];
 
 /**
- * Advisory locks of the whole cluster, as a prefix of the decision log has them: who holds what, and who waits in which order. The same on every
- * node, so nobody has to be asked who is next. Rules of PostgreSQL (lock.c): a request conflicts with holders of other sessions and with
- * those who wait before it; a session that holds the lock already goes before those who wait for it to let go. How often a
- * session took a lock is not kept here but by the PostgreSQL that it is connected to.
+ * Advisory locks of the whole cluster, as a prefix of the decision log has them: who holds what, and who waits in which
+ * order. The same on every node, so nobody has to be asked who is next. Rules of PostgreSQL (lock.c): a request
+ * conflicts with holders of other sessions and with those who wait before it; a session that holds the lock already
+ * goes before those who wait for it to let go. How often a session took a lock is not kept here but by the PostgreSQL
+ * that it is connected to.
  *
- * A session is one of an epoch of a node. When the epoch ends its waiters go at once; what it holds stays until FREE-LOCKS, when nobody
- * there can believe any more to hold it, or until an ADMIT of the node, which asks for that only without such sessions.
+ * A session is one of an epoch of a node. When the epoch ends its waiters go at once; what it holds stays until
+ * FREE-LOCKS, when nobody there can believe any more to hold it, or until an ADMIT of the node, which asks for that
+ * only without such sessions.
  *
- * A circle of waiting may go through PostgreSQL: a session that holds a lock waits there for a row, say, of one that waits for the lock. Nodes
- * tell of such waits (LOCK-WAITS) while they last; they are believed until one of the two asks for something else.
+ * A circle of waiting may go through PostgreSQL: a session that holds a lock waits there for a row, say, of one that
+ * waits for the lock. Nodes tell of such waits (LOCK-WAITS) while they last; they are believed until one of the two
+ * asks for something else.
  */
 export class AdvisoryLocks {
   readonly #sessions = new Map<string, Session>();
@@ -109,7 +112,9 @@ export class AdvisoryLocks {
     return this.#sessions.size > 0;
   }
 
-  /** Whether a request of this session, or a later one, is in the log. Not known any more of a session that has ended. */
+  /**
+   * Whether a request of this session, or a later one, is in the log. Not known any more of a session that has ended.
+   */
   has({ node, epoch, session, request }: LockCommand): boolean {
     return (this.#sessions.get(keyOf(node, epoch, session))?.last ?? -1) >= request;
   }
@@ -146,7 +151,9 @@ export class AdvisoryLocks {
     );
   }
 
-  /** Whether this LOCK waits for a session of another node: for one that holds the lock, or that is to have it before. */
+  /**
+   * Whether this LOCK waits for a session of another node: for one that holds the lock, or that is to have it before.
+   */
   waitsForOthers({ node, epoch, session, request }: Extract<LogCommand, { type: 'lock' }>): boolean {
     const waiting = this.#sessions.get(keyOf(node, epoch, session));
     if (waiting?.waiter?.request !== request) return false;
@@ -222,8 +229,8 @@ export class AdvisoryLocks {
   }
 
   /**
-   * Until then its last request is remembered, even if it holds nothing: a copy of a LOCK that was denied, or let go of, would be granted
-   * to nobody.
+   * Until then its last request is remembered, even if it holds nothing: a copy of a LOCK that was denied, or let go
+   * of, would be granted to nobody.
    */
   #end(session: Session, outcomes: LockOutcome[]): void {
     for (const name of [...session.held.keys()]) {

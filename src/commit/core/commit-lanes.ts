@@ -9,8 +9,8 @@ export interface Assigned {
 }
 
 /**
- * Deals the commits out to one or several lanes, entry i to lane i mod their number, none too far ahead of the oldest that is
- * under way; and tells in log order how far all of them have come.
+ * Deals the commits out to one or several lanes, entry i to lane i mod their number, none too far ahead of the oldest
+ * that is under way; and tells in log order how far all of them have come.
  */
 export class CommitLanes {
   readonly #lanes: number;

@@ -5,7 +5,10 @@ import { CommitProgress } from './commit-progress.ts';
 export interface DecidedCommit {
   readonly index: LogIndex;
   readonly gid: Gid;
-  /** Of a group: the transactions that its origin has prepared, each under its own name. The last of them is committed when all others are. */
+  /**
+   * Of a group: the transactions that its origin has prepared, each under its own name. The last of them is committed
+   * when all others are.
+   */
   readonly members?: readonly Gid[] | undefined;
   readonly database: string;
   /** Wall-clock milliseconds of the decision: the commit's origin timestamp. */
@@ -15,7 +18,10 @@ export interface DecidedCommit {
   readonly notify: boolean;
 }
 
-/** An entry whose turn has come: under which names it is to be committed here, of several the last one when all others are. */
+/**
+ * An entry whose turn has come: under which names it is to be committed here, of several the last one when all others
+ * are.
+ */
 export interface DueCommit extends DecidedCommit {
   readonly names: readonly Gid[];
 }
@@ -31,11 +37,11 @@ export const namesIn = ({ gid, members }: { gid: Gid; members?: readonly Gid[] |
   members === undefined ? [gid] : [gid, ...members];
 
 /**
- * The log's COMMIT entries that this node's PostgreSQL has not committed yet, in log order. They are handed out strictly
- * in that order (I3), each as soon as it is prepared here; one that is not holds up all behind it.
+ * The log's COMMIT entries that this node's PostgreSQL has not committed yet, in log order. They are handed out
+ * strictly in that order (I3), each as soon as it is prepared here; one that is not holds up all behind it.
  *
- * A snapshot stands for entries that were never read here. The queue knows which ones (`isComplete`), and does not claim
- * anything about them until they are committed in PostgreSQL or have been filled in.
+ * A snapshot stands for entries that were never read here. The queue knows which ones (`isComplete`), and does not
+ * claim anything about them until they are committed in PostgreSQL or have been filled in.
  */
 export class CommitQueue {
   #entries: DecidedCommit[] = [];
@@ -56,7 +62,9 @@ export class CommitQueue {
     this.#applied = applied;
   }
 
-  /** Everything up to here is committed in PostgreSQL; entries that commit nothing count as soon as they are reached. */
+  /**
+   * Everything up to here is committed in PostgreSQL; entries that commit nothing count as soon as they are reached.
+   */
   get committed(): LogIndex {
     if (!this.isComplete) return this.#committed;
     if (this.#head < this.#entries.length) return (this.#entries[this.#head].index - 1) as LogIndex;
@@ -139,8 +147,8 @@ export class CommitQueue {
   }
 
   /**
-   * PostgreSQL came back: everything up to `committed` is committed, and of what comes later what `found` says. Nothing else
-   * is under way any more.
+   * PostgreSQL came back: everything up to `committed` is committed, and of what comes later what `found` says. Nothing
+   * else is under way any more.
    */
   recovered(committed: LogIndex, found: CommitProgress): void {
     this.done(committed);
@@ -157,7 +165,9 @@ export class CommitQueue {
     for (const entry of this.#entries) for (const name of namesIn(entry)) this.#names.add(name);
   }
 
-  /** A snapshot took the place of the log's entries up to `applied`. What is to be committed has to be filled in anew. */
+  /**
+   * A snapshot took the place of the log's entries up to `applied`. What is to be committed has to be filled in anew.
+   */
   skip(lastCommit: LogIndex, applied: LogIndex): void {
     this.#entries = [];
     this.#head = 0;
@@ -167,8 +177,8 @@ export class CommitQueue {
   }
 
   /**
-   * The COMMIT entries between what PostgreSQL has committed and `from`, oldest first, out of a donor's history. Those of databases that were dropped since are
-   * in nobody's.
+   * The COMMIT entries between what PostgreSQL has committed and `from`, oldest first, out of a donor's history. Those
+   * of databases that were dropped since are in nobody's.
    */
   fill(entries: readonly DecidedCommit[]): void {
     let last = this.#committed;

@@ -5,20 +5,23 @@ import type { ClientName, ErrorReport, Members, Rejection } from './types.ts';
 import * as reports from './reports.ts';
 
 /**
- * The coordinator of a node's own transactions: from the moment PREPARE TRANSACTION is sent until the client is answered.
+ * The coordinator of a node's own transactions: from the moment PREPARE TRANSACTION is sent until the client is
+ * answered.
  *
  *   preparing ──prepared──▶ collecting ──all votes──▶ proposing ──decided──▶ decided ──▶ (gone)
  *        └────────┴── a no vote, a conflict ──▶ aborting ──rolled back──▶ (gone)
  *
- * A transaction that is not proposed may be rolled back at will. Once proposed, only the log decides: it is proposed again
- * to every new leader until COMMIT(gid) or the end of its epoch stands in the log (I6).
+ * A transaction that is not proposed may be rolled back at will. Once proposed, only the log decides: it is proposed
+ * again to every new leader until COMMIT(gid) or the end of its epoch stands in the log (I6).
  *
- * Several may go as one *group* (docs/internals/groups.md): a transaction with a name of its own that stands for all of them from `collecting` on. Where a
- * single one would be aborted the group is dissolved: nothing of it is left on any node, and its members go on alone. So nobody fails for another.
+ * Several may go as one *group* (docs/internals/groups.md): a transaction with a name of its own that stands for all of
+ * them from `collecting` on. Where a single one would be aborted the group is dissolved: nothing of it is left on any
+ * node, and its members go on alone. So nobody fails for another.
  *
- * One that PostgreSQL does not prepare is *held* open by its session (docs/internals/unprepared.md), and so are its locks. If the session is lost, others may change the same rows
- * before anybody knows. So nothing that was prepared here later is proposed before its end, and a vote for it counts only if the session still has
- * it afterwards: from then on the voter's copy keeps off the transactions of other nodes.
+ * One that PostgreSQL does not prepare is *held* open by its session (docs/internals/unprepared.md), and so are its
+ * locks. If the session is lost, others may change the same rows before anybody knows. So nothing that was prepared
+ * here later is proposed before its end, and a vote for it counts only if the session still has it afterwards: from
+ * then on the voter's copy keeps off the transactions of other nodes.
  *
  * One that its client prepares is proposed to be *parked* (parked.ts). With that entry the participant takes it over.
  */
@@ -39,7 +42,10 @@ export type CoordinatorEvent =
       readonly now: number;
     }
   | { readonly type: 'prepared'; readonly gid: Gid; readonly now: number }
-  /** From here on these go as one, under a new name. They are prepared here, or are known to have been as they came out of the WAL. */
+  /**
+   * From here on these go as one, under a new name. They are prepared here, or are known to have been as they came out
+   * of the WAL.
+   */
   | { readonly type: 'group'; readonly gid: Gid; readonly members: readonly Gid[]; readonly now: number }
   /** The decoder gets on with what was prepared in this database: what it has not announced yet is late, not lost. */
   | { readonly type: 'decoding'; readonly database: string; readonly now: number }
@@ -120,7 +126,9 @@ export type CoordinatorEffect =
   | { readonly type: 'release'; readonly gid: Gid }
   /** This member has voted for it: ask its session now whether it is still open. Answer with `still-held` or `lost`. */
   | { readonly type: 'confirm-held'; readonly gid: Gid; readonly node: NodeId; readonly epoch: Epoch }
-  /** This node may lack what the log commits: it has to be brought in from another one before anything is written here. */
+  /**
+   * This node may lack what the log commits: it has to be brought in from another one before anything is written here.
+   */
   | { readonly type: 'lacking' };
 
 export type CoordinatorOutcome =
@@ -132,7 +140,9 @@ export interface CoordinatorSettings {
   readonly self: NodeId;
   /** Milliseconds after which an announcement without a vote, or a proposal without an answer, is sent again. */
   readonly resendAfter: number;
-  /** Milliseconds after which a member that has not voted is suspected; at the latest when its transaction is given up. */
+  /**
+   * Milliseconds after which a member that has not voted is suspected; at the latest when its transaction is given up.
+   */
   readonly voteTimeout: number;
   /** Milliseconds after which a client is told that the outcome is unknown, or refused if nothing was proposed. */
   readonly decisionTimeout: number;
@@ -315,7 +325,8 @@ export class Coordinator {
         return this.#forget(t);
       case 'member-committed':
         if (t.phase !== 'decided') throw new Error(`${t.gid} was committed while ${t.phase}`);
-        // Its client need not wait for the others of its group, unless something before it is not committed here, as the order "relaxed" allows.
+        // Its client need not wait for the others of its group, unless something before it is not committed here, as
+        // the order "relaxed" allows.
         if (!t.everywhere && this.#reached(this.#settings.self, t.index - 1))
           this.#answer(t, { type: 'committed', index: t.index });
         return;
@@ -354,8 +365,8 @@ export class Coordinator {
   }
 
   /**
-   * Proposes when nothing is missing; `again` when the former proposal's fate is unknown. That one is repeated even if a
-   * vote is missing by now: either it is in the log, or its refusal brings the transaction back to collecting votes.
+   * Proposes when nothing is missing; `again` when the former proposal's fate is unknown. That one is repeated even if
+   * a vote is missing by now: either it is in the log, or its refusal brings the transaction back to collecting votes.
    */
   #advance(t: OwnTransaction, again: boolean): void {
     const leader = this.#leader;
@@ -396,7 +407,10 @@ export class Coordinator {
     if (this.#held.delete(t)) for (const one of [...this.#transactions.values()]) this.#advance(one, false);
   }
 
-  /** Nothing is left of it here, and its locks are gone: whoever has taken them since may have changed what it has changed. */
+  /**
+   * Nothing is left of it here, and its locks are gone: whoever has taken them since may have changed what it has
+   * changed.
+   */
   #lose(t: OwnTransaction, error: ErrorReport): void {
     if (t.lost) return;
     t.lost = true;
@@ -522,7 +536,10 @@ export class Coordinator {
     }
   }
 
-  /** A ROLLBACK PREPARED that was under way when PostgreSQL went down is repeated, or had been done. Of a group some may be committed. */
+  /**
+   * A ROLLBACK PREPARED that was under way when PostgreSQL went down is repeated, or had been done. Of a group some may
+   * be committed.
+   */
   #onRecovered(t: OwnTransaction, prepared: ReadonlySet<Gid>): void {
     if (t.phase === 'decided' && t.left !== undefined) t.left = t.left.filter((gid) => prepared.has(gid));
     if (t.phase !== 'aborting' || !t.prepared) return;
@@ -530,7 +547,10 @@ export class Coordinator {
     else this.#dispatchTo(t, { type: 'rolled-back', gid: t.gid });
   }
 
-  /** A group has the priority of its oldest member, on this node too: the same two must not be judged differently elsewhere. */
+  /**
+   * A group has the priority of its oldest member, on this node too: the same two must not be judged differently
+   * elsewhere.
+   */
   #onContended(t: OwnTransaction, by: Gid, table: string | undefined): void {
     const winner = parseGid(by);
     const unit = t.group ?? t;
@@ -559,7 +579,10 @@ export class Coordinator {
     this.#abort(t, t.error ?? report(t.gid));
   }
 
-  /** The peers are told first, so that nothing of the group is in the way of its members. Those with an error of their own end by it. */
+  /**
+   * The peers are told first, so that nothing of the group is in the way of its members. Those with an error of their
+   * own end by it.
+   */
   #dissolve(group: OwnTransaction): void {
     this.#transactions.delete(group.gid);
     this.#emit({ type: 'tell-aborted', gid: group.gid });
@@ -594,7 +617,8 @@ export class Coordinator {
           this.#emit({ type: 'suspect', node, epoch, gid: t.gid });
       }
     }
-    // Usually its locks are gone when the client hears of it. PostgreSQL may be down, though, and the outcome is certain.
+    // Usually its locks are gone when the client hears of it. PostgreSQL may be down, though, and the outcome is
+    // certain.
     if (t.phase === 'aborting' && waited >= this.#settings.resendAfter)
       this.#answer(t, { type: 'aborted', error: t.error ?? reports.aborted(t.gid) });
     if (waited < decisionTimeout) return;

@@ -2,15 +2,16 @@ import type { Epoch, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Members } from './types.ts';
 
 /**
- * The member that takes all SERIALIZABLE transactions that write: PostgreSQL finds dangerous structures among those of its own server only. One that needs them takes
- * them over, with a log entry that says so. When its epoch ends they go to the member that has been one for longest.
+ * The member that takes all SERIALIZABLE transactions that write: PostgreSQL finds dangerous structures among those of
+ * its own server only. One that needs them takes them over, with a log entry that says so. When its epoch ends they go
+ * to the member that has been one for longest.
  */
 export interface Home {
   readonly node: NodeId;
   readonly epoch: Epoch;
   /**
-   * A number for this time of the node's: what it has under way from an earlier one must not be committed. The log entry that began it; the epoch's while none has ever
-   * been taken over, when no node has two such times in one epoch.
+   * A number for this time of the node's: what it has under way from an earlier one must not be committed. The log
+   * entry that began it; the epoch's while none has ever been taken over, when no node has two such times in one epoch.
    */
   readonly term: LogIndex;
 }

@@ -38,10 +38,10 @@ const NO_OUTCOMES: readonly LockOutcome[] = [];
 const CHANGES_LOCKS: ReadonlySet<LogCommand['type']> = new Set(['lock', 'unlock', 'free-locks', 'admit', 'exclude']);
 
 /**
- * The replicated state machine: what a prefix of the decision log says about membership, commits and advisory locks. Every node keeps
- * one for the entries it has applied; a leader keeps a second one that also covers entries it has appended and not yet
- * committed, and appends a proposal only if that one finds nothing against it. So I5 holds by construction, and I2 rests
- * on `votes-missing`.
+ * The replicated state machine: what a prefix of the decision log says about membership, commits and advisory locks.
+ * Every node keeps one for the entries it has applied; a leader keeps a second one that also covers entries it has
+ * appended and not yet committed, and appends a proposal only if that one finds nothing against it. So I5 holds by
+ * construction, and I2 rests on `votes-missing`.
  */
 export class LogState {
   #index = 0 as LogIndex;
@@ -62,7 +62,9 @@ export class LogState {
   /** How many entries these are. */
   #remembered = 0;
   #recentFrom = 0 as LogIndex;
-  /** Where forgetting has come to. A new iterator would step over all that was deleted, thousands of places each time. */
+  /**
+   * Where forgetting has come to. A new iterator would step over all that was deleted, thousands of places each time.
+   */
   #oldestFirst: Iterator<[Gid, LogIndex]> | undefined;
   #oldest: IteratorResult<[Gid, LogIndex]> | undefined;
   readonly #recentLimit: number;
@@ -111,7 +113,9 @@ export class LogState {
     return this.#lastCommit;
   }
 
-  /** Whether its COMMIT or ROLLBACK stands among the newest ones. No says nothing: it may be too old to be remembered. */
+  /**
+   * Whether its COMMIT or ROLLBACK stands among the newest ones. No says nothing: it may be too old to be remembered.
+   */
   hasDecided(gid: Gid): boolean {
     return this.#recent.has(gid);
   }
@@ -132,8 +136,8 @@ export class LogState {
   }
 
   /**
-   * What stands against appending this command after the entries seen so far; undefined when nothing does. `asOf` is the
-   * index up to which the proposer has read the log: no COMMIT of its transaction stands up to there.
+   * What stands against appending this command after the entries seen so far; undefined when nothing does. `asOf` is
+   * the index up to which the proposer has read the log: no COMMIT of its transaction stands up to there.
    */
   check(command: LogCommand, votes: Votes, asOf: LogIndex, minimumMembers: number): Rejection | undefined {
     if (neededVersion(command) > this.#version) return { type: 'too-early' };
@@ -319,7 +323,9 @@ export class LogState {
     return logState;
   }
 
-  /** What a log can be continued from. The recent commits are left out: a restored log state says `behind` for a while. */
+  /**
+   * What a log can be continued from. The recent commits are left out: a restored log state says `behind` for a while.
+   */
   snapshot(): LogSnapshot {
     const home = this.#home;
     const parked = this.#parked.snapshot();

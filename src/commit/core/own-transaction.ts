@@ -2,7 +2,10 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { GidParts } from '../gid.ts';
 import type { ClientName, ErrorReport } from './types.ts';
 
-/** See the diagram in coordinator.ts. `grouped`: its group goes through the phases in its place, until that is decided or dissolved. */
+/**
+ * See the diagram in coordinator.ts. `grouped`: its group goes through the phases in its place, until that is decided
+ * or dissolved.
+ */
 export type Phase = 'preparing' | 'collecting' | 'grouped' | 'proposing' | 'decided' | 'aborting';
 
 /** What the coordinator knows of one transaction of this node's, or of a group of them. */
@@ -13,7 +16,10 @@ export interface OwnTransaction {
   readonly everywhere: boolean;
   readonly serializable: LogIndex | undefined;
   readonly dependsOn: LogIndex;
-  /** It is not prepared: its session holds it open until the outcome is known, and then ends it (docs/internals/unprepared.md). */
+  /**
+   * It is not prepared: its session holds it open until the outcome is known, and then ends it
+   * (docs/internals/unprepared.md).
+   */
   readonly held: boolean;
   /** Its client has prepared it: the log is to park it under this name, not to commit it. */
   readonly parkAs: ClientName | undefined;
@@ -22,7 +28,10 @@ export interface OwnTransaction {
   readonly members: readonly OwnTransaction[];
   /** The group that it goes with. */
   group: OwnTransaction | undefined;
-  /** Of a group: under which names it is still to be committed here, the last of them at the end (docs/internals/groups.md). */
+  /**
+   * Of a group: under which names it is still to be committed here, the last of them at the end
+   * (docs/internals/groups.md).
+   */
   left: readonly Gid[] | undefined;
   phase: Phase;
   prepared: boolean;

@@ -23,8 +23,9 @@ export const hasHolderAmong = ({ holders }: Parked, members: Members): boolean =
   holders.some((node) => members.has(node));
 
 /**
- * What the log says of parked transactions (docs/reference/two-phase.md). They outlive their epochs, so a node can become a
- * member without having one, and nothing in its PostgreSQL keeps writers off those rows. Two rules do that instead:
+ * What the log says of parked transactions (docs/reference/two-phase.md). They outlive their epochs, so a node can
+ * become a member without having one, and nothing in its PostgreSQL keeps writers off those rows. Two rules do that
+ * instead:
  *
  * - While the transaction is parked, every commit needs the vote of a holder, which a conflicting one does not get.
  * - After its COMMIT, a member that lacked it commits nothing of its own before it has brought the transaction in.

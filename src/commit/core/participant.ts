@@ -7,14 +7,16 @@ import * as reports from './reports.ts';
 /**
  * The participant: other nodes' transactions on this node, from their announcement until they are committed or gone.
  *
- *   waiting ──depends_on committed──▶ applying ──PREPAREd──▶ prepared (voted yes) ──COMMIT in the log──▶ decided ──▶ (gone)
+ *   waiting ──depends_on committed──▶ applying ──PREPAREd──▶ prepared (voted yes) ──COMMIT in the log──▶ decided ──▶
+ *   (gone)
  *                                        └──▶ failed (voted no) ──▶ (gone)          └──aborted──▶ rolling-back ──▶ (gone)
  *
- *   missing (COMMIT in the log, not prepared here as this node was no member) ──depends_on committed, caught up──▶ decided
+ *   missing (COMMIT in the log, not prepared here as this node was no member) ──depends_on committed, caught up──▶
+ *   decided
  *
- * A yes is given only after PREPARE is durable (I4). What was voted for is rolled back only when the origin says that it
- * is not under way any more and the log, read up to that moment, has no COMMIT; or when the origin's epoch has ended.
- * What the log has parked stays `prepared`, on its origin too, until the log ends it (parked.ts).
+ * A yes is given only after PREPARE is durable (I4). What was voted for is rolled back only when the origin says that
+ * it is not under way any more and the log, read up to that moment, has no COMMIT; or when the origin's epoch has
+ * ended. What the log has parked stays `prepared`, on its origin too, until the log ends it (parked.ts).
  */
 export type ParticipantEvent =
   | {
@@ -22,12 +24,16 @@ export type ParticipantEvent =
       readonly gid: Gid;
       readonly members?: readonly Gid[] | undefined;
       readonly database: string;
-      /** Highest log index whose COMMIT PREPARED the origin had sent when it sent PREPARE: all that it can have seen. */
+      /**
+       * Highest log index whose COMMIT PREPARED the origin had sent when it sent PREPARE: all that it can have seen.
+       */
       readonly dependsOn: LogIndex;
     }
   /** This node is a member under a new epoch: the votes given before do not count. */
   | { readonly type: 'admitted' }
-  /** PostgreSQL was looked at when the proxy started, or when it came back: all of the cluster's that is prepared in it. */
+  /**
+   * PostgreSQL was looked at when the proxy started, or when it came back: all of the cluster's that is prepared in it.
+   */
   | { readonly type: 'recovered'; readonly prepared: ReadonlyMap<Gid, string> }
   | { readonly type: 'applied'; readonly gid: Gid; readonly error?: ErrorReport | undefined }
   /** A replay is waiting for a lock. `holder` says whose it is; see `Holder`. */
@@ -61,7 +67,10 @@ export type ParticipantEvent =
 
 /** Who holds the lock that a replay waits for. */
 export type Holder =
-  /** A backend: a client's, or a stranger's. Not prepared. `precedence`: its transaction locks whole tables, and gives way to older ones only. */
+  /**
+   * A backend: a client's, or a stranger's. Not prepared. `precedence`: its transaction locks whole tables, and gives
+   * way to older ones only.
+   */
   | { readonly type: 'backend'; readonly pid: number; readonly precedence?: Gid | undefined }
   /** A transaction of this cluster that is prepared here, or is being replayed here. */
   | {
@@ -157,8 +166,9 @@ export class Participant {
   readonly #transactions = new Map<Gid, Foreign>();
   readonly #view: ParticipantView;
   /**
-   * Who may go on when this node has committed an entry, by that entry: `waiting` and `missing` by what they depend on, `decided` by their own. A node that was away has
-   * far too many to look at all of them at each commit. What is not in that state any more is passed over.
+   * Who may go on when this node has committed an entry, by that entry: `waiting` and `missing` by what they depend on,
+   * `decided` by their own. A node that was away has far too many to look at all of them at each commit. What is not in
+   * that state any more is passed over.
    */
   readonly #dependent = new Heap<Foreign>();
   readonly #decided = new Heap<Foreign>();
@@ -279,7 +289,8 @@ export class Participant {
     }
     const parts = parseGid(gid);
     const isOver = parts === undefined || this.#view.hasEnded(parts.node, parts.epoch) || this.#view.isInLog(gid);
-    // Members go alone only when their group is dissolved: its announcement was overtaken, and they may have been voted for.
+    // Members go alone only when their group is dissolved: its announcement was overtaken, and they may have been voted
+    // for.
     const isDissolved = members?.some((name) => this.#transactions.get(name)?.isAnnounced) === true;
     if (isOver || isDissolved || parts.node === this.#self || this.#view.isParked(gid)) {
       this.#emit({ type: 'release', gid });
@@ -298,8 +309,8 @@ export class Participant {
   }
 
   /**
-   * This node's data are a copy of the origin's, made while it had that prepared. It was not voted for under this name, and what is announced now was not
-   * decided when the copy was made.
+   * This node's data are a copy of the origin's, made while it had that prepared. It was not voted for under this name,
+   * and what is announced now was not decided when the copy was made.
    */
   #dropCopy(gid: Gid): void {
     const t = this.#transactions.get(gid);
@@ -402,10 +413,11 @@ export class Participant {
   }
 
   /**
-   * Conflict rule (design, "Conflicts"): a transaction that is not prepared gives way; between two prepared ones the older
-   * wins, on every node alike. One that locks whole tables stands against younger ones before it is prepared as well: among steady
-   * writes something always waits for it, so it would never come to be. One that is decided, either way, is only waited for. What is missing here was decided
-   * while whoever holds its locks prepared without having seen it: that can't commit any more, and its origin is asked.
+   * Conflict rule (design, "Conflicts"): a transaction that is not prepared gives way; between two prepared ones the
+   * older wins, on every node alike. One that locks whole tables stands against younger ones before it is prepared as
+   * well: among steady writes something always waits for it, so it would never come to be. One that is decided, either
+   * way, is only waited for. What is missing here was decided while whoever holds its locks prepared without having
+   * seen it: that can't commit any more, and its origin is asked.
    */
   #onBlocked(t: Foreign, holder: Holder, table: string | undefined): void {
     if (t.state !== 'applying' && t.state !== 'missing') return;
@@ -496,8 +508,9 @@ export class Participant {
   }
 
   /**
-   * A group of this node's own, of an earlier run; or of the node that this one's data are a copy of. The last member is committed when all others are, so
-   * while it is prepared the others are either prepared as well or committed (docs/internals/groups.md).
+   * A group of this node's own, of an earlier run; or of the node that this one's data are a copy of. The last member
+   * is committed when all others are, so while it is prepared the others are either prepared as well or committed
+   * (docs/internals/groups.md).
    */
   #decideParts(gid: Gid, index: LogIndex, database: string, members: readonly Gid[]): void {
     const parts = members.filter((name) => this.#transactions.has(name));

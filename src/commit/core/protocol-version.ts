@@ -1,12 +1,16 @@
 import type { LogCommand } from './types.ts';
 
 /**
- * What this program can read in a decision log and in its peers' messages. A number stands for all that one release added; docs/how-to/upgrade.md names the
- * first commit of each. Whoever adds a kind of entry or message raises it, and says here what needs it.
+ * What this program can read in a decision log and in its peers' messages. A number stands for all that one release
+ * added; docs/how-to/upgrade.md names the first commit of each. Whoever adds a kind of entry or message raises it, and
+ * says here what needs it.
  */
 export const PROTOCOL_VERSION = 6;
 
-/** Since when a transaction's changes may hold schema statements that ran inside functions (replication/decode/transaction-records.ts). */
+/**
+ * Since when a transaction's changes may hold schema statements that ran inside functions
+ * (replication/decode/transaction-records.ts).
+ */
 export const NESTED_DDL = 2;
 
 /** Since when it may hold changes of large objects (replication/decode/transaction-records.ts). */
@@ -21,7 +25,9 @@ export const PARKED_SINCE = 5;
 /** Since when every node keeps the invalid index that a failed job leaves (jobs/invalid-indexes.ts). */
 export const INVALID_INDEXES_SINCE = 6;
 
-/** Since when every node keeps a trigger that is ENABLE ALWAYS or REPLICA from firing on replay (catalog/sql/firing.ts). */
+/**
+ * Since when every node keeps a trigger that is ENABLE ALWAYS or REPLICA from firing on replay (catalog/sql/firing.ts).
+ */
 export const FIRING_SINCE = 6;
 
 /** What everybody could read from the beginning. */
@@ -36,7 +42,9 @@ export const SUBSCRIPTIONS_SINCE = 5;
 /** Several transactions under one name (docs/internals/groups.md): in the log, and among peers. */
 export const GROUPS_SINCE = 2;
 
-/** Kinds of log entries that came later. `upgrade` itself is proposed only when all nodes can read what it announces. */
+/**
+ * Kinds of log entries that came later. `upgrade` itself is proposed only when all nodes can read what it announces.
+ */
 const SINCE: Readonly<Partial<Record<LogCommand['type'], number>>> = {
   'serializable-home': HOME_MOVES,
   park: PARKED_SINCE,

@@ -5,7 +5,8 @@ import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
  *
  * - A *member* is a node whose vote every commit needs, under the epoch at which the log admitted it.
  * - The *log state* is what the log's entries say so far: who is a member, which transactions committed.
- * - A transaction is *dead* when its origin's epoch has ended in the log and no COMMIT or PARK entry stands before that end.
+ * - A transaction is *dead* when its origin's epoch has ended in the log and no COMMIT or PARK entry stands before that
+ *   end.
  */
 export type Members = ReadonlyMap<NodeId, Epoch>;
 
@@ -81,7 +82,10 @@ export type LogCommand =
       /** It answered, and its votes did not come. */
       readonly slow?: boolean;
     }
-  /** The voice of `node` in the decision log's elections counts from now on, under this memory; see consensus/core/standing.ts. */
+  /**
+   * The voice of `node` in the decision log's elections counts from now on, under this memory; see
+   * consensus/core/standing.ts.
+   */
   | { readonly type: 'voter'; readonly node: NodeId; readonly memory: string; readonly time: number }
   /** A session of `node` asks for an advisory lock (advisory-locks.ts). What comes of it follows from the log. */
   | {
@@ -110,8 +114,8 @@ export type LogCommand =
       readonly attempt?: number | undefined;
     }
   /**
-   * Who waits in the PostgreSQL of `node` for the transaction of a session that itself waits for an advisory lock, by that request: for
-   * the search for deadlocks. Replaces what was said of the request before.
+   * Who waits in the PostgreSQL of `node` for the transaction of a session that itself waits for an advisory lock, by
+   * that request: for the search for deadlocks. Replaces what was said of the request before.
    */
   | {
       readonly type: 'lock-waits';
@@ -124,14 +128,17 @@ export type LogCommand =
     }
   /** From here on `node` takes the SERIALIZABLE transactions that write. */
   | { readonly type: 'serializable-home'; readonly node: NodeId; readonly epoch: Epoch }
-  /** Every voter and every node with data can read what this version of the protocol brought: from here on the log may hold it (protocol-version.ts). */
+  /**
+   * Every voter and every node with data can read what this version of the protocol brought: from here on the log may
+   * hold it (protocol-version.ts).
+   */
   | { readonly type: 'upgrade'; readonly version: number }
   /** By the leader, so long after the end of an epoch that no session of it can believe any more to hold a lock. */
   | { readonly type: 'free-locks'; readonly node: NodeId; readonly epoch: Epoch };
 
 /**
- * Why a leader that knows the whole log did not append a command. Unless noted, final for that term and every later one:
- * no log will ever contain the proposal that was refused.
+ * Why a leader that knows the whole log did not append a command. Unless noted, final for that term and every later
+ * one: no log will ever contain the proposal that was refused.
  */
 export type Rejection =
   /** The origin's epoch has ended: the transaction is dead. */

@@ -63,8 +63,9 @@ export class Follower {
   }
 
   /**
-   * What this node and its leader both have on disk is committed where the two are a majority, and the leader need not be heard to say so. Only an entry
-   * of the leader's own term shows that the two logs are the same up to there, and can be counted (section 3.6.2).
+   * What this node and its leader both have on disk is committed where the two are a majority, and the leader need not
+   * be heard to say so. Only an entry of the leader's own term shows that the two logs are the same up to there, and
+   * can be counted (section 3.6.2).
    */
   inferCommit(): void {
     const { term, replica, isMajority } = this.#options;

@@ -25,7 +25,10 @@ export class Leader {
   /** Oldest first; rounds only rise. */
   #reads: PendingRead[] = [];
   #round = 0;
-  /** The highest `stored` that any follower was told: it may take as much for committed, and tell others, before this node does. */
+  /**
+   * The highest `stored` that any follower was told: it may take as much for committed, and tell others, before this
+   * node does.
+   */
   #toldStored = at(0);
   #transferTo: NodeId | null = null;
   #transferSent = false;
@@ -92,8 +95,9 @@ export class Leader {
   }
 
   /**
-   * A voter that does not count: sent what it lacks, and counted for nothing. Commits go by `counted` and reads by `round`, and neither is
-   * touched here. What another memory of it acknowledged may be gone, so nothing that was known of it is relied upon.
+   * A voter that does not count: sent what it lacks, and counted for nothing. Commits go by `counted` and reads by
+   * `round`, and neither is touched here. What another memory of it acknowledged may be gone, so nothing that was known
+   * of it is relied upon.
    */
   learned(from: NodeId, { memory, reply }: Learner): void {
     const progress = this.#followers.get(from);
@@ -160,8 +164,8 @@ export class Leader {
   }
 
   /**
-   * Sends every follower what it may be sent now: entries, or if there are none what tells it of commits. `stored` is how far this node's own
-   * log is on disk.
+   * Sends every follower what it may be sent now: entries, or if there are none what tells it of commits. `stored` is
+   * how far this node's own log is on disk.
    */
   replicate(stored: LogIndex): void {
     for (const [to, progress] of this.#followers) {
@@ -192,7 +196,10 @@ export class Leader {
     if (this.#followers.size > 0) this.heartbeat();
   }
 
-  /** The reads for which a majority has confirmed, after they were asked for, that it knows no later leader, and whose index is committed. */
+  /**
+   * The reads for which a majority has confirmed, after they were asked for, that it knows no later leader, and whose
+   * index is committed.
+   */
   takeConfirmedReads(): ReadAnswer[] {
     if (this.#reads.length === 0) return [];
     const rounds = [this.#round, ...this.#voting().map((progress) => progress.round)];

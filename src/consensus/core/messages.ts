@@ -1,6 +1,6 @@
 /**
- * What voters say to each other: plain objects that any structural encoder (msgpack, JSON with bytes) carries. `term` is
- * the sender's current term, except where noted.
+ * What voters say to each other: plain objects that any structural encoder (msgpack, JSON with bytes) carries. `term`
+ * is the sender's current term, except where noted.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import type { Entry, Snapshot } from './entries.ts';
@@ -37,9 +37,9 @@ export interface VoteReply {
 }
 
 /**
- * `commit` is the leader's commit index; the receiver caps it at the last entry that this message vouches for. `stored`: the leader's own
- * disk has its log up to here. Of two voters, or three, those two are a majority, so a follower that has as much on its disk need not
- * wait to be told what is committed.
+ * `commit` is the leader's commit index; the receiver caps it at the last entry that this message vouches for.
+ * `stored`: the leader's own disk has its log up to here. Of two voters, or three, those two are a majority, so a
+ * follower that has as much on its disk need not wait to be told what is committed.
  */
 export interface Append {
   readonly type: 'append';
@@ -52,8 +52,9 @@ export interface Append {
 }
 
 /**
- * The commit index, or how far the leader's disk is, as soon as it rises and no append is due that would carry it. Says about the log what an append
- * without entries says, but isn't answered: if it is lost, the next append or heartbeat says it again.
+ * The commit index, or how far the leader's disk is, as soon as it rises and no append is due that would carry it. Says
+ * about the log what an append without entries says, but isn't answered: if it is lost, the next append or heartbeat
+ * says it again.
  */
 export interface Commit {
   readonly type: 'commit';
@@ -64,7 +65,10 @@ export interface Commit {
   readonly stored?: LogIndex;
 }
 
-/** The sender's log is durable and equal to the leader's up to `match`. Also answers a snapshot. `infers`: it makes use of `stored`. */
+/**
+ * The sender's log is durable and equal to the leader's up to `match`. Also answers a snapshot. `infers`: it makes use
+ * of `stored`.
+ */
 export interface AppendAccepted {
   readonly type: 'appendAccepted';
   readonly term: number;
@@ -107,8 +111,9 @@ export interface InstallSnapshot {
 }
 
 /**
- * What a voter that does not count says to the leader: it tells the leader what to send next, and must not be counted for anything. A leader
- * that does not know this type drops it. `memory` names the sender's memory: another one than before has forgotten what was sent.
+ * What a voter that does not count says to the leader: it tells the leader what to send next, and must not be counted
+ * for anything. A leader that does not know this type drops it. `memory` names the sender's memory: another one than
+ * before has forgotten what was sent.
  */
 export interface Learner {
   readonly type: 'learner';

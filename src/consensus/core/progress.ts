@@ -31,7 +31,10 @@ export class Progress {
   silence = 0;
   /** The highest commit index the follower was told, if nothing got lost. */
   toldCommit = at(0);
-  /** It finds out for itself what is committed, by how far it was told that the leader's disk is; see Append in messages.ts. */
+  /**
+   * It finds out for itself what is committed, by how far it was told that the leader's disk is; see Append in
+   * messages.ts.
+   */
   infers = false;
   toldStored = at(0);
   /** Send an append even if it carries nothing, to learn whether an earlier one got lost. */

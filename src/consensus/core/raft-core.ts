@@ -1,8 +1,8 @@
 /**
  * One voter of a Raft group as a pure machine. See types.ts for what goes in and out.
  *
- * Beyond the paper: pre-vote (section 9.6), check quorum and leader stickiness (6.2, 4.2.3), reads by a confirmed commit
- * index (6.4), pipelined appends and the leader's disk written in parallel with the followers' (10.2).
+ * Beyond the paper: pre-vote (section 9.6), check quorum and leader stickiness (6.2, 4.2.3), reads by a confirmed
+ * commit index (6.4), pipelined appends and the leader's disk written in parallel with the followers' (10.2).
  */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import { Follower } from './follower.ts';
@@ -134,7 +134,10 @@ export class RaftCore {
     return this.#lead?.progress(of) ?? null;
   }
 
-  /** How many ticks from now on would only be counted. Whoever drives this core may sleep meanwhile, and count them later, before anything else. */
+  /**
+   * How many ticks from now on would only be counted. Whoever drives this core may sleep meanwhile, and count them
+   * later, before anything else.
+   */
   get uneventfulTicks(): number {
     const { electionTicks } = this.#config;
     const left =
@@ -225,7 +228,8 @@ export class RaftCore {
     }
   }
 
-  // --- messages -------------------------------------------------------------------------------------------------------
+  // --- messages
+  // -------------------------------------------------------------------------------------------------------
 
   #receive(from: NodeId, message: Message): void {
     const { voters, observers = [] } = this.#config;
@@ -237,7 +241,8 @@ export class RaftCore {
       return;
     }
     if (message.term > this.#term) {
-      // While a leader is heard, a node that wants to replace it is mistaken: it was cut off or removed (section 4.2.3).
+      // While a leader is heard, a node that wants to replace it is mistaken: it was cut off or removed (section
+      // 4.2.3).
       if (message.type === 'vote' && !message.transfer && this.#hearsLeader()) return;
       this.#becomeFollower(message.term, isFromLeader(message) ? from : null);
     } else if (message.term < this.#term) {
@@ -334,15 +339,16 @@ export class RaftCore {
   }
 
   /**
-   * The leader counts on entries that this voter acknowledged, and an operator has since allowed it to go on without them. The
-   * leader of a new term asks every voter anew what it has.
+   * The leader counts on entries that this voter acknowledged, and an operator has since allowed it to go on without
+   * them. The leader of a new term asks every voter anew what it has.
    */
   #disown(leader: NodeId): void {
     this.#becomeFollower(this.#term + 1, null);
     this.#promise(leader, { type: 'stale', term: this.#term });
   }
 
-  // --- elections ------------------------------------------------------------------------------------------------------
+  // --- elections
+  // ------------------------------------------------------------------------------------------------------
 
   #hearsLeader(): boolean {
     return this.#leader !== null && this.#electionElapsed < this.#config.electionTicks;
@@ -428,7 +434,8 @@ export class RaftCore {
     this.#electionTimeout = this.#config.electionTicks + this.#prng.below(this.#config.electionTicks);
   }
 
-  // --- requests of the layer above ------------------------------------------------------------------------------------
+  // --- requests of the layer above
+  // ------------------------------------------------------------------------------------
 
   #propose(payload: Uint8Array, expectedTerm: number): void {
     invariant(payload.length > 0, 'an empty proposal; that is how a no-op looks');
@@ -466,7 +473,8 @@ export class RaftCore {
     if (this.#role === 'candidate' && term === this.#term && votedFor === this.id) this.#countVote(this.id, true);
   }
 
-  // --- the end of a step ----------------------------------------------------------------------------------------------
+  // --- the end of a step
+  // ----------------------------------------------------------------------------------------------
 
   #finish(): Effects {
     if (this.#lead !== null) {

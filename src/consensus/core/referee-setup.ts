@@ -1,11 +1,13 @@
 /**
- * When a referee's memory may be relied upon. A store can be emptied, replaced by an old copy, or be another one than yesterday,
- * and a voter that forgot what it said is worse than none. So each life of the memory bears a random id, the two nodes remember
- * it on their own disks, and it counts only while it is *sealed*: both nodes have told it where their logs end and in which
- * term they are, and both have turned to it. Setting up takes both nodes; being relied upon afterwards takes one.
+ * When a referee's memory may be relied upon. A store can be emptied, replaced by an old copy, or be another one than
+ * yesterday, and a voter that forgot what it said is worse than none. So each life of the memory bears a random id, the
+ * two nodes remember it on their own disks, and it counts only while it is *sealed*: both nodes have told it where
+ * their logs end and in which term they are, and both have turned to it. Setting up takes both nodes; being relied upon
+ * afterwards takes one.
  *
- * The node with the lower number is the *keeper*: it alone makes memories and seals them, so each node's sequence of memories is
- * a part of the keeper's. `test/unit/consensus/referee-setup.test.ts` walks through crashes, losses and changed addresses.
+ * The node with the lower number is the *keeper*: it alone makes memories and seals them, so each node's sequence of
+ * memories is a part of the keeper's. `test/unit/consensus/referee-setup.test.ts` walks through crashes, losses and
+ * changed addresses.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 
@@ -28,8 +30,9 @@ export type SetupStep =
   /** Make a new memory in place of what was found, and remember it first. */
   | 'create'
   /**
-   * Forget the former one, tell this one where the log ends, which breaks its seal, and only then remember it. In another order a crash
-   * in between would leave a node with a seal from an earlier stay, or the keeper with one of a node that is elsewhere.
+   * Forget the former one, tell this one where the log ends, which breaks its seal, and only then remember it. In
+   * another order a crash in between would leave a node with a seal from an earlier stay, or the keeper with one of a
+   * node that is elsewhere.
    */
   | 'join'
   | 'seal'

@@ -1,10 +1,11 @@
 /**
- * A voter without a log: the third vote of two nodes, kept in a store that can change a few numbers atomically. It remembers
- * its term, whom it voted for, and the *position* (term, index) of its last entry, and never an entry.
+ * A voter without a log: the third vote of two nodes, kept in a store that can change a few numbers atomically. It
+ * remembers its term, whom it voted for, and the *position* (term, index) of its last entry, and never an entry.
  *
- * A position says as much as a log does: by the Log Matching property an entry's term and index fix it and all before it. So the
- * referee is a Raft follower whose log is "everything up to that position"; see docs/internals/referee.md for the whole argument. This
- * file is the pure half: what Raft's messages to that voter ask of the store, and what its answers mean to Raft.
+ * A position says as much as a log does: by the Log Matching property an entry's term and index fix it and all before
+ * it. So the referee is a Raft follower whose log is "everything up to that position"; see docs/internals/referee.md
+ * for the whole argument. This file is the pure half: what Raft's messages to that voter ask of the store, and what its
+ * answers mean to Raft.
  */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Message } from './messages.ts';
@@ -41,7 +42,8 @@ export type RefereeRequest =
 
 /**
  * - `yes`, `no`: a vote is granted or not; leadership is confirmed, or refused in favour of the later `term`.
- * - `held`: a leader was heard from a moment ago, so the candidate gets no answer (sections 4.2.3 and 6.2 of the thesis).
+ * - `held`: a leader was heard from a moment ago, so the candidate gets no answer (sections 4.2.3 and 6.2 of the
+ *   thesis).
  */
 export interface RefereeAnswer {
   readonly verdict: 'yes' | 'no' | 'held';
@@ -84,9 +86,9 @@ export function requestOf(message: Message, durable: DurableEntry): RefereeReque
 }
 
 /**
- * Only entries of the leader's own term are ever asked for: any older position of the referee then is a lower one, and gives way to
- * what the leader has, as a follower's conflicting entries would. And only what is on the leader's own disk: an entry
- * that nobody can give back would keep every candidate from being elected.
+ * Only entries of the leader's own term are ever asked for: any older position of the referee then is a lower one, and
+ * gives way to what the leader has, as a follower's conflicting entries would. And only what is on the leader's own
+ * disk: an entry that nobody can give back would keep every candidate from being elected.
  */
 export function lead(term: number, durable: DurableEntry, round: number): RefereeRequest {
   return { op: 'lead', term, index: durable.term === term ? durable.index : (0 as LogIndex), round };

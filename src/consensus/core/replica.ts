@@ -1,6 +1,6 @@
 /**
- * A node's copy of the log and how far it has got: what is committed, durable here, and handed to the layer above. Beside
- * it the hard state that was last given to storage. What a step changed is collected once, at its end.
+ * A node's copy of the log and how far it has got: what is committed, durable here, and handed to the layer above.
+ * Beside it the hard state that was last given to storage. What a step changed is collected once, at its end.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import { Durability } from './durability.ts';

@@ -1,12 +1,15 @@
 /**
- * Whether this voter counts. A voter whose disk was emptied has forgotten what it voted for and what it helped to decide: it could vote twice in a
- * term, or help to elect a leader that lacks what it acknowledged. So each memory of a voter has a random name, made with it, and one that is new
- * holds back: it follows, and gives neither votes nor acknowledgements, until one of two things is known.
+ * Whether this voter counts. A voter whose disk was emptied has forgotten what it voted for and what it helped to
+ * decide: it could vote twice in a term, or help to elect a leader that lacks what it acknowledged. So each memory of a
+ * voter has a random name, made with it, and one that is new holds back: it follows, and gives neither votes nor
+ * acknowledgements, until one of two things is known.
  *
- * - *Founded*: no voter had begun before. All have told each other the names of their memories, and each has confirmed the whole list. Had any of
- *   them counted before with another list, it would not have confirmed this one; so no memory that is gone was ever part of a majority with one that is there.
- * - *Let in*: an entry of the log names the new memory. As it did not count itself, a majority of the others has that entry on disk, and refuses
- *   from then on every candidate that was put up before. See docs/internals/recovery.md for the whole argument.
+ * - *Founded*: no voter had begun before. All have told each other the names of their memories, and each has confirmed
+ *   the whole list. Had any of them counted before with another list, it would not have confirmed this one; so no
+ *   memory that is gone was ever part of a majority with one that is there.
+ * - *Let in*: an entry of the log names the new memory. As it did not count itself, a majority of the others has that
+ *   entry on disk, and refuses from then on every candidate that was put up before. See docs/internals/recovery.md for
+ *   the whole argument.
  */
 import type { NodeId } from '../../runtime/ids.ts';
 
@@ -91,8 +94,8 @@ export class VoterStanding {
   }
 
   /**
-   * `counts`: this voter does from now on, which has to be made durable before it acts upon it. `ask`: something new was heard, and the others
-   * are to be asked again.
+   * `counts`: this voter does from now on, which has to be made durable before it acts upon it. `ask`: something new
+   * was heard, and the others are to be asked again.
    */
   onAnswer(from: NodeId, answer: Extract<StandingMessage, { t: 'memory' }>): 'counts' | 'ask' | 'nothing' {
     if (this.counts || answer.asker !== this.#memory.name || !this.#others.includes(from)) return 'nothing';

@@ -1,6 +1,7 @@
 /**
- * How far the leader of two nodes takes the referee's log: as far as its own, but no further than the other node's while that one keeps up.
- * Otherwise, were the leader to die at that moment, the referee would stand for entries that the other node lacks, and would not let it lead.
+ * How far the leader of two nodes takes the referee's log: as far as its own, but no further than the other node's
+ * while that one keeps up. Otherwise, were the leader to die at that moment, the referee would stand for entries that
+ * the other node lacks, and would not let it lead.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import type { DurableEntry } from './referee.ts';
@@ -16,7 +17,9 @@ export class ToldPosition {
   #heard = -Infinity;
   #keptUp = -Infinity;
 
-  /** `patience`: milliseconds that the other node may be silent, or behind. Times are of any clock that never goes back. */
+  /**
+   * `patience`: milliseconds that the other node may be silent, or behind. Times are of any clock that never goes back.
+   */
   constructor(patience: number) {
     this.#patience = patience;
   }
@@ -47,7 +50,10 @@ export class ToldPosition {
     return now - this.#heard < this.#patience && now - this.#keptUp < this.#patience;
   }
 
-  /** The last entry for the referee's log; it is only asked for as far as it is of the leader's present term, see `lead`. */
+  /**
+   * The last entry for the referee's log; it is only asked for as far as it is of the leader's present term, see
+   * `lead`.
+   */
   at(now: number): DurableEntry {
     if (!this.peerKeepsUp(now)) return this.#stored;
     const { term, index } = this.#accepted;

@@ -51,8 +51,8 @@ export interface RaftConfig {
   /** Entries below a snapshot that stay in memory, so that a follower slightly behind isn't sent the snapshot. */
   readonly retainEntries: number;
   /**
-   * The name of this voter's memory while that does not count (standing.ts): it follows, and neither campaigns nor votes, and what it
-   * acknowledges only tells the leader what to send next. Ends with the `counts` event.
+   * The name of this voter's memory while that does not count (standing.ts): it follows, and neither campaigns nor
+   * votes, and what it acknowledges only tells the leader what to send next. Ends with the `counts` event.
    */
   readonly learner?: string | undefined;
 }
@@ -85,8 +85,9 @@ export type RaftEvent =
   /** This voter's memory counts from now on, and that is durable. */
   | { readonly type: 'counts' }
   /**
-   * Other voters from now on. Each node may be told at another time, and a restart may take the change back or bring it about. So at most one voter may come or go
-   * until all nodes go by the same list: then any majority of the one list has a node in common with any of the other, which is all that Raft needs (section 4.1).
+   * Other voters from now on. Each node may be told at another time, and a restart may take the change back or bring it
+   * about. So at most one voter may come or go until all nodes go by the same list: then any majority of the one list
+   * has a node in common with any of the other, which is all that Raft needs (section 4.1).
    */
   | { readonly type: 'voters'; readonly voters: readonly NodeId[]; readonly observers: readonly NodeId[] };
 
@@ -115,8 +116,8 @@ export interface Leadership {
   readonly term: number;
   readonly role: Role;
   /**
-   * This node is the leader and the no-op of its term is committed and delivered. So every entry of an earlier term that
-   * can ever commit has been delivered to the layer above, and proposals are accepted.
+   * This node is the leader and the no-op of its term is committed and delivered. So every entry of an earlier term
+   * that can ever commit has been delivered to the layer above, and proposals are accepted.
    */
   readonly ready: boolean;
 }
@@ -140,8 +141,8 @@ export type ProposalAnswer =
       readonly term: number;
       readonly leader: NodeId | null;
       /**
-       * A proposal made with this `expectedTerm` will enter the log nowhere and never, unless it has been delivered here
-       * or is in this leader's log already. True exactly for a ready leader of a later term: only the leader of
+       * A proposal made with this `expectedTerm` will enter the log nowhere and never, unless it has been delivered
+       * here or is in this leader's log already. True exactly for a ready leader of a later term: only the leader of
        * `expectedTerm` takes it, and terms in a log never fall, so nothing of that term can follow the committed no-op
        * of this one. Not so when this is the leader of `expectedTerm` and is overloaded or handing over: this call
        * appended nothing, but another copy of the proposal may be taken later.

@@ -34,8 +34,9 @@ export function nameOf(url: string): string {
 const SHA = createHash('sha1').update(SCRIPT).digest('hex');
 
 /**
- * One connection to the Redis. It never comes back: after a failure, a silence above all, its owner opens another, so that no late answer is
- * taken for one to a later question. Redis may still carry out what was sent; that is as with any message that arrives late.
+ * One connection to the Redis. It never comes back: after a failure, a silence above all, its owner opens another, so
+ * that no late answer is taken for one to a later question. Redis may still carry out what was sent; that is as with
+ * any message that arrives late.
  */
 export class RefereeConnection {
   readonly #redis: Redis;
@@ -89,7 +90,9 @@ export class RefereeConnection {
     }
   }
 
-  /** Throws RefereeRefused. `accepted`: this server was found to be right before, and may rewrite its file meanwhile. */
+  /**
+   * Throws RefereeRefused. `accepted`: this server was found to be right before, and may rewrite its file meanwhile.
+   */
   async examine(accepted: boolean): Promise<void> {
     const facts = await this.#facts();
     const problem = problemOf(facts, this.#server.trustSettings);

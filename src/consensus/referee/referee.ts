@@ -58,13 +58,17 @@ const EXAMINE_EVERY = 10;
 const RECONNECT_DELAY = 500;
 /** Setting up takes three steps at most. */
 const MAX_STEPS = 5;
-/** Of an election timeout: how long a leader keeps candidates away, and how long the other node may be silent or behind before the referee is needed. */
+/**
+ * Of an election timeout: how long a leader keeps candidates away, and how long the other node may be silent or behind
+ * before the referee is needed.
+ */
 const LEASE = 0.9;
 const PEER_SILENCE = 0.6;
 
 /**
- * This node's side of the referee: hands Raft's messages for that voter to Redis, and Redis's answers to Raft. Nothing ever waits
- * for it but Raft itself, for which silence is a lost message. The rules are those of `core/referee.ts` and `core/referee-setup.ts`.
+ * This node's side of the referee: hands Raft's messages for that voter to Redis, and Redis's answers to Raft. Nothing
+ * ever waits for it but Raft itself, for which silence is a lost message. The rules are those of `core/referee.ts` and
+ * `core/referee-setup.ts`.
  */
 export class Referee {
   readonly #options: RefereeOptions;
@@ -77,7 +81,10 @@ export class Referee {
   readonly #told: ToldPosition;
   /** The newest term that this node leads or led, and its highest round. */
   #leading: { readonly term: number; readonly round: number } | undefined;
-  /** Something is to be said to the referee; and an answer is being waited for. One at a time: what comes meanwhile goes together. */
+  /**
+   * Something is to be said to the referee; and an answer is being waited for. One at a time: what comes meanwhile goes
+   * together.
+   */
   #due = false;
   #busy = false;
   #stopped = false;
@@ -128,7 +135,8 @@ export class Referee {
     }
     const { term, round } = request;
     this.#leading = { term, round: this.#leading?.term === term ? Math.max(this.#leading.round, round) : round };
-    // While the other node answers, it and this one are a majority: once per heartbeat is enough to keep the referee up to date.
+    // While the other node answers, it and this one are a majority: once per heartbeat is enough to keep the referee up
+    // to date.
     if (message.type === 'heartbeat' || !this.#told.peerKeepsUp(now)) this.#tell();
   }
 
@@ -227,7 +235,8 @@ export class Referee {
       const { verdict, found } = await connection.run(this.#key, this.#owner, { op: 'look' });
       if (verdict === 'foreign') throw new RefereeRefused(this.#foreign());
       const step = nextStep(this.#isKeeper, this.#seen, found);
-      // From here on no answer of the former memory is believed, so what is told of the log below is all that came of it.
+      // From here on no answer of the former memory is believed, so what is told of the log below is all that came of
+      // it.
       if (step !== 'ready') this.#active = undefined;
       if (step === 'ready') {
         this.#see(found);

@@ -3,12 +3,14 @@ import type { LogPosition, RefereeAnswer, RefereeRequest } from '../core/referee
 import type { LogIndex } from '../../runtime/ids.ts';
 
 /**
- * The referee's memory is one Redis hash, and this script alone changes it, whole or not at all. KEYS[1] is the hash; ARGV are the
- * operation, the owner, the id of the memory, and what `argumentsOf` puts after them. It answers the verdict and what the hash holds then.
- * `referee-model.ts` in the tests says the same in TypeScript, and a test compares the two.
+ * The referee's memory is one Redis hash, and this script alone changes it, whole or not at all. KEYS[1] is the hash;
+ * ARGV are the operation, the owner, the id of the memory, and what `argumentsOf` puts after them. It answers the
+ * verdict and what the hash holds then. `referee-model.ts` in the tests says the same in TypeScript, and a test
+ * compares the two.
  *
- * `voted` is the number of a node, empty for nobody yet, or `*` for a term in which no vote is to be had. `lease` is until when a
- * leader is taken to be there, by Redis's own clock: it can only keep votes back, so a wrong clock costs time and nothing else.
+ * `voted` is the number of a node, empty for nobody yet, or `*` for a term in which no vote is to be had. `lease` is
+ * until when a leader is taken to be there, by Redis's own clock: it can only keep votes back, so a wrong clock costs
+ * time and nothing else.
  */
 export const SCRIPT = `
 local fields = {'owner', 'id', 'joined', 'sealed', 'term', 'voted', 'last_term', 'last_index', 'lease'}

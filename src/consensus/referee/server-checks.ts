@@ -1,6 +1,6 @@
 /**
- * Whether a Redis can keep a voter's memory: what it has acknowledged must be on its disk, and it must be one server, not several that take
- * each other's place.
+ * Whether a Redis can keep a voter's memory: what it has acknowledged must be on its disk, and it must be one server,
+ * not several that take each other's place.
  */
 
 /** What was asked of the server; null where it did not let itself be asked. */
@@ -64,8 +64,8 @@ function aofProblem(info: ServerFacts['info']): ServerProblem | undefined {
 }
 
 /**
- * While a file is written for the first time after `appendonly` was switched on, nothing is durable yet; that can't be told from a
- * later rewrite, so a server is not accepted during either. One that was accepted stays so.
+ * While a file is written for the first time after `appendonly` was switched on, nothing is durable yet; that can't be
+ * told from a later rewrite, so a server is not accepted during either. One that was accepted stays so.
  */
 export function isRewriting({ info }: ServerFacts): boolean {
   return info.get('aof_rewrite_in_progress') === '1' || info.get('aof_rewrite_scheduled') === '1';

@@ -2,8 +2,8 @@ import type { ErrorReport } from '../../commit/core/types.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 
 /**
- * What the nodes are at with a job. `do`: the statement itself, or what goes before it where it could not be taken back. `finish`: the statement, once
- * every node has said that it can. `undo`: nothing may be left of it.
+ * What the nodes are at with a job. `do`: the statement itself, or what goes before it where it could not be taken
+ * back. `finish`: the statement, once every node has said that it can. `undo`: nothing may be left of it.
  */
 export type JobGoal = 'do' | 'finish' | 'undo';
 
@@ -46,8 +46,9 @@ export type JobStep =
   | { readonly type: 'end'; readonly outcome: JobFailure | undefined };
 
 /**
- * What follows from what the members have reported. A node that is away is not waited for: it does the job when it returns, before anything that came
- * after the end. Whoever looks, and whenever, comes to the same or waits, and the first who writes it down counts.
+ * What follows from what the members have reported. A node that is away is not waited for: it does the job when it
+ * returns, before anything that came after the end. Whoever looks, and whenever, comes to the same or waits, and the
+ * first who writes it down counts.
  */
 export function nextStep(job: JobProgress, members: ReadonlySet<NodeId>): JobStep {
   const reports = job.reports.filter(({ node, goal }) => goal === job.goal && members.has(node));

@@ -15,8 +15,8 @@ import { OwnSequences } from '../../sequences/own-sequences.ts';
 const APPLICATION_NAME = 'pgmm adopt';
 
 /**
- * An operator's word that this PostgreSQL, or an empty decision log, is from now on this node's; with the proxy stopped. Gives what was done,
- * as lines.
+ * An operator's word that this PostgreSQL, or an empty decision log, is from now on this node's; with the proxy
+ * stopped. Gives what was done, as lines.
  */
 export async function adopt(config: Config, lostLog: boolean, dryRun = false): Promise<string[]> {
   const release = lockDirectory(config.dataDir);
@@ -68,10 +68,11 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
 }
 
 /**
- * A copy has what was prepared on the other node at that moment. Of the transactions of others this node has voted for none: what the log commits of them is fetched as
- * a whole, and until then they would only stand in the way, of new replication slots above all. The other node's own stay: the copy may have been made between two
- * commits of a group, of which the rest is to follow (docs/internals/groups.md).
- * What its clients have prepared themselves is in no group, and may stay for days: that goes too.
+ * A copy has what was prepared on the other node at that moment. Of the transactions of others this node has voted for
+ * none: what the log commits of them is fetched as a whole, and until then they would only stand in the way, of new
+ * replication slots above all. The other node's own stay: the copy may have been made between two commits of a group,
+ * of which the rest is to follow (docs/internals/groups.md). What its clients have prepared themselves is in no group,
+ * and may stay for days: that goes too.
  */
 async function dropPrepared(config: Config, copied: number): Promise<void> {
   for (const { name: database } of await readDatabases(config)) {

@@ -20,8 +20,9 @@ const START_TIMEOUT = 600_000;
 const ATTEMPT_EVERY = 500;
 
 /**
- * Puts a complete copy of another node's data in the place of this node's, if there is one, and makes it this node's own. To be called while no proxy
- * runs. May be called again after it failed or was interrupted at any point, and goes on. An incomplete copy is thrown away.
+ * Puts a complete copy of another node's data in the place of this node's, if there is one, and makes it this node's
+ * own. To be called while no proxy runs. May be called again after it failed or was interrupted at any point, and goes
+ * on. An incomplete copy is thrown away.
  */
 export async function installCopy(config: Config, log: Logger): Promise<void> {
   if (isWitness(config)) return;

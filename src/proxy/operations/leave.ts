@@ -30,8 +30,8 @@ export interface LeaveOptions {
 }
 
 /**
- * Takes out of this node's PostgreSQL what the proxy has put there, in every database: it is an ordinary server then, with all its data. With the
- * proxy stopped. Gives what was done, as lines.
+ * Takes out of this node's PostgreSQL what the proxy has put there, in every database: it is an ordinary server then,
+ * with all its data. With the proxy stopped. Gives what was done, as lines.
  */
 export async function leave(config: Config, { removed = false, dryRun = false }: LeaveOptions = {}): Promise<string[]> {
   const release = lockDirectory(config.dataDir);

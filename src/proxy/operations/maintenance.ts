@@ -5,13 +5,19 @@ import { PgError } from '../../runtime/errors.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { Listener } from '../../session/frontend/listener.ts';
 
-/** In `data_dir` while the node is in maintenance, so that a restart does not end it. Written and removed by `pgmm maintenance`. */
+/**
+ * In `data_dir` while the node is in maintenance, so that a restart does not end it. Written and removed by `pgmm
+ * maintenance`.
+ */
 export const MAINTENANCE_FILE = 'maintenance';
 
 /** How that begins among the reasons of `/status`. */
 export const IN_MAINTENANCE = 'it is in maintenance';
 
-/** Milliseconds for which sessions go on as usual: short ones end by themselves, and one that has just connected is served. */
+/**
+ * Milliseconds for which sessions go on as usual: short ones end by themselves, and one that has just connected is
+ * served.
+ */
 const GRACE = 1000;
 
 export interface MaintenanceOptions {

@@ -13,8 +13,8 @@ const TABLESPACE_LINK = /^pg_tblspc\/\d+\/?$/;
 export type PlaceTablespaces = (tablespaces: readonly Tablespace[]) => Promise<ReadonlyMap<string, string>>;
 
 /**
- * Takes what BASE_BACKUP sends ("Streaming Replication Protocol"), framed as `BaseBackup` does, and unpacks it into a directory. The directory
- * is not to be used before `finish` has given the manifest and what it says has been verified.
+ * Takes what BASE_BACKUP sends ("Streaming Replication Protocol"), framed as `BaseBackup` does, and unpacks it into a
+ * directory. The directory is not to be used before `finish` has given the manifest and what it says has been verified.
  */
 export class BackupReceiver {
   readonly #directory: string;

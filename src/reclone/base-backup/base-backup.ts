@@ -14,10 +14,11 @@ const SLOT_PREFIX = 'pgmm_copy_';
 const SIZE = 2;
 
 /**
- * A running PostgreSQL's data directory as a stream of bytes ("Streaming Replication Protocol": BASE_BACKUP), with the WAL that makes it consistent and
- * a manifest with checksums. As slow as it is taken: PostgreSQL waits, and nobody else does. That WAL comes last, and a slot keeps it
- * until then: a temporary one, which goes with the connection, however that ends. The bytes are frames `[u32 length][CopyData of BASE_BACKUP]`;
- * where there are tablespaces the first frame is `t` and a JSON array of their OIDs, names and locations, as BASE_BACKUP itself does not tell names.
+ * A running PostgreSQL's data directory as a stream of bytes ("Streaming Replication Protocol": BASE_BACKUP), with the
+ * WAL that makes it consistent and a manifest with checksums. As slow as it is taken: PostgreSQL waits, and nobody else
+ * does. That WAL comes last, and a slot keeps it until then: a temporary one, which goes with the connection, however
+ * that ends. The bytes are frames `[u32 length][CopyData of BASE_BACKUP]`; where there are tablespaces the first frame
+ * is `t` and a JSON array of their OIDs, names and locations, as BASE_BACKUP itself does not tell names.
  */
 export class BaseBackup implements CopySource {
   readonly #server: ServerConnection;
@@ -32,8 +33,8 @@ export class BaseBackup implements CopySource {
   #wake: (() => void) | undefined;
 
   /**
-   * `rate`: bytes per second at most. `forMajor`: the major version of the server that the copy is for, where that is known. Rejects with the
-   * server's error, or UnlikeServer.
+   * `rate`: bytes per second at most. `forMajor`: the major version of the server that the copy is for, where that is
+   * known. Rejects with the server's error, or UnlikeServer.
    */
   static async begin(options: ConnectionOptions, rate: number, forMajor?: number): Promise<BaseBackup> {
     const server = await ServerConnection.connect({ ...options, replication: true });

@@ -8,7 +8,8 @@ const CHUNK = 64 * 1024;
 const READ_AHEAD = 1024 * 1024;
 
 /**
- * What a COPY … TO STDOUT sends, in pieces of some size, as slowly as it is taken. Gives the number of rows at the end; throws the server's error.
+ * What a COPY … TO STDOUT sends, in pieces of some size, as slowly as it is taken. Gives the number of rows at the end;
+ * throws the server's error.
  */
 export async function* copyOut(connection: ServerConnection, statement: string): AsyncGenerator<Buffer, number> {
   const chunks: Buffer[] = [];

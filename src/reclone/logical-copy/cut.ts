@@ -29,8 +29,8 @@ export interface Cut {
 }
 
 /**
- * The sessions that read a copy. Not a name that a replay spares: one that needs a table which is being read ends the session (LocalReplica), and with it the
- * copy, as a donor's work comes first.
+ * The sessions that read a copy. Not a name that a replay spares: one that needs a table which is being read ends the
+ * session (LocalReplica), and with it the copy, as a donor's work comes first.
  */
 export const READER = 'pgmm_copy';
 
@@ -41,9 +41,9 @@ const ATTEMPTS = 20;
 const PAUSE = 500;
 
 /**
- * One snapshot of each database, all of the same moment, between two commits. A snapshot does not tell what became of a table that was
- * truncated or rewritten since, so every table is locked within that moment, against nothing but such changes. Tried again where it takes too long; rejects with
- * the last reason.
+ * One snapshot of each database, all of the same moment, between two commits. A snapshot does not tell what became of a
+ * table that was truncated or rewritten since, so every table is locked within that moment, against nothing but such
+ * changes. Tried again where it takes too long; rejects with the last reason.
  */
 export async function takeCut(options: CutOptions): Promise<Cut> {
   for (let left = ATTEMPTS; ; left--) {
@@ -83,8 +83,8 @@ async function begin(reader: ServerConnection, name: string): Promise<CutDatabas
 }
 
 /**
- * Each lock behind a savepoint, so that it can be given back when the table was read: the one that is read last comes first. Tables that are copied
- * without rows come at the end, since they are needed only until the schema is dumped.
+ * Each lock behind a savepoint, so that it can be given back when the table was read: the one that is read last comes
+ * first. Tables that are copied without rows come at the end, since they are needed only until the schema is dumped.
  */
 export function lockStatements(tables: readonly SourceTable[], empty: readonly string[]): string[] {
   const lock = (table: string) => `LOCK TABLE ONLY ${table} IN ACCESS SHARE MODE`;

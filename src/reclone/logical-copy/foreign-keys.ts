@@ -37,7 +37,8 @@ export async function withoutKeyChecks(connection: ServerConnection, script: str
   return script.replaceAll(ADDS_CONSTRAINT, (statement, whole: string, only: string | undefined) => {
     const parts = unchecked.get(whole);
     if (parts === undefined) return statement;
-    // The key of a partitioned table can't be NOT VALID before PostgreSQL 18, but takes its partitions' without a check.
+    // The key of a partitioned table can't be NOT VALID before PostgreSQL 18, but takes its partitions' without a
+    // check.
     return only === undefined ? parts + statement : parts;
   });
 }

@@ -2,9 +2,10 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import type { Acl, CopiedRole, Membership, RoleSetting } from './roles.ts';
 
 /**
- * A logical copy as a stream of frames, `[u32 length][u8 kind][payload]`, in the order in which they are needed: the header; for each database its
- * definition, its schema without indexes, constraints and triggers, then its tables one by one; then for each database what was left out of its
- * schema; and the end. A frame is either JSON or a piece of what COPY sends.
+ * A logical copy as a stream of frames, `[u32 length][u8 kind][payload]`, in the order in which they are needed: the
+ * header; for each database its definition, its schema without indexes, constraints and triggers, then its tables one
+ * by one; then for each database what was left out of its schema; and the end. A frame is either JSON or a piece of
+ * what COPY sends.
  */
 export type CopyFrame =
   | { readonly type: 'header'; readonly header: CopyHeader }

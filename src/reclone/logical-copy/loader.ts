@@ -18,8 +18,8 @@ import type { TargetServer } from './target-server.ts';
 const PURPOSE = `${APPLICATION_NAME} copy`;
 
 /**
- * Loads a logical copy into databases of their own beside those that it is to replace (names.ts). They are of no use before `finish`, and after a
- * failure at any point must be dropped.
+ * Loads a logical copy into databases of their own beside those that it is to replace (names.ts). They are of no use
+ * before `finish`, and after a failure at any point must be dropped.
  */
 export class CopyLoader {
   readonly #target: TargetServer;
@@ -167,8 +167,8 @@ export class CopyLoader {
   }
 
   /**
-   * All has come: makes what is made after the data, and the databases this node's. Gives what is to be known of the copy; it is on disk then. Rejects when
-   * it is not complete.
+   * All has come: makes what is made after the data, and the databases this node's. Gives what is to be known of the
+   * copy; it is on disk then. Rejects when it is not complete.
    */
   async finish(): Promise<CopyHeader> {
     this.#closeData();
@@ -236,7 +236,9 @@ const isPages = ({ schema, name }: CopiedTable): boolean =>
 const checks = (how: 'waive' | 'restore', relation: string): string =>
   `SELECT multimaster.${how}_checks(${literal(relation)}), multimaster.${how}_domain_checks()`;
 
-/** The rows of a materialized view are not to be computed anew: on the other nodes they are as old as its last refresh. */
+/**
+ * The rows of a materialized view are not to be computed anew: on the other nodes they are as old as its last refresh.
+ */
 function changeKind(relation: string, from: string, to: string): string {
   return `UPDATE pg_catalog.pg_class SET relkind = ${literal(to)}, relispopulated = true
     WHERE oid = ${literal(relation)}::pg_catalog.regclass AND relkind = ${literal(from)}`;

@@ -41,8 +41,9 @@ const WAITS = `SELECT EXISTS (SELECT FROM pg_catalog.pg_locks
   WHERE NOT granted AND pg_catalog.pg_blocking_pids(pid) && $1::pg_catalog.int4[]) AS waits`;
 
 /**
- * The contents of a running PostgreSQL's databases as they are at one index of the log, for a server of the same major version or a later one (frames.ts). A
- * donor's work comes first: as soon as anything waits for a table that is still to be read, the copy fails.
+ * The contents of a running PostgreSQL's databases as they are at one index of the log, for a server of the same major
+ * version or a later one (frames.ts). A donor's work comes first: as soon as anything waits for a table that is still
+ * to be read, the copy fails.
  */
 export class LogicalCopy implements CopySource {
   readonly #options: LogicalCopyOptions;

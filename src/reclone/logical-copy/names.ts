@@ -23,7 +23,10 @@ function named(database: string, suffix: string): string {
   return name;
 }
 
-/** A database to connect to for what can't be done from within those that are replaced. Throws when they are all there is. */
+/**
+ * A database to connect to for what can't be done from within those that are replaced. Throws when they are all there
+ * is.
+ */
 export function maintenanceDatabase(databases: readonly string[], preferred: string): string {
   const found = [preferred, 'postgres', 'template1'].find((name) => !databases.includes(name));
   if (found === undefined)

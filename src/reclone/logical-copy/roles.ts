@@ -20,7 +20,9 @@ export interface Membership {
   readonly set: boolean | null;
 }
 
-/** One entry of pg_db_role_setting; without a role it goes for all roles in the database, without a database everywhere. */
+/**
+ * One entry of pg_db_role_setting; without a role it goes for all roles in the database, without a database everywhere.
+ */
 export interface RoleSetting {
   readonly role: string | null;
   readonly database: string | null;
@@ -53,7 +55,10 @@ export function grantStatements(object: string, owner: string, acl: Acl): string
   ];
 }
 
-/** Settings whose value is a list of names, which ALTER ROLE takes one by one ("GUC_LIST_QUOTE" in PostgreSQL's sources). */
+/**
+ * Settings whose value is a list of names, which ALTER ROLE takes one by one ("GUC_LIST_QUOTE" in PostgreSQL's
+ * sources).
+ */
 const NAME_LISTS = new Set([
   ...['search_path', 'temp_tablespaces', 'local_preload_libraries', 'session_preload_libraries'],
   ...['shared_preload_libraries', 'unix_socket_directories'],
@@ -139,7 +144,10 @@ export function alterSetting({ role, database, name, value }: RoleSetting): stri
   return `ALTER ${whose} SET ${setting} TO ${values}`;
 }
 
-/** The names of a list as PostgreSQL keeps it: separated by commas, quoted where they must be. An empty list is one empty name. */
+/**
+ * The names of a list as PostgreSQL keeps it: separated by commas, quoted where they must be. An empty list is one
+ * empty name.
+ */
 export function splitNames(list: string): string[] {
   const names = [...list.matchAll(/\s*(?:"((?:[^"]|"")*)"|([^,\s"]+))\s*(?:,|$)/g)].map(
     ([, quoted, bare]: (string | undefined)[]) => quoted?.replaceAll('""', '"') ?? bare ?? '',

@@ -21,7 +21,8 @@ const LOCK_WAIT = 5000;
 const LEFT_OUT = ['--no-tablespaces'];
 
 /**
- * Dumps the schema of a database as it is in a snapshot, which must be held open meanwhile. `signal` ends it. Rejects with what the tools say.
+ * Dumps the schema of a database as it is in a snapshot, which must be held open meanwhile. `signal` ends it. Rejects
+ * with what the tools say.
  */
 export async function dumpSchema(
   tools: DumpTools,
@@ -67,8 +68,9 @@ async function runTool(
 }
 
 /**
- * The entries of an archive's list that a copy wants: not the proxy's event triggers and its publication, nor the internal triggers of partitions, which pg_dump
- * names with the donor's object ids where the proxy has made them fire on replay.
+ * The entries of an archive's list that a copy wants: not the proxy's event triggers and its publication, nor the
+ * internal triggers of partitions, which pg_dump names with the donor's object ids where the proxy has made them fire
+ * on replay.
  */
 export function wantedEntries(list: string): string {
   const unwanted =

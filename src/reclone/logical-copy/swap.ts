@@ -40,7 +40,9 @@ async function named(client: ControlClient, suffix: string): Promise<string[]> {
   return rows.map(({ name }) => name);
 }
 
-/** PostgreSQL drops no database that has some, and DROP SUBSCRIPTION would take the publisher's slot from the cluster. */
+/**
+ * PostgreSQL drops no database that has some, and DROP SUBSCRIPTION would take the publisher's slot from the cluster.
+ */
 const FORGET_SUBSCRIPTIONS = `
 WITH gone AS (
   DELETE FROM pg_catalog.pg_subscription s USING pg_catalog.pg_database d
@@ -67,8 +69,9 @@ export async function dropCopies(server: TargetServer): Promise<void> {
 }
 
 /**
- * Puts the databases of a complete copy in the place of the former ones, and makes the roles those of the donor. No proxy must run. May be called again after
- * it failed or was interrupted at any point, and goes on. The first database comes first: until all are in place its mark keeps a proxy from using them.
+ * Puts the databases of a complete copy in the place of the former ones, and makes the roles those of the donor. No
+ * proxy must run. May be called again after it failed or was interrupted at any point, and goes on. The first database
+ * comes first: until all are in place its mark keeps a proxy from using them.
  */
 export async function putInPlace(server: TargetServer, { index, ...header }: CopyHeader, time: string): Promise<void> {
   await within(server, server.maintenance, async (client) => {
@@ -132,7 +135,10 @@ async function retire(server: TargetServer, client: ControlClient, name: string,
   await client.ask(`ALTER DATABASE ${quote(name)} RENAME TO ${quote(oldName(name, time))}`);
 }
 
-/** Rejects when somebody else has prepared a transaction in one of the databases: it could not be renamed, and what becomes of it is not this program's affair. */
+/**
+ * Rejects when somebody else has prepared a transaction in one of the databases: it could not be renamed, and what
+ * becomes of it is not this program's affair.
+ */
 export async function refuseForeignPrepared(client: ControlClient, databases: readonly string[]): Promise<void> {
   const { rows } = await client.ask<{ gid: string; database: string }>(
     'SELECT gid, database FROM pg_catalog.pg_prepared_xacts WHERE database = ANY ($1)',
@@ -204,7 +210,10 @@ export async function dropFormer(
   return left;
 }
 
-/** A role that something on this server still belongs to gives up its name and its login: the cluster may make another one. */
+/**
+ * A role that something on this server still belongs to gives up its name and its login: the cluster may make another
+ * one.
+ */
 async function dropRole(client: ControlClient, role: string, suffix: string): Promise<string[]> {
   if (role.includes('_pgmm_old_')) return [];
   try {

@@ -17,8 +17,8 @@ export interface Candidate {
 }
 
 /**
- * The first that can dump a server of version `from` for one of version `to`: pg_dump knows servers up to its own version, and what it writes is for
- * servers from its own version on. Throws with what was found instead.
+ * The first that can dump a server of version `from` for one of version `to`: pg_dump knows servers up to its own
+ * version, and what it writes is for servers from its own version on. Throws with what was found instead.
  */
 export function chooseTools(candidates: readonly Candidate[], from: number, to: number): DumpTools {
   for (const { tools, major } of candidates)

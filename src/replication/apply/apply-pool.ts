@@ -111,7 +111,10 @@ export class ApplyPool {
     }
   }
 
-  /** A backend that is between two statements, or has not begun, ignores a cancellation: it is sent until it took effect. */
+  /**
+   * A backend that is between two statements, or has not begun, ignores a cancellation: it is sent until it took
+   * effect.
+   */
   async #cancelBackend(pid: number, running: Running): Promise<void> {
     for (let pause = FIRST_PAUSE; !running.done; pause = Math.min(pause * 2, LAST_PAUSE)) {
       await this.#options.cancelBackend(pid).catch(() => undefined);

@@ -19,7 +19,10 @@ export class BackendsInTheWay {
     this.#options = options;
   }
 
-  /** Answers whether that has ended a transaction: a backend is found in the way again and again until its locks are gone. */
+  /**
+   * Answers whether that has ended a transaction: a backend is found in the way again and again until its locks are
+   * gone.
+   */
   async overrule(pid: number, error: ErrorReport): Promise<boolean> {
     const { sqlstate, message, detail, hint } = error;
     const victim = this.#options.victim(pid);
@@ -28,7 +31,9 @@ export class BackendsInTheWay {
       : victim.abort(new PgError(sqlstate, message, { detail, hint }));
   }
 
-  /** Somebody connected to PostgreSQL behind the proxy's back holds a lock that a committed or older transaction needs. */
+  /**
+   * Somebody connected to PostgreSQL behind the proxy's back holds a lock that a committed or older transaction needs.
+   */
   async #terminate(pid: number, error: ErrorReport): Promise<boolean> {
     const { databases, log } = this.#options;
     for (const database of databases()) {

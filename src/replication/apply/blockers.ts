@@ -21,9 +21,10 @@ export interface Blocked {
 const REPLAYS_ROWS = String.raw`^(?:UPDATE|DELETE FROM|INSERT INTO|COPY) (?:ONLY )?((?:"[^"]*")+\.(?:"[^"]*")+) `;
 
 /**
- * Whom these backends wait for, if they do; 0 stands for a prepared transaction. Locks that are held for one step only, such as
- * the one to extend a table by a page, go by themselves: whoever holds one is in nobody's way. What all backends do is looked at last: it costs the most.
- * Of apply sessions ($2) that wait for a row also its table, by their statement: each look at pg_locks goes through all room for locks that the server has.
+ * Whom these backends wait for, if they do; 0 stands for a prepared transaction. Locks that are held for one step only,
+ * such as the one to extend a table by a page, go by themselves: whoever holds one is in nobody's way. What all
+ * backends do is looked at last: it costs the most. Of apply sessions ($2) that wait for a row also its table, by their
+ * statement: each look at pg_locks goes through all room for locks that the server has.
  */
 const BLOCKERS = `
 SELECT b.pid, b.blockers, t.quoted, pg_catalog.to_regclass(t.quoted)::pg_catalog.text AS shown
@@ -39,7 +40,9 @@ const ALL_WAITS = `
 SELECT w.pid, pg_catalog.pg_blocking_pids(w.pid) AS blockers
 FROM (SELECT DISTINCT pid FROM pg_catalog.pg_locks WHERE NOT granted) w`;
 
-/** The gids of the prepared transactions that backends wait for: what holds the lock has no process, but a transaction. */
+/**
+ * The gids of the prepared transactions that backends wait for: what holds the lock has no process, but a transaction.
+ */
 const PREPARED_HOLDERS = `
 WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks WHERE pid IS NULL OR NOT granted)
 SELECT DISTINCT w.pid, p.gid
@@ -55,8 +58,8 @@ JOIN pg_catalog.pg_prepared_xacts p ON p.transaction = x.transactionid
 WHERE w.pid = ANY ($1::pg_catalog.int4[]) AND NOT w.granted`;
 
 /**
- * The same table where the statement does not tell: the backend has a place in the row's queue, or waits for the table itself. One that
- * waits for a unique key has neither, but has the table's indexes open for writing.
+ * The same table where the statement does not tell: the backend has a place in the row's queue, or waits for the table
+ * itself. One that waits for a unique key has neither, but has the table's indexes open for writing.
  */
 const TABLES = `
 SELECT DISTINCT ON (pid) pid, coalesce(i.indrelid, relation)::pg_catalog.regclass::pg_catalog.text AS "table"
@@ -65,8 +68,9 @@ WHERE pid = ANY ($1::pg_catalog.int4[]) AND locktype IN ('tuple', 'relation')
 ORDER BY pid, locktype = 'tuple' DESC, granted, mode = 'RowExclusiveLock' DESC, i.indrelid IS NULL, relation < 16384`;
 
 /**
- * Looks up what these apply sessions wait for. One short question when none of them waits; otherwise one for each link of the
- * longest chain, in which every backend is asked about once, however many wait for it, and one where it ends at a prepared transaction.
+ * Looks up what these apply sessions wait for. One short question when none of them waits; otherwise one for each link
+ * of the longest chain, in which every backend is asked about once, however many wait for it, and one where it ends at
+ * a prepared transaction.
  */
 export async function findBlockers(client: ControlClient, pids: readonly number[]): Promise<Blocked[]> {
   const { blockers, wanted } = await readWaits(client, pids);
@@ -81,7 +85,9 @@ export async function findBlockers(client: ControlClient, pids: readonly number[
   return waits.flatMap((wait) => describe(wait, prepared, wanted.get(wait.root), tables.get(wait.root)));
 }
 
-/** Every backend that waits for a lock, and for whom, as pg_blocking_pids tells it; 0 stands for a prepared transaction. */
+/**
+ * Every backend that waits for a lock, and for whom, as pg_blocking_pids tells it; 0 stands for a prepared transaction.
+ */
 export async function readAllWaits(client: ControlClient): Promise<Map<number, readonly number[]>> {
   const { rows } = await client.ask<{ pid: number; blockers: number[] }>({ name: 'pgmm_waits', text: ALL_WAITS });
   return new Map(rows.map(({ pid, blockers }) => [pid, blockers]));

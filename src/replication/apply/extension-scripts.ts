@@ -11,8 +11,9 @@ export function runsScript(statement: string): boolean {
 }
 
 /**
- * Which row changes of the origin its extension scripts made: those of tables that belong to an extension, between the statement and
- * the message that ends it. The statement makes them here as well. A table that is not here any more is one that the script dropped again.
+ * Which row changes of the origin its extension scripts made: those of tables that belong to an extension, between the
+ * statement and the message that ends it. The statement makes them here as well. A table that is not here any more is
+ * one that the script dropped again.
  */
 export class ExtensionScripts {
   readonly #connection: ServerConnection;

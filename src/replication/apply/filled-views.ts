@@ -2,8 +2,9 @@ import { literal } from '../../runtime/sql-text.ts';
 import type { StatementSink } from './pipeline.ts';
 
 /**
- * Materialized views whose rows a transaction brings. PostgreSQL writes into none of them but by their query, so within the transaction they are tables, as others
- * never see. Being tables, their new rows are in this node's WAL as well, for those who read its history.
+ * Materialized views whose rows a transaction brings. PostgreSQL writes into none of them but by their query, so within
+ * the transaction they are tables, as others never see. Being tables, their new rows are in this node's WAL as well,
+ * for those who read its history.
  */
 export class FilledViews {
   readonly #sink: StatementSink;

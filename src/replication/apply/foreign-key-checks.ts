@@ -15,7 +15,10 @@ export interface ForeignKeyCheck {
   isNew: boolean;
 }
 
-/** To be run before an update that does not say whether it changes a key. It finds no row where the key is new and has no parent. */
+/**
+ * To be run before an update that does not say whether it changes a key. It finds no row where the key is new and has
+ * no parent.
+ */
 export interface Probe {
   readonly statement: Statement;
   /** What is checked at the end, in a careful replay. */
@@ -62,12 +65,12 @@ function keyOf(placed: PlacedForeignKey, { row, old }: RowChange): (Buffer | nul
 }
 
 /**
- * Replay fires no triggers, so the child side of foreign keys is checked here: after all rows and before PREPARE, once for
- * each distinct key that was written. The lock matters as much as the answer: the replay holds FOR KEY SHARE on the parent,
- * as the child's own transaction does where it ran.
+ * Replay fires no triggers, so the child side of foreign keys is checked here: after all rows and before PREPARE, once
+ * for each distinct key that was written. The lock matters as much as the answer: the replay holds FOR KEY SHARE on the
+ * parent, as the child's own transaction does where it ran.
  *
- * - A parent that another node's transaction has deleted here and prepared makes the check wait, which is then seen as a
- *   conflict. One whose deletion is committed is missing: 23503.
+ * - A parent that another node's transaction has deleted here and prepared makes the check wait, which is then seen as
+ *   a conflict. One whose deletion is committed is missing: 23503.
  * - Where that deletion is replayed and the child's transaction ran, the latter's trigger has locked the parent, so the
  *   DELETE waits: seen as a conflict too.
  * - A child that is committed anywhere was prepared on every member, so its lock was held everywhere. A deletion that
@@ -82,7 +85,9 @@ export class ForeignKeyChecks {
   /** Keys whose parents were not there at the last check. */
   #left = 0;
 
-  /** Twice as many as were left over: where children come before their parents, each row would have all checked again. */
+  /**
+   * Twice as many as were left over: where children come before their parents, each row would have all checked again.
+   */
   get areMany(): boolean {
     return this.#checks.size > MANY + 2 * this.#left;
   }
@@ -91,7 +96,10 @@ export class ForeignKeyChecks {
     return this.#checks.size;
   }
 
-  /** A schema statement has run, which may have dropped or renamed what these are about. `newId`: for the statements of a table that is looked up. */
+  /**
+   * A schema statement has run, which may have dropped or renamed what these are about. `newId`: for the statements of
+   * a table that is looked up.
+   */
   async lookAgain(connection: ServerConnection, newId: () => string): Promise<void> {
     const now = new Map<string, Pick<ForeignKeyCheck, 'table' | 'placed'> | undefined>();
     for (const [key, { table, placed, ...rest }] of this.#checks) {

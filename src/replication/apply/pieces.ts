@@ -41,7 +41,10 @@ export async function* pieces(source: RemoteSource): AsyncIterable<Buffer> {
   }
 }
 
-/** The node that has the changes says in words why it can't give them: to the client it is trouble of input and output, as it is there. */
+/**
+ * The node that has the changes says in words why it can't give them: to the client it is trouble of input and output,
+ * as it is there.
+ */
 function unreadable(error: Error): never {
   throw error instanceof PgError ? error : new PgError('58030', error.message);
 }

@@ -16,8 +16,8 @@ const CHUNK = 128 * 1024;
 const MAX_REQUESTS = 3;
 
 /**
- * Statements on their way to one server: gathered into as few writes as possible, each statement prepared once per session.
- * The first error stops everything that was sent with it; `settle` reports it.
+ * Statements on their way to one server: gathered into as few writes as possible, each statement prepared once per
+ * session. The first error stops everything that was sent with it; `settle` reports it.
  */
 export class StatementPipeline {
   readonly #connection: ServerConnection;

@@ -12,7 +12,9 @@ export interface PlacedForeignKey {
   /** Whether NULL at the position of the same place means that no parent is needed. */
   readonly isKey: readonly boolean[];
   readonly hasGenerated: boolean;
-  /** The values of the foreign key's columns as SQL with their types, from the placeholders of what is at `positions`. */
+  /**
+   * The values of the foreign key's columns as SQL with their types, from the placeholders of what is at `positions`.
+   */
   readonly key: (placeholders: readonly string[]) => readonly string[];
 }
 

@@ -1,4 +1,6 @@
-/** Statements that change how the replay's next ones are planned. What the session begins with is in apply-session.ts. */
+/**
+ * Statements that change how the replay's next ones are planned. What the session begins with is in apply-session.ts.
+ */
 
 function enable(methods: Readonly<Record<string, boolean>>): string {
   const settings = Object.entries(methods).map(

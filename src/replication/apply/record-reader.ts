@@ -1,6 +1,9 @@
 import { isLarge, LargeMessage } from '../../wire/large-message.ts';
 
-/** Deals with as many whole records from `at` on as it can without an object for each. Answers where the next one begins. */
+/**
+ * Deals with as many whole records from `at` on as it can without an object for each. Answers where the next one
+ * begins.
+ */
 export type TakeRun = (bytes: Buffer, at: number) => number;
 
 /** Cuts a stream of records `[u32 length][bytes]`, which arrives in pieces, into records. */
@@ -9,7 +12,9 @@ export class RecordReader {
   #heldLength = 0;
   #large: LargeMessage | undefined;
 
-  /** The records that are complete with this piece; views into it or into a joined copy. Not those that `takeRun` takes. */
+  /**
+   * The records that are complete with this piece; views into it or into a joined copy. Not those that `takeRun` takes.
+   */
   *push(piece: Buffer, takeRun?: TakeRun): Iterable<Buffer> {
     let bytes = piece;
     const large = this.#large;

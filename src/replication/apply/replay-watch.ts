@@ -54,7 +54,10 @@ export class ReplayWatch {
     this.#looking ??= setTimeout(() => void this.#look(), this.#firstLook);
   }
 
-  /** Milliseconds of a replay before it is looked at. Where replays are slow and never blocked, looks only slow them more. */
+  /**
+   * Milliseconds of a replay before it is looked at. Where replays are slow and never blocked, looks only slow them
+   * more.
+   */
   get #firstLook(): number {
     const { conflictCheckAfter } = this.#options;
     const longest = Math.max(conflictCheckAfter, PATIENCE_AT_WORK);
@@ -101,7 +104,10 @@ export class ReplayWatch {
     if (isBusy) this.begin();
   }
 
-  /** What was found is being seen to: looking again costs PostgreSQL more with every session that waits for the same row. `holder`: '' for nobody. */
+  /**
+   * What was found is being seen to: looking again costs PostgreSQL more with every session that waits for the same
+   * row. `holder`: '' for nobody.
+   */
   #wait(gid: Gid, holder: string, before: Patience | undefined, longest: number): void {
     const shortest = this.#options.conflictCheckAfter / 2;
     // Somebody else in the way is news, and to be seen to at once.

@@ -10,7 +10,9 @@ import type { TableStatements } from './statements.ts';
 
 const GONE = 'undefined_table OR invalid_schema_name OR wrong_object_type';
 
-/** A table that is not here, or is something else, was renamed or dropped by the transaction, which locks it for that. */
+/**
+ * A table that is not here, or is something else, was renamed or dropped by the transaction, which locks it for that.
+ */
 export function lockTable(name: string, mode: string): string {
   return `DO ${literal(`BEGIN LOCK TABLE ONLY ${name} IN ${mode} MODE; EXCEPTION WHEN ${GONE} THEN NULL; END`)}`;
 }

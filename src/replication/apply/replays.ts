@@ -17,7 +17,10 @@ export interface ReplaysOptions extends Pick<LocalReplicaOptions, 'conflictCheck
   readonly generation: () => number;
 }
 
-/** Replays of others' transactions: hands them to the database that they belong to, and tells the core how they have ended. */
+/**
+ * Replays of others' transactions: hands them to the database that they belong to, and tells the core how they have
+ * ended.
+ */
 export class Replays {
   readonly #options: ReplaysOptions;
   readonly #watch: ReplayWatch;

@@ -4,8 +4,9 @@ import type { RowChange } from '../pgoutput/tuples.ts';
 import { SENT_ROWS, SENT_STATEMENTS } from '../decode/transaction-records.ts';
 
 /**
- * Whose rows it is that come in the tables by which an origin says "these are now all the rows of this relation". The message is worth nothing
- * without such a table, which only a superuser can make, and which the message about its relation comes right before.
+ * Whose rows it is that come in the tables by which an origin says "these are now all the rows of this relation". The
+ * message is worth nothing without such a table, which only a superuser can make, and which the message about its
+ * relation comes right before.
  */
 export class SentRows {
   readonly #early = new Map<number, Relation>();
@@ -23,8 +24,8 @@ export class SentRows {
   }
 
   /**
-   * A table that is not here. Inside a function, CREATE TABLE AS is told behind the rows that it has written, and with it all rows once more: so those before are
-   * left out, and `finish` sees to it that they came again.
+   * A table that is not here. Inside a function, CREATE TABLE AS is told behind the rows that it has written, and with
+   * it all rows once more: so those before are left out, and `finish` sees to it that they came again.
    */
   awaits(relation: Relation): void {
     this.#early.set(relation.id, relation);

@@ -12,7 +12,9 @@ export interface OriginSession {
 
 const isText = (value: unknown): boolean => typeof value === 'string';
 
-/** The origin leaves pg_catalog out of the path: behind another schema it would change what replay's statements mean. */
+/**
+ * The origin leaves pg_catalog out of the path: behind another schema it would change what replay's statements mean.
+ */
 const NAMES_CATALOG = /(?:^|[\s",])pg_catalog(?:$|[\s",])/i;
 
 /** Any role can emit a session message. Returns undefined for one that does not have the form that a proxy writes. */

@@ -8,7 +8,10 @@ import { runsScript } from './extension-scripts.ts';
 import { schemaRename } from './schema-names.ts';
 import type { ReplayedDdl } from './transaction-replay.ts';
 
-/** The statements that messages in others' transactions ask for: anybody may emit a message, so it must bear the signature of a proxy of this cluster. */
+/**
+ * The statements that messages in others' transactions ask for: anybody may emit a message, so it must bear the
+ * signature of a proxy of this cluster.
+ */
 export class SignedStatements {
   readonly #ddl: DdlMessages;
   readonly #sequences: SequenceMessages;

@@ -25,15 +25,17 @@ class Parameters {
   }
 }
 
-/** How a row is found; `shape` tells apart the conditions that one table can need. Written only when it's first needed. */
+/**
+ * How a row is found; `shape` tells apart the conditions that one table can need. Written only when it's first needed.
+ */
 interface Match {
   readonly shape: string;
   readonly condition: () => string;
 }
 
 /**
- * Writes row changes as statements on the local table: found by name, as ids differ from node to node. Every value comes
- * as text and takes the column's type, so only the same columns have to exist on both sides.
+ * Writes row changes as statements on the local table: found by name, as ids differ from node to node. Every value
+ * comes as text and takes the column's type, so only the same columns have to exist on both sides.
  */
 export class TableStatements {
   readonly relation: Relation;
@@ -81,8 +83,9 @@ export class TableStatements {
   }
 
   /**
-   * The statement that carries out a change. `careful` makes an UPDATE of a table with an identity column outside its key a
-   * DELETE and INSERT, which is the only way to set one, and finds rows without a key by their text where nothing else does.
+   * The statement that carries out a change. `careful` makes an UPDATE of a table with an identity column outside its
+   * key a DELETE and INSERT, which is the only way to set one, and finds rows without a key by their text where nothing
+   * else does.
    */
   build(change: RowChange, careful: boolean): Statement {
     const { old, row } = change;
@@ -192,8 +195,8 @@ export class TableStatements {
   }
 
   /**
-   * Finds the row, without a key, that an update will change, if its foreign key is still the new one; else its parent. Says
-   * found for both, so that a parent is locked only when PostgreSQL's own trigger would have locked it.
+   * Finds the row, without a key, that an update will change, if its foreign key is still the new one; else its parent.
+   * Says found for both, so that a parent is locked only when PostgreSQL's own trigger would have locked it.
    */
   keyOrParent(placed: PlacedForeignKey, change: RowChange, values: readonly (Buffer | null)[]): Statement {
     const parameters = new Parameters();
@@ -272,8 +275,8 @@ export class TableStatements {
   }
 
   /**
-   * Equal values need not be the same bytes: an array that once had a NULL in it keeps room for more of them. So if none has the same, one
-   * whose text is the same will do, which is all that the origin has sent.
+   * Equal values need not be the same bytes: an array that once had a NULL in it keeps room for more of them. So if
+   * none has the same, one whose text is the same will do, which is all that the origin has sent.
    */
   #imageSql(before: Tuple, first: number, careful: boolean): string {
     const names: string[] = [];

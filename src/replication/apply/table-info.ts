@@ -6,7 +6,9 @@ import { PgError } from '../../runtime/errors.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 
-/** A foreign key of the table, as the child. Names are unquoted; operators are ready to be written between two operands. */
+/**
+ * A foreign key of the table, as the child. Names are unquoted; operators are ready to be written between two operands.
+ */
 export interface ForeignKey {
   /** The constraint's, which stays when it or a table is renamed. */
   readonly oid: string;
@@ -28,7 +30,10 @@ export interface ColumnInfo {
   readonly name: string;
   /** The type's name with its modifier, qualified. */
   readonly type: string;
-  /** Of a domain with a constraint that is NOT VALID, or not immutable: the type below it, which takes the values that are there. */
+  /**
+   * Of a domain with a constraint that is NOT VALID, or not immutable: the type below it, which takes the values that
+   * are there.
+   */
   readonly base: string | null;
   readonly generated: boolean;
   /** Of a generated column that is stored: how, and from which columns. */
@@ -38,11 +43,14 @@ export interface ColumnInfo {
   /** Leads a B-tree index, so rows without a key are better looked for through it. */
   readonly indexed: boolean;
   /**
-   * The equality operator of an index that the column is part of. The search path is empty, so the plain `=` of a type such
-   * as citext would be another type's.
+   * The equality operator of an index that the column is part of. The search path is empty, so the plain `=` of a type
+   * such as citext would be another type's.
    */
   readonly equals: string | null;
-  /** The type of arrays of it, by which many values can be sent at once; null where a value in an array would be read in another way. */
+  /**
+   * The type of arrays of it, by which many values can be sent at once; null where a value in an array would be read in
+   * another way.
+   */
   readonly array: string | null;
 }
 

@@ -1,8 +1,9 @@
 import { literal } from '../../runtime/sql-text.ts';
 
 /**
- * Empties exactly these tables, names as SQL. PostgreSQL refuses that for one that others refer to, unless those are emptied with it; the origin has seen to that, or
- * brings the rows back. It asks who refers to a table only where that has triggers.
+ * Empties exactly these tables, names as SQL. PostgreSQL refuses that for one that others refer to, unless those are
+ * emptied with it; the origin has seen to that, or brings the rows back. It asks who refers to a table only where that
+ * has triggers.
  */
 export function truncate(names: readonly string[], options: string): string {
   const tables = names.map((name) => `ONLY ${name}`).join(', ');

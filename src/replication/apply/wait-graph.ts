@@ -1,4 +1,7 @@
-/** How one backend's waiting ends: at a backend that waits for nobody, or at prepared transactions that `waiter` waits for. */
+/**
+ * How one backend's waiting ends: at a backend that waits for nobody, or at prepared transactions that `waiter` waits
+ * for.
+ */
 export interface Wait {
   readonly root: number;
   readonly end:
@@ -8,9 +11,9 @@ export interface Wait {
 }
 
 /**
- * All ends of the root's waiting. `blockers` has whom each waiting backend waits for, as pg_blocking_pids tells it, 0 standing for
- * prepared transactions; a backend that is not in it waits for nobody. A ring of waiting has no end: PostgreSQL's own deadlock
- * detector sees to it.
+ * All ends of the root's waiting. `blockers` has whom each waiting backend waits for, as pg_blocking_pids tells it, 0
+ * standing for prepared transactions; a backend that is not in it waits for nobody. A ring of waiting has no end:
+ * PostgreSQL's own deadlock detector sees to it.
  */
 export function waitsOf(root: number, blockers: ReadonlyMap<number, readonly number[]>): Wait[] {
   const waits: Wait[] = [];

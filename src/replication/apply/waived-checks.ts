@@ -5,7 +5,10 @@ import { tableName } from './statements.ts';
 export const CHECK_VIOLATION = '23514';
 const NOT_NULL_VIOLATION = '23502';
 
-/** The tables whose CHECK or NOT NULL constraints one transaction's replay has failed at; see catalog/sql/waived-checks.ts. */
+/**
+ * The tables whose CHECK or NOT NULL constraints one transaction's replay has failed at; see
+ * catalog/sql/waived-checks.ts.
+ */
 export class WaivedChecks {
   readonly #sink: StatementSink;
   /** By their names as SQL. */

@@ -12,7 +12,9 @@ import { lendOrigin, reclaimOrigin } from './lent-origins.ts';
 /** Commits on another session, whose origin stands at 0. */
 export type CommitHelper = (members: Members) => Promise<void>;
 
-/** Those that have nothing to do now, to be called at once: waiting for another could last until the group is committed. */
+/**
+ * Those that have nothing to do now, to be called at once: waiting for another could last until the group is committed.
+ */
 export type CommitHelpers = () => readonly CommitHelper[];
 
 export interface OriginCommitOptions {
@@ -26,8 +28,8 @@ export interface OriginCommitOptions {
 }
 
 /**
- * The connection that commits in one database. Its replication origin's position is the log index, which PostgreSQL stores
- * with the commit record: what is committed is known exactly after any crash (I7).
+ * The connection that commits in one database. Its replication origin's position is the log index, which PostgreSQL
+ * stores with the commit record: what is committed is known exactly after any crash (I7).
  */
 export class OriginCommitConnection implements CommitConnection {
   readonly #connection: ServerConnection;
@@ -48,8 +50,8 @@ export class OriginCommitConnection implements CommitConnection {
   }
 
   /**
-   * What is prepared here under one name goes in one pipeline. Of a group that is prepared member by member the last one goes with what follows, when all others are
-   * committed: only it moves the origin on (docs/internals/groups.md).
+   * What is prepared here under one name goes in one pipeline. Of a group that is prepared member by member the last
+   * one goes with what follows, when all others are committed: only it moves the origin on (docs/internals/groups.md).
    */
   async commit(
     entries: readonly DueCommit[],
@@ -75,7 +77,9 @@ export class OriginCommitConnection implements CommitConnection {
     if (from < entries.length) await this.#commitLast(entries.slice(from), done);
   }
 
-  /** PostgreSQL lets one session at a time have the origin: the one that holds the transaction has it for its COMMIT. */
+  /**
+   * PostgreSQL lets one session at a time have the origin: the one that holds the transaction has it for its COMMIT.
+   */
   async #commitHeld({ gid, index, time }: DueCommit, held: HeldTransaction): Promise<void> {
     const position = lsn(BigInt(index));
     try {
@@ -89,7 +93,9 @@ export class OriginCommitConnection implements CommitConnection {
     }
   }
 
-  /** Side by side, so that PostgreSQL writes several to the disk at once. Nothing is under way any more when it rejects. */
+  /**
+   * Side by side, so that PostgreSQL writes several to the disk at once. Nothing is under way any more when it rejects.
+   */
   async #commitOthers(names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> {
     const own: CommitHelper = (members) => this.#statements.commitMembers(members);
     const sessions = [own, ...this.#helpers()].slice(0, names.length);

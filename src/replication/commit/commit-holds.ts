@@ -20,7 +20,10 @@ export interface CommitHoldsOptions {
   readonly positions: () => Promise<readonly ReadonlyMap<number, LanePositions>[]>;
 }
 
-/** Moments in which nothing is committed in the local PostgreSQL, for whoever needs to see exactly what a log entry leaves behind. */
+/**
+ * Moments in which nothing is committed in the local PostgreSQL, for whoever needs to see exactly what a log entry
+ * leaves behind.
+ */
 export class CommitHolds {
   readonly #options: CommitHoldsOptions;
   /** One hold at a time: the end of one would be the end of another. */
@@ -32,7 +35,8 @@ export class CommitHolds {
 
   /**
    * Runs `look` in such a moment, and gives what it gives with the index up to which everything is committed, and
-   * nothing beyond. Rejects when it is not done within `limit` milliseconds; commits go on then, and what it saw must not be used.
+   * nothing beyond. Rejects when it is not done within `limit` milliseconds; commits go on then, and what it saw must
+   * not be used.
    */
   run<T>(limit: number, look: () => Promise<T>): Promise<HeldLook<T>> {
     const held = this.#last.then(() => this.#hold(limit, look));

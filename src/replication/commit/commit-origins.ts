@@ -61,9 +61,10 @@ export function furthest(databases: readonly ReadonlyMap<number, LanePositions>[
 }
 
 /**
- * Creates the origins of several lanes, if they are missing. Whether they can be used: a transaction is decoded by the catalog as it was when the
- * transaction began, and one that began before its origin was there would come out of the history without its index. So not before all that
- * is in progress began later, prepared transactions included; which is asked at the next start if it is not so now.
+ * Creates the origins of several lanes, if they are missing. Whether they can be used: a transaction is decoded by the
+ * catalog as it was when the transaction began, and one that began before its origin was there would come out of the
+ * history without its index. So not before all that is in progress began later, prepared transactions included; which
+ * is asked at the next start if it is not so now.
  */
 export async function prepareLanes(control: ControlClient, oid: string, lanes: number): Promise<boolean> {
   const marker = (what: string) => `pgmm_lanes_${oid}_${lanes}${what}`;
@@ -89,8 +90,8 @@ export async function prepareLanes(control: ControlClient, oid: string, lanes: n
 }
 
 /**
- * Whether PostgreSQL can keep the positions of that many committers in so many databases. It does so of every origin that was ever used, until that is dropped: those of
- * another number of committers take room as well.
+ * Whether PostgreSQL can keep the positions of that many committers in so many databases. It does so of every origin
+ * that was ever used, until that is dropped: those of another number of committers take room as well.
  */
 export async function hasRoomForLanes(control: ControlClient, lanes: number, databases: number): Promise<boolean> {
   const { rows } = await control.ask<{ name: string | null; most: number }>(
@@ -121,8 +122,9 @@ async function create(control: ControlClient, origins: readonly string[]): Promi
 }
 
 /**
- * Notes down durably that everything up to an index is committed, which the origins of several lanes may not prove by themselves: a
- * lane that has had nothing to commit for long stays behind. On the origin of the order "strict", which nobody holds then.
+ * Notes down durably that everything up to an index is committed, which the origins of several lanes may not prove by
+ * themselves: a lane that has had nothing to commit for long stays behind. On the origin of the order "strict", which
+ * nobody holds then.
  */
 export async function noteCommitted(control: ControlClient, oid: string, index: LogIndex): Promise<void> {
   const origin = commitOrigin(oid, 0, 1);

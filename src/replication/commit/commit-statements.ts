@@ -9,8 +9,8 @@ import { FrontendWriter } from '../../wire/frontend.ts';
 import { SET_POSITION } from './origins.ts';
 
 /**
- * A prepared transaction's rows are counted by the backend that commits it. That one would keep its counts for up to ten
- * seconds, whatever the client does: so an ANALYZE that follows a load would have them added to its own once more.
+ * A prepared transaction's rows are counted by the backend that commits it. That one would keep its counts for up to
+ * ten seconds, whatever the client does: so an ANALYZE that follows a load would have them added to its own once more.
  */
 const FLUSH_COUNTS = 'pg_catalog.pg_stat_force_next_flush()';
 
@@ -35,7 +35,10 @@ const SET_UP = 3;
 /** Members of a group, none of them its last. */
 export interface Members {
   readonly names: readonly Gid[];
-  /** Milliseconds of the decision. Without it PostgreSQL would give all that a session commits the time of its first commit. */
+  /**
+   * Milliseconds of the decision. Without it PostgreSQL would give all that a session commits the time of its first
+   * commit.
+   */
   readonly time: number;
   /** Microseconds; see commit-delay.ts. */
   readonly delay: number;
@@ -84,7 +87,8 @@ export class CommitStatements {
 
   /**
    * COMMIT PREPARED may not follow another statement in a pipeline unless that ended its transaction, hence BEGIN and
-   * COMMIT around the call. Prepared once: parsing them for every commit costs a tenth of all that PostgreSQL does for it.
+   * COMMIT around the call. Prepared once: parsing them for every commit costs a tenth of all that PostgreSQL does for
+   * it.
    */
   #setUp(name: keyof typeof TEXTS, values: readonly string[]): void {
     const writer = this.#writer;

@@ -1,7 +1,10 @@
 import type { Gid } from '../../runtime/ids.ts';
 import type { HeldTransaction, LentOrigin } from '../../ports/commits.ts';
 
-/** Transactions of this node that PostgreSQL does not prepare: their sessions hold them open until they are told to commit or to roll back (docs/internals/unprepared.md). */
+/**
+ * Transactions of this node that PostgreSQL does not prepare: their sessions hold them open until they are told to
+ * commit or to roll back (docs/internals/unprepared.md).
+ */
 export class HeldTransactions {
   readonly #held = new Map<Gid, { readonly database: string; readonly transaction: HeldTransaction }>();
 

@@ -4,7 +4,10 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import { takeOver } from './origins.ts';
 
-/** The committer lets go of its origin for the session that holds a transaction. Answers the seal by which that takes it. */
+/**
+ * The committer lets go of its origin for the session that holds a transaction. Answers the seal by which that takes
+ * it.
+ */
 export async function lendOrigin(
   committer: ServerConnection,
   origin: string,

@@ -12,7 +12,10 @@ export interface Replay {
   isCancelled: boolean;
 }
 
-/** What the core has asked of PostgreSQL, and was not told the end of: when connections are lost, it has to be found out or done again. */
+/**
+ * What the core has asked of PostgreSQL, and was not told the end of: when connections are lost, it has to be found out
+ * or done again.
+ */
 export class OpenRequests {
   readonly commits = new Map<LogIndex, DueCommit>();
   readonly replays = new Map<Gid, Replay>();
@@ -39,8 +42,9 @@ export interface Found {
 }
 
 /**
- * What is left to be committed of an entry whose COMMIT PREPARED may have been sent: without names where all of it is committed. The position of the committer's origin
- * says so, never the absence of a prepared transaction. Undefined if PostgreSQL has neither, which must not be.
+ * What is left to be committed of an entry whose COMMIT PREPARED may have been sent: without names where all of it is
+ * committed. The position of the committer's origin says so, never the absence of a prepared transaction. Undefined if
+ * PostgreSQL has neither, which must not be.
  */
 export function remainder(entry: DueCommit, { progress, prepared }: Found): DueCommit | undefined {
   if (progress.has(entry.index)) return { ...entry, names: [] };

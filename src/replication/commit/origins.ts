@@ -22,8 +22,8 @@ export const applyOrigins = (oid: string): string => `${APPLY_PREFIX}${oid}_`;
 export const isApplyOrigin = (name: string): boolean => name.startsWith(APPLY_PREFIX);
 
 /**
- * Ends a backend that an earlier run of this program left behind, which still holds an origin or a slot. Only if it is this
- * program's: the error names the process.
+ * Ends a backend that an earlier run of this program left behind, which still holds an origin or a slot. Only if it is
+ * this program's: the error names the process.
  */
 async function endLeftover(control: ControlClient, error: Error): Promise<void> {
   const pid = /PID (\d+)/.exec(error.message)?.[1];
@@ -39,8 +39,9 @@ async function endLeftover(control: ControlClient, error: Error): Promise<void> 
 const WRITERS = ['apply', 'committer', 'rollback'].map((purpose) => `${APPLICATION_NAME} ${purpose}`);
 
 /**
- * Ends what earlier connections to this database still do, and waits for it: a backend that waits for a lock does not notice that its client is gone, and would
- * prepare a transaction when nobody knows of it any more. To be called before there are new ones.
+ * Ends what earlier connections to this database still do, and waits for it: a backend that waits for a lock does not
+ * notice that its client is gone, and would prepare a transaction when nobody knows of it any more. To be called before
+ * there are new ones.
  */
 export async function endWriters(control: ControlClient): Promise<void> {
   for (let left = ATTEMPTS; ; left--) {

@@ -8,7 +8,9 @@ export interface ProvenCommitsOptions {
   readonly note: (index: LogIndex) => Promise<void>;
 }
 
-/** Up to where everything is committed in the local PostgreSQL, as this run has seen it and as PostgreSQL can prove it. */
+/**
+ * Up to where everything is committed in the local PostgreSQL, as this run has seen it and as PostgreSQL can prove it.
+ */
 export class ProvenCommits {
   readonly #options: ProvenCommitsOptions;
   /** Everything up to here was seen to be committed in this run; and was noted down where several lanes commit. */
@@ -49,8 +51,8 @@ export class ProvenCommits {
   }
 
   /**
-   * Several lanes prove less than was committed where one of them had nothing to commit for a while. What this run has seen is as true, unless
-   * PostgreSQL has lost what it had: then the core is told, and stops (I7).
+   * Several lanes prove less than was committed where one of them had nothing to commit for a while. What this run has
+   * seen is as true, unless PostgreSQL has lost what it had: then the core is told, and stops (I7).
    */
   async complete(progress: CommitProgress): Promise<LogIndex> {
     const { contiguous } = progress;

@@ -5,7 +5,10 @@ import type { Logger } from '../../runtime/log.ts';
 export interface RollbacksOptions {
   /** Rolls back in this database. */
   readonly rollBack: (gid: Gid, database: string) => Promise<void>;
-  /** What has become true when what was begun until now must not be tried again: connections are lost, or PostgreSQL is looked at anew. */
+  /**
+   * What has become true when what was begun until now must not be tried again: connections are lost, or PostgreSQL is
+   * looked at anew.
+   */
   readonly over: () => () => boolean;
   readonly done: (gid: Gid) => void;
   readonly log: Logger;
@@ -14,8 +17,9 @@ export interface RollbacksOptions {
 const RETRY_DELAY = 100;
 
 /**
- * ROLLBACK PREPARED of what the core has given up, until it succeeds: what stays prepared holds its locks for ever. PostgreSQL refuses it for one while the
- * session that prepares it is still at that, and has no connection to spare at times.
+ * ROLLBACK PREPARED of what the core has given up, until it succeeds: what stays prepared holds its locks for ever.
+ * PostgreSQL refuses it for one while the session that prepares it is still at that, and has no connection to spare at
+ * times.
  */
 export class Rollbacks {
   readonly #options: RollbacksOptions;

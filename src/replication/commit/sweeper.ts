@@ -11,8 +11,8 @@ export interface SweeperOptions {
 }
 
 /**
- * A PREPARE whose connection broke can still be carried out after it was looked for in vain. What is found twice in a row,
- * and nobody knows of, is such a one.
+ * A PREPARE whose connection broke can still be carried out after it was looked for in vain. What is found twice in a
+ * row, and nobody knows of, is such a one.
  */
 export class Sweeper {
   readonly #options: SweeperOptions;
@@ -26,7 +26,8 @@ export class Sweeper {
   async sweep(): Promise<void> {
     const { isAbandoned, log } = this.#options;
     const databases = new Map(this.#options.databases());
-    // Whoever is suspected stays so while PostgreSQL can't be asked: where connections are lost again and again, what is left prepared would else hold its locks for as long.
+    // Whoever is suspected stays so while PostgreSQL can't be asked: where connections are lost again and again, what
+    // is left prepared would else hold its locks for as long.
     if (databases.size === 0) return;
     const found = new Map([...this.#suspects].filter(([, name]) => !databases.has(name)));
     try {

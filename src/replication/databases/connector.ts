@@ -33,14 +33,18 @@ interface ConnectionUser {
 
 const RECONNECT_DELAY = 500;
 const MEND_DELAY = 50;
-/** Milliseconds that lost connections have to come to an end by themselves: a replay may wait for a client's lock for hours. */
+/**
+ * Milliseconds that lost connections have to come to an end by themselves: a replay may wait for a client's lock for
+ * hours.
+ */
 const QUIET_LIMIT = 500;
 /** Databases that are opened at a time. */
 export const OPENED_AT_ONCE = 4;
 
 /**
- * Connects to the coordinated databases, and again when a connection is lost: then all is set up anew, or only that database where it was idle.
- * Where that is quickly done its user goes on after a pause (Mending); otherwise it is told that PostgreSQL is down.
+ * Connects to the coordinated databases, and again when a connection is lost: then all is set up anew, or only that
+ * database where it was idle. Where that is quickly done its user goes on after a pause (Mending); otherwise it is told
+ * that PostgreSQL is down.
  */
 export class Connector {
   readonly #options: LocalReplicaOptions;
@@ -48,10 +52,14 @@ export class Connector {
   readonly #user: ConnectionUser;
   /** Keys of those that could not be connected to by themselves: the node does not go on without them once more. */
   readonly #failing = new Set<string>();
-  /** Those that are being connected to; meanwhile `#databases` has the lost ones for as long as that is to be mended. */
+  /**
+   * Those that are being connected to; meanwhile `#databases` has the lost ones for as long as that is to be mended.
+   */
   #opening = new Map<string, DatabaseReplica>();
   #mending: Mending | undefined;
-  /** With their databases: what was released while connections were made anew, whose decoders may have met it already. */
+  /**
+   * With their databases: what was released while connections were made anew, whose decoders may have met it already.
+   */
   readonly #released = new Map<Gid, string>();
   /** Counts the times that everything was set up: what an earlier one still reports is out of date. */
   #generation = 0;
@@ -233,8 +241,8 @@ export class Connector {
   }
 
   /**
-   * Scripts end all sessions of a database before they drop it, the proxy's own among them. Where nothing was under way in it, the other databases need
-   * not notice.
+   * Scripts end all sessions of a database before they drop it, the proxy's own among them. Where nothing was under way
+   * in it, the other databases need not notice.
    */
   onDatabaseClosed(database: KnownDatabase, error: Error, generation: number): void {
     const { key } = database;

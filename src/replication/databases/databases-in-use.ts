@@ -2,7 +2,10 @@ import type { CommitConnection } from '../../commit/committer.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
 import { LostDatabases, type LostDatabasesOptions } from './lost-databases.ts';
 
-/** The coordinated databases of the local PostgreSQL that are connected to, by key; and those that are being connected to anew by themselves. */
+/**
+ * The coordinated databases of the local PostgreSQL that are connected to, by key; and those that are being connected
+ * to anew by themselves.
+ */
 export class DatabasesInUse {
   readonly lost: LostDatabases;
   #all = new Map<string, DatabaseReplica>();
@@ -34,7 +37,10 @@ export class DatabasesInUse {
     return [...this.#all.values(), ...[...this.lost.all.values()].map(({ replica }) => replica)];
   }
 
-  /** What is passed over of a database that is not here any more is prepared and committed in the first one, where it does nothing. */
+  /**
+   * What is passed over of a database that is not here any more is prepared and committed in the first one, where it
+   * does nothing.
+   */
   getOrHome(key: string): DatabaseReplica | undefined {
     return this.get(key) ?? this.home;
   }

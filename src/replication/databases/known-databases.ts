@@ -3,9 +3,10 @@ import type { Gid } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 
 /**
- * A database of the cluster. What the decision log calls it, its _key_, stays the same for as long as the database exists, under whatever name: so a node that was
- * away can tell a database from another one that had its name before, or has it now. The key of one that was there before the cluster is its name; one that
- * was created through a proxy has another.
+ * A database of the cluster. What the decision log calls it, its _key_, stays the same for as long as the database
+ * exists, under whatever name: so a node that was away can tell a database from another one that had its name before,
+ * or has it now. The key of one that was there before the cluster is its name; one that was created through a proxy has
+ * another.
  */
 export interface KnownDatabase {
   readonly key: string;
@@ -25,15 +26,21 @@ export function newKey(name: string, job: Gid): string {
 export const isCreated = (key: string): boolean => KEY.test(key);
 
 /**
- * Keys are noted down where all databases of a server see them, dumps don't, and copies of the data directory do: as replication origins without a
- * position, which are nothing but names. By the database's object id, so that they go along when it is renamed.
+ * Keys are noted down where all databases of a server see them, dumps don't, and copies of the data directory do: as
+ * replication origins without a position, which are nothing but names. By the database's object id, so that they go
+ * along when it is renamed.
  */
 const LABEL = 'pgmm_database_';
-/** What was there before the cluster, and was dropped or renamed through a proxy, though the configuration may still name it. */
+/**
+ * What was there before the cluster, and was dropped or renamed through a proxy, though the configuration may still
+ * name it.
+ */
 const FORMER = 'pgmm_former_';
 /** What the configuration named, and did not while others went on committing there: it lacks that. */
 const LEFT_OUT = 'pgmm_left-out_';
-/** By key: what the other nodes have dropped, and this one is about to; it lacks what was committed there in between. */
+/**
+ * By key: what the other nodes have dropped, and this one is about to; it lacks what was committed there in between.
+ */
 const HOLLOW = 'pgmm_hollow_';
 
 const toHex = (text: string): string => Buffer.from(text).toString('hex');
@@ -90,8 +97,8 @@ export async function findDatabases(client: Pick<ControlClient, 'ask'>): Promise
 const COPY = /_pgmm_(?:copy|old_\w+)$/;
 
 /**
- * Which of the server's databases belong to the cluster, the first of `databases:` first. What was created through a proxy does, whatever the configuration
- * says.
+ * Which of the server's databases belong to the cluster, the first of `databases:` first. What was created through a
+ * proxy does, whatever the configuration says.
  */
 export function pickDatabases(found: FoundDatabases, databases: readonly string[]): KnownDatabase[] {
   const keys = new Set(found.present.map(({ key }) => key));
@@ -153,7 +160,10 @@ async function note(client: ControlClient, origin: string): Promise<void> {
   );
 }
 
-/** The configuration names a database that is not the cluster's any more under that name: it was there before, and was dropped or renamed. */
+/**
+ * The configuration names a database that is not the cluster's any more under that name: it was there before, and was
+ * dropped or renamed.
+ */
 export const noteFormer = (client: ControlClient, name: string): Promise<void> => note(client, FORMER + toHex(name));
 
 /** The database of this name stays behind from now on, if there still is one. */

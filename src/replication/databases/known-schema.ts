@@ -58,7 +58,10 @@ export class KnownSchema {
     this.#ddl.delete(gid);
   }
 
-  /** COMMIT PREPARED is about to be sent: neither a replay that waits for the schema change nor a session may go on by what was known before. */
+  /**
+   * COMMIT PREPARED is about to be sent: neither a replay that waits for the schema change nor a session may go on by
+   * what was known before.
+   */
   committing(gid: Gid): void {
     if (!this.#ddl.has(gid)) return;
     this.#committingDdl.add(gid);
@@ -66,7 +69,9 @@ export class KnownSchema {
     this.#options.changed(true);
   }
 
-  /** Everything up to a transaction is committed here: if it changed the schema, what was known of it is out of date. */
+  /**
+   * Everything up to a transaction is committed here: if it changed the schema, what was known of it is out of date.
+   */
   async committed(gid: Gid): Promise<void> {
     if (!this.#ddl.delete(gid)) return;
     this.#committingDdl.delete(gid);

@@ -5,8 +5,9 @@ import type { LogIndex } from '../../runtime/ids.ts';
 const AWAY = ['ECONNREFUSED', 'ENOENT', '57P03'];
 
 /**
- * The time between connections that were lost, to an administrator's pg_terminate_backend for one, and others in their place. The cluster node is told nothing of it unless
- * it lasts too long: its votes stand, since what is prepared stays prepared.
+ * The time between connections that were lost, to an administrator's pg_terminate_backend for one, and others in their
+ * place. The cluster node is told nothing of it unless it lasts too long: its votes stand, since what is prepared stays
+ * prepared.
  */
 export class Mending {
   readonly #inDoubt: ReadonlySet<LogIndex>;

@@ -1,7 +1,9 @@
 import type { Gid } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 
-/** What transactions say of one database's jobs: which of these are still to be done, as far as it is committed here. */
+/**
+ * What transactions say of one database's jobs: which of these are still to be done, as far as it is committed here.
+ */
 export class OpenJobs {
   readonly #control: ControlClient;
   /** Transactions that say something about jobs. */
@@ -14,7 +16,9 @@ export class OpenJobs {
     this.#control = control;
   }
 
-  /** To be called before others' transactions are brought in: what this node's own have said of jobs is not followed. */
+  /**
+   * To be called before others' transactions are brought in: what this node's own have said of jobs is not followed.
+   */
   async read(): Promise<void> {
     const { rows } = await this.#control.ask<{ id: string }>('SELECT id FROM multimaster.job WHERE NOT ended');
     this.#open.clear();

@@ -10,7 +10,9 @@ const OWNERS = `
     THEN 'pg_temp_' || id = one.nspname
     ELSE a.backend_type = 'client backend' AND a.application_name NOT LIKE '${APPLICATION_NAME} %' END`;
 
-/** The objects are listed before anybody's absence is looked at, so none of a session that comes later is among them. */
+/**
+ * The objects are listed before anybody's absence is looked at, so none of a session that comes later is among them.
+ */
 const dropSql = (inTheWay: readonly string[]): string => `
 DO $do$
 DECLARE
@@ -45,9 +47,10 @@ END
 $do$`;
 
 /**
- * Drops the temporary objects of sessions that a crash has ended. They are on this node only, so the others may commit what
- * they stand in the way of, such as dropping the table that a view reads. `failure`: why a committed transaction could
- * not be replayed. Where it names the schema of a session that is still there, that session is ended, as on a standby.
+ * Drops the temporary objects of sessions that a crash has ended. They are on this node only, so the others may commit
+ * what they stand in the way of, such as dropping the table that a view reads. `failure`: why a committed transaction
+ * could not be replayed. Where it names the schema of a session that is still there, that session is ended, as on a
+ * standby.
  */
 export async function dropTemporaryLeftovers(control: ControlClient, failure: PgError): Promise<void> {
   const named = `${failure.message} ${failure.detail ?? ''}`.match(/\bpg_temp_\d+(?=\.)/g);

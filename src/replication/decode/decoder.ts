@@ -40,7 +40,10 @@ export interface DecoderHandlers {
   firing(gid: Gid): void;
   /** It notifies listeners, when it is committed. */
   notifies(gid: Gid, messages: readonly Buffer[]): void;
-  /** All of it was handed over. `end`: the position behind its last record. `held`: it is not prepared, but still in progress (docs/internals/unprepared.md). */
+  /**
+   * All of it was handed over. `end`: the position behind its last record. `held`: it is not prepared, but still in
+   * progress (docs/internals/unprepared.md).
+   */
   prepared(gid: Gid, xid: number, end: Lsn, held: boolean): void;
   /** A transaction that changed these tables without going through this program. */
   bypass(xid: number, relations: readonly string[]): void;
@@ -96,7 +99,9 @@ export class Decoder {
   #bytes = 0;
   /** The prepared transaction in progress, if it is not this program's, nor replicated by other means. */
   #stranger: string | undefined;
-  /** Tables that such transactions changed, until they are committed; as many as max_prepared_transactions at the most. */
+  /**
+   * Tables that such transactions changed, until they are committed; as many as max_prepared_transactions at the most.
+   */
   readonly #strangers = new Map<string, ReadonlySet<string>>();
   readonly #streamed: StreamedTransactions;
   /** A transaction that was not prepared. */
@@ -166,7 +171,10 @@ export class Decoder {
     if (this.#outstanding.length === 0) this.#finished.clear();
   }
 
-  /** The WAL names a prepared transaction only at its end: with the name, the store can give out its beginning. False if it does not. */
+  /**
+   * The WAL names a prepared transaction only at its end: with the name, the store can give out its beginning. False if
+   * it does not.
+   */
   offer(xid: number, gid: Gid): boolean {
     return this.#streamed.offer(xid, gid, (name) => this.#options.handlers.wants(name));
   }
@@ -365,7 +373,9 @@ export class Decoder {
     if (notifications.length > 0) this.#options.handlers.notifies(gid, notifications);
   }
 
-  /** Somebody else's prepared transaction changes nothing until it is committed, which then is a bypass like any other. */
+  /**
+   * Somebody else's prepared transaction changes nothing until it is committed, which then is a bypass like any other.
+   */
   #onStrangersEnd({ xid, gid }: { xid: number; gid: string }, committed: boolean): void {
     const changed = this.#strangers.get(gid);
     if (changed === undefined) return;
@@ -387,7 +397,10 @@ export class Decoder {
   }
 }
 
-/** Whether a logical message announces a schema statement. One of the proxy's own, about a job, changes no schema; within a text the quotes would be escaped. */
+/**
+ * Whether a logical message announces a schema statement. One of the proxy's own, about a job, changes no schema;
+ * within a text the quotes would be escaped.
+ */
 function isDdl(bytes: Buffer, at: number, end: number): boolean {
   return hasPrefix(bytes, at, DDL_PREFIX) && !bytes.subarray(at, end).includes('"own":true');
 }

@@ -13,9 +13,14 @@ export interface LiveReaderOptions {
   readonly control: ControlClient;
   /** The end of the WAL that is durable now. */
   readonly flushed: () => Promise<Lsn>;
-  /** Whether some transaction is writing to the database: whoever began to read in the midst of it would have to begin at its start. */
+  /**
+   * Whether some transaction is writing to the database: whoever began to read in the midst of it would have to begin
+   * at its start.
+   */
   readonly isWritten: () => Promise<boolean>;
-  /** How many rows of the database, its catalogs included, PostgreSQL has counted as changed; null where it counts none. */
+  /**
+   * How many rows of the database, its catalogs included, PostgreSQL has counted as changed; null where it counts none.
+   */
   readonly changedRows: () => Promise<string | null>;
   /** Whether it may rest while nobody writes to the database. */
   readonly mayRest: boolean;
@@ -31,8 +36,8 @@ const LOOK_INTERVAL = 1000;
 /** Milliseconds after the last write of this node's. */
 const REST_AFTER = 10_000;
 /**
- * Milliseconds of rest at the most: for so long the slot keeps WAL that nobody needs, and a write past the proxy may go unnoticed. Half of it at the least, so that not
- * all databases are looked at together.
+ * Milliseconds of rest at the most: for so long the slot keeps WAL that nobody needs, and a write past the proxy may go
+ * unnoticed. Half of it at the least, so that not all databases are looked at together.
  */
 const REST = 30_000;
 /** The slot is read after so many rests, or bytes of WAL, also where PostgreSQL has counted no change. */
@@ -43,8 +48,9 @@ const RETRY = 200;
 const TOO_MANY_CONNECTIONS = '53300';
 
 /**
- * Has one database's live slot read. A walsender wakes up for all that is written on its server, whatever the database, and says so to the proxy: dozens of
- * databases that nobody uses would cost each write many times what it takes itself. So the reader of such a database rests, and looks now and then.
+ * Has one database's live slot read. A walsender wakes up for all that is written on its server, whatever the database,
+ * and says so to the proxy: dozens of databases that nobody uses would cost each write many times what it takes itself.
+ * So the reader of such a database rests, and looks now and then.
  */
 export class LiveReader {
   readonly #options: LiveReaderOptions;

@@ -9,8 +9,8 @@ FROM pg_catalog.unnest($1::pg_catalog.pg_lsn[]) WITH ORDINALITY p (position, n),
 ORDER BY p.n`;
 
 /**
- * The ids of the transactions or subtransactions that wrote the WAL records which end at these positions. Another record
- * must follow each: its second word (xl_prev) says where the one before begins, whose first word holds xl_xid.
+ * The ids of the transactions or subtransactions that wrote the WAL records which end at these positions. Another
+ * record must follow each: its second word (xl_prev) says where the one before begins, whose first word holds xl_xid.
  */
 export async function readWriters(control: ControlClient, ends: readonly Lsn[]): Promise<number[]> {
   const segment = BigInt((await control.ask<{ bytes: string }>(SEGMENT)).rows[0].bytes);

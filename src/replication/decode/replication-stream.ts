@@ -13,7 +13,10 @@ export interface StreamHandlers {
   /** Up to where the slot may forget. */
   confirmed(): Lsn;
   closed(error: PgError): void;
-  /** Each status update asks the server how far it is: in a database that nobody writes to, it would say so every half a minute only. */
+  /**
+   * Each status update asks the server how far it is: in a database that nobody writes to, it would say so every half a
+   * minute only.
+   */
   readonly asks?: boolean;
 }
 
@@ -79,7 +82,10 @@ export class ReplicationStream {
     });
   }
 
-  /** After an error a walsender stays connected: it has let go of the slot, waits for another command, and sends nothing any more. */
+  /**
+   * After an error a walsender stays connected: it has let go of the slot, waits for another command, and sends nothing
+   * any more.
+   */
   #onDone(error: PgError | undefined): void {
     if (this.#stopped || this.#server.closed !== undefined) return;
     clearInterval(this.#timer);
@@ -98,9 +104,10 @@ export class ReplicationStream {
   }
 
   /**
-   * A walsender sends each row by itself, and each would wake this process up, at the walsender's cost as well. So while
-   * rows stream in the socket is not watched, but read once in a turn of the event loop, which is made to last: not by a
-   * timer, as the walsender fills a Unix-domain socket in less than the millisecond that the shortest one takes.
+   * A walsender sends each row by itself, and each would wake this process up, at the walsender's cost as well. So
+   * while rows stream in the socket is not watched, but read once in a turn of the event loop, which is made to last:
+   * not by a timer, as the walsender fills a Unix-domain socket in less than the millisecond that the shortest one
+   * takes.
    */
   #gather(): void {
     this.#isGathering = true;

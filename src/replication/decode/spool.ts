@@ -41,7 +41,9 @@ export interface SpoolOptions {
 
 /** Bytes that are gathered before they are written to the file. */
 const WRITE_SIZE = 1 << 20;
-/** Milliseconds after which a reader that waits for the decoder is given an empty piece, so that its own patience lasts. */
+/**
+ * Milliseconds after which a reader that waits for the decoder is given an empty piece, so that its own patience lasts.
+ */
 const NOTHING_YET = 50;
 
 const NOTHING: Piece = { bytes: Buffer.alloc(0), last: false };
@@ -50,8 +52,8 @@ const NOTHING: Piece = { bytes: Buffer.alloc(0), last: false };
 const INTERRUPTED = new PgError('40001', 'their decoding was interrupted');
 
 /**
- * Keeps the changes of this node's own prepared transactions until nobody needs them: small ones in memory, large ones in
- * files under data_dir, which are gone after a restart, as is the need for them (a new run has a new epoch). Several
+ * Keeps the changes of this node's own prepared transactions until nobody needs them: small ones in memory, large ones
+ * in files under data_dir, which are gone after a restart, as is the need for them (a new run has a new epoch). Several
  * readers read at their own pace, also while the transaction is still coming in.
  */
 export class TransactionSpool {
@@ -115,7 +117,10 @@ export class TransactionSpool {
     else this.#write(gid, t);
   }
 
-  /** Decoded again it may be other bytes, which must not follow those that a reader has: so one that was offered has failed. */
+  /**
+   * Decoded again it may be other bytes, which must not follow those that a reader has: so one that was offered has
+   * failed.
+   */
   interrupt(gid: Gid): void {
     if (this.#transactions.get(gid)?.offered === undefined) this.release(gid);
     else this.fail(gid, INTERRUPTED);
@@ -159,7 +164,10 @@ export class TransactionSpool {
     return held < 8 * WRITE_SIZE;
   }
 
-  /** Everything is here. Gives the bytes when they are in memory as a whole; never those of a transaction that failed, which readers are to hear of. */
+  /**
+   * Everything is here. Gives the bytes when they are in memory as a whole; never those of a transaction that failed,
+   * which readers are to hear of.
+   */
   complete(gid: Gid): Buffer | undefined {
     const t = this.#transactions.get(gid);
     if (t === undefined) return undefined;

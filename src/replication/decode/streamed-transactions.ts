@@ -17,7 +17,10 @@ export interface StreamStore {
 /** Where the changes of another subtransaction than before begin, or a logical message. */
 interface Turn {
   readonly mark: RecordsMark;
-  /** The id of who wrote it. pgoutput gives every message that of the whole transaction: so its position in the WAL instead. */
+  /**
+   * The id of who wrote it. pgoutput gives every message that of the whole transaction: so its position in the WAL
+   * instead.
+   */
   writer: number | Lsn;
 }
 
@@ -42,14 +45,18 @@ export interface Streamed {
 
 export const hasGid = ({ xid, name }: Streamed): boolean => name !== provisionalName(xid);
 
-/** Bytes of it that stay if it is committed: when the transaction itself writes, each savepoint before has come to its end. */
+/**
+ * Bytes of it that stay if it is committed: when the transaction itself writes, each savepoint before has come to its
+ * end.
+ */
 export function firmLength({ xid, turns, records, firm }: Streamed): number {
   return turns.at(-1)?.writer === xid ? records.mark.length : firm;
 }
 
 /**
- * Large transactions come in pieces while they run ("Logical Streaming Replication Parameters", `streaming`), so that others are decoded in between, and little is left to
- * do at PREPARE. A savepoint that is rolled back takes back what came since.
+ * Large transactions come in pieces while they run ("Logical Streaming Replication Parameters", `streaming`), so that
+ * others are decoded in between, and little is left to do at PREPARE. A savepoint that is rolled back takes back what
+ * came since.
  */
 export class StreamedTransactions {
   readonly #store: StreamStore;
@@ -129,8 +136,8 @@ export class StreamedTransactions {
   }
 
   /**
-   * A promise means that the WAL is being asked, by `readWriters`, whose the last messages are: nothing more may be taken
-   * in until then.
+   * A promise means that the WAL is being asked, by `readWriters`, whose the last messages are: nothing more may be
+   * taken in until then.
    */
   abort(
     bytes: Buffer,

@@ -17,16 +17,19 @@ const OWN_SCHEMA = 'multimaster';
 const STATEMENTS = 'multimaster.statement';
 const LARGE_OBJECTS = 'multimaster.large_object';
 /**
- * The first byte of a record with a schema statement that ran inside a function (catalog/nested-statement.ts). No message of PostgreSQL's has it, so only a
- * proxy can have made it, of a row that only the event triggers can write.
+ * The first byte of a record with a schema statement that ran inside a function (catalog/nested-statement.ts). No
+ * message of PostgreSQL's has it, so only a proxy can have made it, of a row that only the event triggers can write.
  */
 export const STATEMENT_RECORD = 0x4e; // N
-/** The same with a change of a large object (catalog/sql/large-objects.ts): what it is as JSON, a zero byte, and the content. */
+/**
+ * The same with a change of a large object (catalog/sql/large-objects.ts): what it is as JSON, a zero byte, and the
+ * content.
+ */
 export const LARGE_OBJECT_RECORD = 0x47; // G
 
 /**
- * Two kinds of them are there for the other nodes (catalog/sql/rows.ts): the rows of another relation, and statements. This is how what a RELATION
- * message has behind the id begins.
+ * Two kinds of them are there for the other nodes (catalog/sql/rows.ts): the rows of another relation, and statements.
+ * This is how what a RELATION message has behind the id begins.
  */
 export const SENT_ROWS = `${OWN_SCHEMA}\0rows of `;
 export const SENT_STATEMENTS = `${OWN_SCHEMA}\0replayed_statement\0`;
@@ -53,8 +56,8 @@ export interface RecordsMark {
 }
 
 /**
- * Turns the messages of one transaction into records `[u32 length][pgoutput message]` that stand alone: RELATION messages,
- * which the server sends once per connection, are put before their first use in every transaction.
+ * Turns the messages of one transaction into records `[u32 length][pgoutput message]` that stand alone: RELATION
+ * messages, which the server sends once per connection, are put before their first use in every transaction.
  */
 export class TransactionRecords {
   readonly #relations = new Map<number, { readonly bytes: Buffer; readonly name: string; readonly own: boolean }>();

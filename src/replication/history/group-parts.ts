@@ -10,8 +10,9 @@ export interface Unit {
 }
 
 /**
- * On their origin the members of a group are committed one by one, each under its own name, and only the last with the log index (docs/internals/groups.md). Those
- * that came are kept until it does. Which belong together the committer says in the WAL before the last one.
+ * On their origin the members of a group are committed one by one, each under its own name, and only the last with the
+ * log index (docs/internals/groups.md). Those that came are kept until it does. Which belong together the committer
+ * says in the WAL before the last one.
  */
 export class GroupParts {
   readonly #parts = new Map<string, readonly Buffer[]>();
@@ -27,7 +28,10 @@ export class GroupParts {
     this.#parts.set(name, records);
   }
 
-  /** What is complete with a transaction that calls itself so. Throws when some of it was committed before the reading began. */
+  /**
+   * What is complete with a transaction that calls itself so. Throws when some of it was committed before the reading
+   * began.
+   */
   complete(name: string): Unit {
     const group = this.#groups.get(name);
     if (group === undefined) return { ...readNames(name), records: [] };

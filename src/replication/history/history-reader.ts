@@ -15,7 +15,10 @@ import { GroupParts, type Unit } from './group-parts.ts';
 export interface HistoryHandlers {
   /** A part of the transaction committed under `index`. False pauses the reader until `resume`. */
   piece(index: LogIndex, records: Buffer): boolean;
-  /** All of it was handed over. `time`: milliseconds of its decision. `after`: everything up to there has been handed over. `members`: of a group. */
+  /**
+   * All of it was handed over. `time`: milliseconds of its decision. `after`: everything up to there has been handed
+   * over. `members`: of a group.
+   */
   committed(index: LogIndex, gid: string, time: number, after: LogIndex, members: readonly string[] | undefined): void;
   /** The server has nothing to send now: what was committed up to this position has been handed over. */
   caughtUp(position: Lsn): void;
@@ -40,9 +43,9 @@ const STATUS_INTERVAL = 250;
 const POSTGRES_EPOCH_MS = 946_684_800_000;
 
 /**
- * Reads what this node has committed, of all origins, in commit order. Each transaction bears its log index, as the committer
- * stored it as the position of its replication origin. In the order "strict" that is log order; in the order "relaxed" a commit
- * comes at most COMMIT_WINDOW entries early. A group comes as one, with its last member.
+ * Reads what this node has committed, of all origins, in commit order. Each transaction bears its log index, as the
+ * committer stored it as the position of its replication origin. In the order "strict" that is log order; in the order
+ * "relaxed" a commit comes at most COMMIT_WINDOW entries early. A group comes as one, with its last member.
  */
 export class HistoryReader {
   readonly #options: HistoryReaderOptions;

@@ -7,7 +7,10 @@ export interface HistoryRequest {
   /** Bytes that the answer may hold, roughly. */
   readonly limit: number;
   readonly headersOnly: boolean;
-  /** The reader does not have what was given out before: an answer may be lost, or it is a new process. Not said by earlier versions. */
+  /**
+   * The reader does not have what was given out before: an answer may be lost, or it is a new process. Not said by
+   * earlier versions.
+   */
   readonly fresh?: boolean;
 }
 
@@ -29,7 +32,10 @@ export interface HistoryAnswer {
   readonly pieces: readonly HistoryPiece[];
   /** Nothing more is committed here at this moment. */
   readonly end: boolean;
-  /** Everything up to here has been given out, whether there was something or not; asked for only where headers are read. */
+  /**
+   * Everything up to here has been given out, whether there was something or not; asked for only where headers are
+   * read.
+   */
   readonly after?: LogIndex;
 }
 
@@ -51,7 +57,10 @@ export class HistoryGone extends Error {
   override readonly name = 'HistoryGone';
 }
 
-/** There is no such database here any more: a proxy's client has dropped it. All that was committed in it stood up to `committed` in the log. */
+/**
+ * There is no such database here any more: a proxy's client has dropped it. All that was committed in it stood up to
+ * `committed` in the log.
+ */
 export class DatabaseDropped extends Error {
   override readonly name = 'DatabaseDropped';
   readonly committed: LogIndex;
@@ -198,8 +207,8 @@ class Reading {
 const EMPTY = Buffer.alloc(0);
 
 /**
- * Lets nodes that come back read what was committed without them. Readers are slow or fast as they like: each has its own copy of
- * the slot and a bounded read-ahead, so the donor's clients notice only the decoding.
+ * Lets nodes that come back read what was committed without them. Readers are slow or fast as they like: each has its
+ * own copy of the slot and a bounded read-ahead, so the donor's clients notice only the decoding.
  */
 export class HistoryServer {
   readonly #source: (database: string) => HistorySource | undefined;
@@ -222,7 +231,8 @@ export class HistoryServer {
     if (source === undefined) throw new Error(`database "${database}" is not available here`);
     if (after < source.from) throw new HistoryGone(`the history kept here begins after log index ${source.from}`);
     let reading = this.#readings.get(key);
-    // The position alone would not do: it stays where it is in the middle of a transaction, and for a while in the order "relaxed".
+    // The position alone would not do: it stays where it is in the middle of a transaction, and for a while in the
+    // order "relaxed".
     if (
       reading !== undefined &&
       (fresh === true || reading.position !== after || reading.headersOnly !== headersOnly)

@@ -24,7 +24,10 @@ export interface Retention {
 
 /** What `advance` gave up: the slot passed what some node still needs. */
 export interface Surrender {
-  /** `server`: PostgreSQL has thrown away WAL that the slot kept, as max_slot_wal_keep_size lets it, or somebody has dropped the slot. */
+  /**
+   * `server`: PostgreSQL has thrown away WAL that the slot kept, as max_slot_wal_keep_size lets it, or somebody has
+   * dropped the slot.
+   */
   readonly reason: 'retention' | 'server';
   readonly needed: LogIndex;
   readonly from: LogIndex;
@@ -53,7 +56,8 @@ const WAIT_FOR_WRITERS = 60_000;
 
 /**
  * A step reads all WAL from the oldest transaction in progress on, however little it gains: behind one that stays open
- * or prepared for hours that is gigabytes. So the next one waits so many times as long as it took, within the retention.
+ * or prepared for hours that is gigabytes. So the next one waits so many times as long as it took, within the
+ * retention.
  */
 const REST = 20;
 const LONGEST_REST = 600_000;
@@ -64,9 +68,9 @@ SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS position, oldes
 FROM pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot()) oldest`;
 
 /**
- * The slot that keeps this database's WAL for nodes that are away: not two-phase, so that whole transactions come in commit
- * order, which is log order. It is never read itself. A reader works on a copy; the slot moves on when every node has
- * committed what lies before.
+ * The slot that keeps this database's WAL for nodes that are away: not two-phase, so that whole transactions come in
+ * commit order, which is log order. It is never read itself. A reader works on a copy; the slot moves on when every
+ * node has committed what lies before.
  */
 export class HistorySlot {
   readonly name: string;
@@ -108,7 +112,10 @@ export class HistorySlot {
     return slot;
   }
 
-  /** The slot is created in the place of what there is. It gives what is committed from then on, and no more is promised at any moment. */
+  /**
+   * The slot is created in the place of what there is. It gives what is committed from then on, and no more is promised
+   * at any moment.
+   */
   async #beginAnew(committed: () => Promise<LogIndex>): Promise<void> {
     // For good: after a crash the note of the former slot would promise what the new one does not have.
     await removeDurably(this.#file);
@@ -141,8 +148,9 @@ export class HistorySlot {
   }
 
   /**
-   * To be called every few seconds. `needed`: the lowest index that some node may ask to go on from. Beyond the retention the slot moves on without
-   * that node, which is answered; as well as that the server has thrown away what the slot kept.
+   * To be called every few seconds. `needed`: the lowest index that some node may ask to go on from. Beyond the
+   * retention the slot moves on without that node, which is answered; as well as that the server has thrown away what
+   * the slot kept.
    */
   async advance(
     handedOut: () => LogIndex,

@@ -84,7 +84,10 @@ export function readStreamPrepare(bytes: Buffer, at: number): ReturnType<typeof 
   return readBeginPrepare(bytes, at + 1);
 }
 
-/** The transaction id that STREAM START, STREAM ABORT and STREAM COMMIT begin with, and every message between START and STOP. */
+/**
+ * The transaction id that STREAM START, STREAM ABORT and STREAM COMMIT begin with, and every message between START and
+ * STOP.
+ */
 export function readStreamXid(bytes: Buffer, at: number): number {
   return uint32(bytes, at + 1);
 }

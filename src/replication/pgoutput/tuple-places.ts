@@ -5,8 +5,8 @@ export const NULL_VALUE = -1;
 export const NOT_SENT = -2;
 
 /**
- * Where the values of a row stand in its record ("TupleData"): for rows in such numbers that an object for each value would cost more
- * than all that is done with it. Used again for the next row.
+ * Where the values of a row stand in its record ("TupleData"): for rows in such numbers that an object for each value
+ * would cost more than all that is done with it. Used again for the next row.
  */
 export class TuplePlaces {
   starts = new Int32Array(32);

@@ -31,7 +31,10 @@ export interface Locks {
   readonly rows: readonly RowLocks[];
 }
 
-/** A record for the end of a transaction's changes, in the form that TransactionRecords gives them: `[u32 length][L][msgpack]`. */
+/**
+ * A record for the end of a transaction's changes, in the form that TransactionRecords gives them: `[u32
+ * length][L][msgpack]`.
+ */
 export function encodeLocks(locks: Locks): Buffer {
   const body = pack(locks);
   const head = Buffer.alloc(5);

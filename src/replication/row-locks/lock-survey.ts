@@ -12,7 +12,10 @@ import { encodeLocks, type LockMode, type RowLocks, type TableLock } from './loc
 import { TransactionLocks, type LockedFile, type LockStrength, type RowLock } from './transaction-locks.ts';
 import { WAL_PAGE, WalReader } from './wal-reader.ts';
 
-/** What to look for, and where: a transaction that is prepared, so that its WAL is on disk, or `held` by its session (docs/internals/unprepared.md). */
+/**
+ * What to look for, and where: a transaction that is prepared, so that its WAL is on disk, or `held` by its session
+ * (docs/internals/unprepared.md).
+ */
 export interface LockQuestion {
   readonly xid: number;
   readonly held?: boolean;
@@ -55,7 +58,10 @@ const TABLE_MODES: ReadonlyMap<string, string> = new Map([
   ['AccessExclusiveLock', 'ACCESS EXCLUSIVE'],
 ]);
 
-/** Those that leave nobody else a row to lock or change. Under ACCESS EXCLUSIVE, which ALTER TABLE takes, the survey could not even read there. */
+/**
+ * Those that leave nobody else a row to lock or change. Under ACCESS EXCLUSIVE, which ALTER TABLE takes, the survey
+ * could not even read there.
+ */
 const COVERS_ROWS: ReadonlySet<string> = new Set(['EXCLUSIVE', 'ACCESS EXCLUSIVE']);
 
 /** Tables of which nothing is replicated. */
@@ -94,8 +100,8 @@ LEFT JOIN LATERAL (
 WHERE c.oid = pg_catalog.pg_filenode_relation($1, $2) AND ${REPLICATED}`;
 
 /**
- * Finds out which rows and tables a prepared transaction of this server has locked, other than by changing them: from its WAL and from
- * pg_locks. On a connection of its own, whose settings make values as text mean the same everywhere.
+ * Finds out which rows and tables a prepared transaction of this server has locked, other than by changing them: from
+ * its WAL and from pg_locks. On a connection of its own, whose settings make values as text mean the same everywhere.
  */
 export class LockSurvey {
   readonly #connection: ServerConnection;
@@ -108,7 +114,10 @@ export class LockSurvey {
     this.#slot = slot;
   }
 
-  /** Takes a connection of a superuser, and the slot that the transactions are decoded from. Rejects on a server that was built with another size of WAL pages. */
+  /**
+   * Takes a connection of a superuser, and the slot that the transactions are decoded from. Rejects on a server that
+   * was built with another size of WAL pages.
+   */
   static async open(connection: ServerConnection, slot: string): Promise<LockSurvey> {
     const [[segment, page]] = await connection.query(
       `SELECT (SELECT setting FROM pg_catalog.pg_settings WHERE name = 'wal_segment_size'),
@@ -120,7 +129,10 @@ export class LockSurvey {
     return new LockSurvey(connection, BigInt(segment ?? 0), slot);
   }
 
-  /** Records for the end of its changes; empty if it locked nothing more. `progress` is called after each piece of the WAL, and each record. */
+  /**
+   * Records for the end of its changes; empty if it locked nothing more. `progress` is called after each piece of the
+   * WAL, and each record.
+   */
   async look(question: LockQuestion, progress: () => void = () => undefined): Promise<Buffer[]> {
     const [found, tables] = await Promise.all([this.#readLocks(question, progress), this.#tables(question)]);
     const records: Buffer[] = [];
@@ -138,8 +150,9 @@ export class LockSurvey {
   }
 
   /**
-   * A transaction can have run for long before it changed or locked anything: what came before is not read, and may be gone. What a slot that
-   * decodes it still needs reaches back to the first thing that it did (ReorderBufferGetOldestTXN in logical.c).
+   * A transaction can have run for long before it changed or locked anything: what came before is not read, and may be
+   * gone. What a slot that decodes it still needs reaches back to the first thing that it did
+   * (ReorderBufferGetOldestTXN in logical.c).
    */
   async #readLocks({ xid, from, to }: LockQuestion, progress: () => void): Promise<TransactionLocks> {
     const kept = (await this.#connection.query(KEPT(this.#slot))).at(0)?.[0] ?? null;
@@ -183,7 +196,10 @@ export class LockSurvey {
     }));
   }
 
-  /** The table that a file belongs to; undefined for what is not replicated, and for a table that this transaction has made. */
+  /**
+   * The table that a file belongs to; undefined for what is not replicated, and for a table that this transaction has
+   * made.
+   */
   async #describe({ file }: LockedFile): Promise<LockedTable | undefined> {
     const described = await this.#connection.query(`EXECUTE table_of_file (${file.tablespace}, ${file.node})`);
     if (described.length === 0) return undefined;
@@ -193,8 +209,8 @@ export class LockSurvey {
   }
 
   /**
-   * The keys of locked rows, which nobody else can have changed since. A row that this transaction has made itself is not to be
-   * seen from here, and nobody else knows it either.
+   * The keys of locked rows, which nobody else can have changed since. A row that this transaction has made itself is
+   * not to be seen from here, and nobody else knows it either.
    */
   async *#rows(target: LockedTable, { rows }: LockedFile, xids: ReadonlySet<number>): AsyncIterable<RowLocks> {
     for (const [strength, places] of await this.#byStrength(rows, xids)) {

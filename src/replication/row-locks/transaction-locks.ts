@@ -49,9 +49,10 @@ interface Touched {
 const place = (block: number, offset: number): number => block * 65_536 + offset;
 
 /**
- * Which rows a transaction has locked, beyond those that it changed: from the WAL, where PostgreSQL notes every row lock (heap_lock_tuple in
- * heapam.c), whether a statement, a function or a trigger took it. What a savepoint took back is left out. Rows are named by the places
- * where everybody can see them: a lock that was taken after an update is one of the row before it.
+ * Which rows a transaction has locked, beyond those that it changed: from the WAL, where PostgreSQL notes every row
+ * lock (heap_lock_tuple in heapam.c), whether a statement, a function or a trigger took it. What a savepoint took back
+ * is left out. Rows are named by the places where everybody can see them: a lock that was taken after an update is one
+ * of the row before it.
  */
 export class TransactionLocks {
   readonly #xids: Set<number>;

@@ -1,4 +1,6 @@
-/** Of access/xlog_internal.h and access/xlogrecord.h, unchanged from PostgreSQL 9.5 to 18; in the server's byte order. */
+/**
+ * Of access/xlog_internal.h and access/xlogrecord.h, unchanged from PostgreSQL 9.5 to 18; in the server's byte order.
+ */
 export const WAL_PAGE = 8192;
 export const SHORT_HEADER = 24;
 export const LONG_HEADER = 40;

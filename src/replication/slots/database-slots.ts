@@ -11,8 +11,8 @@ import { findSlot, isUsable, judgeLiveSlot, SlotMaker, type SlotWaits } from './
 
 export interface SlotUser {
   /**
-   * A backend has a transaction under way that slots wait for which are needed at once. False: it does not serve a client of this proxy, whose
-   * transaction would have been rolled back.
+   * A backend has a transaction under way that slots wait for which are needed at once. False: it does not serve a
+   * client of this proxy, whose transaction would have been rolled back.
    */
   inTheWay(pid: number): boolean;
   /** `unready` has changed. */
@@ -51,9 +51,10 @@ const LIVE_ANEW =
   'the slot that this node reads its own WAL through was dropped, or its WAL is gone, and begins anew: whether writes went past the proxy in between is not known';
 
 /**
- * One database's slots: the live one, which its decoder reads at once, and the history slot. Either may be missing: at the first start, when somebody
- * has dropped it, or when PostgreSQL has given it up. What the live slot had not handed over yet is owed to nobody: what was prepared under an
- * earlier epoch is committed only if it is prepared on every member already (docs/reference/failures.md). But writes past the proxy are found in it alone.
+ * One database's slots: the live one, which its decoder reads at once, and the history slot. Either may be missing: at
+ * the first start, when somebody has dropped it, or when PostgreSQL has given it up. What the live slot had not handed
+ * over yet is owed to nobody: what was prepared under an earlier epoch is committed only if it is prepared on every
+ * member already (docs/reference/failures.md). But writes past the proxy are found in it alone.
  */
 export class DatabaseSlots {
   readonly live: string;
@@ -80,8 +81,8 @@ export class DatabaseSlots {
   }
 
   /**
-   * Begins to read. Where a slot has to be made this resolves before, as that waits for all that is prepared, whose fate is found out only when this
-   * database is in use.
+   * Begins to read. Where a slot has to be made this resolves before, as that waits for all that is prepared, whose
+   * fate is found out only when this database is in use.
    */
   async open(): Promise<void> {
     const { control, events, log, database, isNew } = this.#options;
@@ -99,15 +100,19 @@ export class DatabaseSlots {
     void this.#make(live !== undefined);
   }
 
-  /** Whoever creates a database waits for its slots, and is told what keeps them from being made. Its history lacks nothing. */
+  /**
+   * Whoever creates a database waits for its slots, and is told what keeps them from being made. Its history lacks
+   * nothing.
+   */
   async #makeFirst(): Promise<void> {
     await this.#makeNow(this.live, true);
     await this.#read(() => Promise.resolve(0 as LogIndex));
   }
 
   /**
-   * Nobody waits for this connection meanwhile, nor is there anything to be replaced. PostgreSQL waits for every transaction that writes anywhere on the
-   * server; the connection's lock_timeout interrupts that now and then, so that it is seen when nobody wants the database any more.
+   * Nobody waits for this connection meanwhile, nor is there anything to be replaced. PostgreSQL waits for every
+   * transaction that writes anywhere on the server; the connection's lock_timeout interrupts that now and then, so that
+   * it is seen when nobody wants the database any more.
    */
   async #makeNow(name: string, twoPhase: boolean): Promise<void> {
     const { control, database, isUnwanted = () => false, log } = this.#options;
@@ -176,8 +181,8 @@ export class DatabaseSlots {
   }
 
   /**
-   * A client's transaction that began before the slot would reach the others incompletely. So it could not be committed any more; while the slots are
-   * all that this node waits for it is rolled back.
+   * A client's transaction that began before the slot would reach the others incompletely. So it could not be committed
+   * any more; while the slots are all that this node waits for it is rolled back.
    */
   #onWaits({ pids, prepared }: SlotWaits): void {
     if (this.#unready === undefined) return;

@@ -36,8 +36,9 @@ export async function removeUnusedNotes(client: ControlClient, directory: string
 }
 
 /**
- * Drops the replication origins that were a dropped database's, or another number of committers'. PostgreSQL has room for so many only. A committer's says how far this
- * node has committed: it stays until the others say as much, and until the history, which names it, begins behind that (`historyFrom`).
+ * Drops the replication origins that were a dropped database's, or another number of committers'. PostgreSQL has room
+ * for so many only. A committer's says how far this node has committed: it stays until the others say as much, and
+ * until the history, which names it, begins behind that (`historyFrom`).
  */
 export async function dropUnusedOrigins(
   client: ControlClient,

@@ -7,7 +7,10 @@ import { takeOver } from '../commit/origins.ts';
 
 /** A logical slot as pg_replication_slots shows it. */
 export interface FoundSlot {
-  /** PostgreSQL has given it up for good, with what it kept: max_slot_wal_keep_size, idle_replication_slot_timeout, or a lower wal_level. */
+  /**
+   * PostgreSQL has given it up for good, with what it kept: max_slot_wal_keep_size, idle_replication_slot_timeout, or a
+   * lower wal_level.
+   */
   readonly isLost: boolean;
   /** Its reader has what lies before; zero while the slot is still being made. */
   readonly confirmed: Lsn;
@@ -34,8 +37,9 @@ export interface UnseenWal {
 }
 
 /**
- * What is to be done about the slot that this node's own WAL is read through: undefined when it is as it should be; otherwise it begins anew, and
- * `unseen` is what is missed by that, unless it is the first one. `wasHere`: this database has been read before.
+ * What is to be done about the slot that this node's own WAL is read through: undefined when it is as it should be;
+ * otherwise it begins anew, and `unseen` is what is missed by that, unless it is the first one. `wasHere`: this
+ * database has been read before.
  */
 export function judgeLiveSlot(
   found: FoundSlot | undefined,
@@ -46,7 +50,10 @@ export function judgeLiveSlot(
   return { unseen: wasHere ? { from: undefined } : undefined };
 }
 
-/** What a new slot waits for: backends that have a transaction under way, and prepared transactions, by name, that are not this program's. */
+/**
+ * What a new slot waits for: backends that have a transaction under way, and prepared transactions, by name, that are
+ * not this program's.
+ */
 export interface SlotWaits {
   readonly pids: readonly number[];
   readonly prepared: readonly string[];
@@ -56,8 +63,8 @@ export interface SlotWaits {
 const LOOK_EVERY = 500;
 
 /**
- * Makes slots. PostgreSQL waits for every transaction that is under way in the whole server then, for prepared ones too: this node's own have to be
- * settled meanwhile, so nothing that settles them may wait for the slot.
+ * Makes slots. PostgreSQL waits for every transaction that is under way in the whole server then, for prepared ones
+ * too: this node's own have to be settled meanwhile, so nothing that settles them may wait for the slot.
  */
 export class SlotMaker {
   readonly #connect: () => Promise<ServerConnection>;
@@ -71,7 +78,10 @@ export class SlotMaker {
     this.#log = log;
   }
 
-  /** In the place of what there is under this name. Resolves when it can be read; `waits` is told what it waits for, again and again. */
+  /**
+   * In the place of what there is under this name. Resolves when it can be read; `waits` is told what it waits for,
+   * again and again.
+   */
   async replace(name: string, twoPhase: boolean, waits: (found: SlotWaits) => void): Promise<void> {
     const connection = await this.#connect();
     try {

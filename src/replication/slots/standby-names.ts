@@ -3,8 +3,8 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../commit/origins.ts';
 
 /**
- * Whether this value of synchronous_standby_names takes a walsender of the proxy's own for a standby. That confirms a transaction only when the cluster is done with
- * it, which waits for PostgreSQL, which waits for the standby.
+ * Whether this value of synchronous_standby_names takes a walsender of the proxy's own for a standby. That confirms a
+ * transaction only when the cluster is done with it, which waits for PostgreSQL, which waits for the standby.
  */
 export function countsOwnReaders(names: string): boolean {
   const found = names.match(/"(?:[^"]|"")*"|[^\s,()"]+/g) ?? [];

@@ -11,7 +11,10 @@ import type { Unlisted } from './verdict.ts';
 
 /** What an administrator should know of pg_hba.conf, and do about it. */
 export interface Advice {
-  /** A failure keeps the proxy from starting: a line would be a promise to clients that nobody's connection through it keeps. */
+  /**
+   * A failure keeps the proxy from starting: a line would be a promise to clients that nobody's connection through it
+   * keeps.
+   */
   readonly status: 'warning' | 'failed';
   readonly found: string;
   readonly cure: string;
@@ -49,7 +52,10 @@ export async function adviseOnRules(connection: Queries, config: Settings, unlis
   ];
 }
 
-/** A line for the proxy's own role alone, such as `local all postgres peer`: it is meant to keep clients from coming as that role. */
+/**
+ * A line for the proxy's own role alone, such as `local all postgres peer`: it is meant to keep clients from coming as
+ * that role.
+ */
 const isOwnLine = ({ problem, users }: Finding, { postgres }: Settings): boolean =>
   problem === 'less' && users.every((user) => user === postgres.user);
 

@@ -20,8 +20,8 @@ export interface AuthenticationOptions {
 }
 
 /**
- * What PostgreSQL really asks a client for, message by message. The rules may have changed since they were read, and a file that was changed and not
- * loaded yet says something else than PostgreSQL does: so this has the last word.
+ * What PostgreSQL really asks a client for, message by message. The rules may have changed since they were read, and a
+ * file that was changed and not loaded yet says something else than PostgreSQL does: so this has the last word.
  */
 export class Authentication {
   readonly #asked: Proof;

@@ -20,15 +20,18 @@ const FOREIGN_PASSWORD: ReadonlyMap<string, Proof> = new Map([
   ['oauth', 'sasl'],
 ]);
 
-/** Undefined where nothing that passes through a proxy would do: a certificate, a ticket, a user of the operating system. */
+/**
+ * Undefined where nothing that passes through a proxy would do: a certificate, a ticket, a user of the operating
+ * system.
+ */
 export function proofFor({ method, options }: HbaRule): Proof | undefined {
   if (options.some((option) => option.startsWith('clientcert='))) return undefined;
   return method === 'trust' ? 'nothing' : (OWN_PASSWORD.get(method) ?? FOREIGN_PASSWORD.get(method));
 }
 
 /**
- * Whether `applied`, the rule that PostgreSQL applies to the proxy's connection, asks for no less than `own`, the client's. What it asks for more,
- * the client has to show.
+ * Whether `applied`, the rule that PostgreSQL applies to the proxy's connection, asks for no less than `own`, the
+ * client's. What it asks for more, the client has to show.
  */
 export function asksEnough(applied: HbaRule, own: HbaRule): boolean {
   const proof = proofFor(own);
@@ -36,7 +39,8 @@ export function asksEnough(applied: HbaRule, own: HbaRule): boolean {
   if (proof === 'nothing') return true;
   if (FOREIGN_PASSWORD.has(own.method)) return applied.method === own.method && sameOptions(applied, own);
   const asked = OWN_PASSWORD.get(applied.method);
-  // By md5 PostgreSQL asks for SCRAM where the role's password is stored so. What it has asked for is looked at again when it lets the client in.
+  // By md5 PostgreSQL asks for SCRAM where the role's password is stored so. What it has asked for is looked at again
+  // when it lets the client in.
   return asked !== undefined && !isLess(asked, proof === 'sasl' ? 'md5' : proof);
 }
 

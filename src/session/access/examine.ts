@@ -9,8 +9,8 @@ export type Reach = readonly Origin[] | 'anywhere';
 /** A line of pg_hba.conf for clients that the proxy can't live up to for some roles. */
 export interface Finding {
   /**
-   * less: PostgreSQL asks for less than the line does; unjudgeable: nothing that passes through a proxy would do; no-way: PostgreSQL does not take
-   * the proxy's connection for them.
+   * less: PostgreSQL asks for less than the line does; unjudgeable: nothing that passes through a proxy would do;
+   * no-way: PostgreSQL does not take the proxy's connection for them.
    */
   readonly problem: 'less' | 'unjudgeable' | 'no-way';
   readonly own: HbaRule;

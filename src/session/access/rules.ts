@@ -1,7 +1,9 @@
 import { isWithin } from './addresses.ts';
 import type { Network } from './addresses.ts';
 
-/** One line of pg_hba.conf, as the view pg_hba_file_rules has it: files that it includes are read, and quotes are gone. */
+/**
+ * One line of pg_hba.conf, as the view pg_hba_file_rules has it: files that it includes are read, and quotes are gone.
+ */
 export interface HbaRule {
   /** Without its folder. */
   readonly file: string;

@@ -30,8 +30,8 @@ const LOADED = `pg_catalog.pg_conf_load_time()::pg_catalog.text`;
 const FILE = `pg_catalog.current_setting('hba_file')`;
 
 /**
- * Fails where the file has errors: PostgreSQL goes on with what it had read before, which nobody can ask it for. A `hostssl` line of a server without TLS has
- * an error as well, and counts all the same: here its clients may have TLS.
+ * Fails where the file has errors: PostgreSQL goes on with what it had read before, which nobody can ask it for. A
+ * `hostssl` line of a server without TLS has an error as well, and counts all the same: here its clients may have TLS.
  */
 export async function readRules(connection: Queries): Promise<ServerRules> {
   const file = connection.serverVersion >= PATTERNS_SINCE ? 'file_name' : FILE;

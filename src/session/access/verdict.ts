@@ -20,8 +20,8 @@ export interface Parties {
 }
 
 /**
- * The client's own rule counts, and PostgreSQL applies the one for the proxy's connection. So the session may begin only where
- * that one asks for no less.
+ * The client's own rule counts, and PostgreSQL applies the one for the proxy's connection. So the session may begin
+ * only where that one asks for no less.
  */
 export function judgeClient(rules: readonly HbaRule[], parties: Parties, unlisted: Unlisted): Verdict {
   const { applicant, client, proxy } = parties;

@@ -3,8 +3,8 @@ import { connectToServer } from './connect.ts';
 import type { ServerAddress } from './connect.ts';
 
 /**
- * Sends a CancelRequest ("Canceling Requests in Progress") and waits until the server closes the connection: by then it has signalled the
- * backend, so nothing that is sent to it later is hit. Never rejects: a cancel is a wish.
+ * Sends a CancelRequest ("Canceling Requests in Progress") and waits until the server closes the connection: by then it
+ * has signalled the backend, so nothing that is sent to it later is hit. Never rejects: a cancel is a wish.
  */
 export async function cancelOnServer(server: ServerAddress, pid: number, key: Buffer): Promise<void> {
   try {

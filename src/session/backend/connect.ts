@@ -4,7 +4,9 @@ import { join } from 'node:path';
 import { secureServer } from './server-tls.ts';
 import type { ServerTls } from './server-tls.ts';
 
-/** Where the local PostgreSQL listens; a host that begins with a slash is a directory with its unix socket, as in libpq. */
+/**
+ * Where the local PostgreSQL listens; a host that begins with a slash is a directory with its unix socket, as in libpq.
+ */
 export interface ServerAddress {
   readonly host: string;
   readonly port: number;

@@ -9,8 +9,9 @@ const INSIDE =
   /^.*(?:"CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|"\/\* pgmm \*\/|inline_code_block line 1 at EXECUTE$|\bmultimaster\.)/m;
 
 /**
- * An error of what ran in the place of the client's statement, as the statement itself would have had it: with its position there, and without the calls that the
- * client has not made. `offset`: the characters of the Query before the statement.
+ * An error of what ran in the place of the client's statement, as the statement itself would have had it: with its
+ * position there, and without the calls that the client has not made. `offset`: the characters of the Query before the
+ * statement.
  */
 export function insteadError(message: Buffer, { own }: Instead, offset: number): Buffer {
   const { q: query = '', p: position } = readErrorFields(message);
@@ -33,7 +34,10 @@ function clientsPart(stack: string): string | null {
   return inside === 0 ? null : stack.slice(0, inside).trimEnd();
 }
 
-/** A function has run what takes no transaction. The block that PostgreSQL blames is the session's, unknown to the client. */
+/**
+ * A function has run what takes no transaction. The block that PostgreSQL blames is the session's, unknown to the
+ * client.
+ */
 export function withoutOwnBlock(message: Buffer): Buffer {
   if (readErrorFields(message)['W'] === undefined) return message;
   return editError(message, (code, value) =>

@@ -1,24 +1,33 @@
 import { editError, readErrorFields } from '../../wire/backend-messages.ts';
 
-/** Functions of this program's, and the one that stands in the place of PostgreSQL's own (catalog/sql/notifications.ts). */
+/**
+ * Functions of this program's, and the one that stands in the place of PostgreSQL's own (catalog/sql/notifications.ts).
+ */
 const OWN = /\bmultimaster\.\w+\(|\bpg_notify\(text,text\)/;
 /** Where the next call begins: a statement of several lines may come before it. */
 const CALL = /^\S.*(?:"|\bfunction )/;
 
-/** An error as one server would have it: without the calls in its CONTEXT that the client has not made, such as those of event triggers. */
+/**
+ * An error as one server would have it: without the calls in its CONTEXT that the client has not made, such as those of
+ * event triggers.
+ */
 export function withoutOwnCalls(message: Buffer): Buffer {
   if (!message.includes('multimaster.') && !message.includes('pg_notify(text,text)')) return message;
   return editError(message, (code, value) => (code === 'W' ? callsOfClient(value) : undefined));
 }
 
-/** In PostgreSQL's source: what tells of each event trigger that fires, and of caches that the proxy's queries have filled. */
+/**
+ * In PostgreSQL's source: what tells of each event trigger that fires, and of caches that the proxy's queries have
+ * filled.
+ */
 const TELLS_OF_OWN = /^(?:EventTriggerInvoke|RehashCatCache)/;
 /** The same of PL/pgSQL's RAISE. */
 const RAISE = 'exec_stmt_raise';
 
 /**
  * Whether a notice is one of PostgreSQL's DEBUG messages about what the proxy does in the session: of those there are a
- * dozen for each schema statement. What its functions EXECUTE is the client's. `isInjected`: no statement of the client's runs.
+ * dozen for each schema statement. What its functions EXECUTE is the client's. `isInjected`: no statement of the
+ * client's runs.
  */
 export function isOwnDebugging(notice: Buffer, isInjected: boolean): boolean {
   if (!notice.includes('VDEBUG\0')) return false;

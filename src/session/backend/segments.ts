@@ -8,8 +8,9 @@ import type { Prepared } from './statements.ts';
 import { isAsynchronous } from '../../wire/server-stream.ts';
 
 /**
- * A piece of what is sent to the server that it answers with exactly one ReadyForQuery: a Query, a FunctionCall, or messages up
- * to a Sync. Answers come in the order of the segments, so the first one not done says what becomes of what arrives.
+ * A piece of what is sent to the server that it answers with exactly one ReadyForQuery: a Query, a FunctionCall, or
+ * messages up to a Sync. Answers come in the order of the segments, so the first one not done says what becomes of what
+ * arrives.
  */
 export abstract class Segment {
   /** The message that makes the server answer ReadyForQuery has been sent. */
@@ -141,8 +142,8 @@ export interface Skip {
 }
 
 /**
- * The client's statement inside a transaction of the session's making. The end of the answer, from the last CommandComplete on,
- * is held back until the outcome is known, because only then is it true.
+ * The client's statement inside a transaction of the session's making. The end of the answer, from the last
+ * CommandComplete on, is held back until the outcome is known, because only then is it true.
  */
 export class ClientSegment extends Segment {
   readonly ofClient = true;
@@ -158,7 +159,9 @@ export class ClientSegment extends Segment {
   readonly #release: (held: Buffer[]) => void;
   /** A Flush was the last message of the client: it waits for all there is. */
   flushing = false;
-  /** Execute messages that were sent, and how many of them before a Flush: the client may wait for the ends of those. */
+  /**
+   * Execute messages that were sent, and how many of them before a Flush: the client may wait for the ends of those.
+   */
   executes = 0;
   flushed = 0;
   #ended = 0;

@@ -26,7 +26,10 @@ const READ_ONLY_SETTING = 'default_transaction_read_only';
 const RULE_RESULT_LENGTH = textRow(RULE_COLUMN, '').description.length;
 
 export interface LinkEvents {
-  /** What an error of the client's statement becomes: other bytes, the same (undefined), or nothing. Without one: what ends the session. */
+  /**
+   * What an error of the client's statement becomes: other bytes, the same (undefined), or nothing. Without one: what
+   * ends the session.
+   */
   error(segment: Segment | undefined, sqlstate: string, message: Buffer): Buffer | 'drop' | undefined;
   /** What the client gets for an Authentication message; undefined: it is not let in, and the session is over. */
   authentication(message: Buffer): Buffer | undefined;
@@ -36,8 +39,8 @@ export interface LinkEvents {
 }
 
 /**
- * The server side of a session: what has been sent and not yet been answered, the state that the server reports, and what of its answers
- * goes on to the client.
+ * The server side of a session: what has been sent and not yet been answered, the state that the server reports, and
+ * what of its answers goes on to the client.
  */
 export class ServerLink implements ServerSink {
   readonly toClient: ClientOutbox;
@@ -254,7 +257,8 @@ export class ServerLink implements ServerSink {
     switch (name) {
       case READ_ONLY_SETTING: {
         this.netArmed = value === 'on';
-        // Switched off by the client's side, in a function for example. Switched on: by the session, or undone by a rollback.
+        // Switched off by the client's side, in a function for example. Switched on: by the session, or undone by a
+        // rollback.
         if (!this.netArmed) this.clientReadOnly = false;
         this.reportReadOnly();
         return false;

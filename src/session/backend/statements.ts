@@ -45,9 +45,9 @@ export const UNKNOWN: Prepared = {
 };
 
 /**
- * Prepared statements and portals by name ("Extended Query"). A Parse counts at once for the messages that follow it, but for good only
- * when the server acknowledges it: PostgreSQL refuses a Parse under a name that is taken, and skips messages after an error, and
- * a name must never stand for a COMMIT that is remembered as a SELECT.
+ * Prepared statements and portals by name ("Extended Query"). A Parse counts at once for the messages that follow it,
+ * but for good only when the server acknowledges it: PostgreSQL refuses a Parse under a name that is taken, and skips
+ * messages after an error, and a name must never stand for a COMMIT that is remembered as a SELECT.
  */
 export class Statements {
   readonly #confirmed = new Map<string, Prepared>();

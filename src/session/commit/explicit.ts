@@ -38,9 +38,10 @@ const modesSql = ({ isolation, readOnly, deferrable }: Modes): string =>
   `ISOLATION LEVEL ${isolation}, ${readOnly ? 'READ ONLY' : 'READ WRITE'}, ${deferrable ? '' : 'NOT '}DEFERRABLE`;
 
 /**
- * After a failed transaction, the server's AND CHAIN begins one with the default modes, as the failure has undone those that came with BEGIN.
- * One that was itself begun by AND CHAIN hands on what it was given, which only the session knows; any other is as the client's defaults
- * say, where the server's own is read-only. `before`: the status when the statement was sent.
+ * After a failed transaction, the server's AND CHAIN begins one with the default modes, as the failure has undone those
+ * that came with BEGIN. One that was itself begun by AND CHAIN hands on what it was given, which only the session
+ * knows; any other is as the client's defaults say, where the server's own is read-only. `before`: the status when the
+ * statement was sent.
  */
 export function* keepModes(context: Context, style: Style, before: TransactionStatus): Procedure {
   const { link } = context;

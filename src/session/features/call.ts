@@ -19,7 +19,10 @@ import { mayTakeHiddenLocks } from '../query/route.ts';
 /** All procedures that one name may mean. */
 type Overloads = readonly { readonly id: string; readonly name: string; readonly text: ProcedureText }[];
 
-/** A CALL or DO that ends transactions itself, with the procedures through which it does, by their names as they are written. */
+/**
+ * A CALL or DO that ends transactions itself, with the procedures through which it does, by their names as they are
+ * written.
+ */
 export interface CommittingCall {
   readonly statement: ProcedureText;
   readonly procedures: ReadonlyMap<string, Overloads>;

@@ -37,7 +37,8 @@ const ENCODING_CHANGED = refused(
 export function* describeDdl(context: Context, style: Style, text: ClientText): Procedure<AnnouncedDdl | Buffer> {
   const ascii = isAscii(text.bytes);
   const known = ascii || text.encoding === 'UTF8';
-  // The client may have sent the change and the text in one go: which of the two encodings the server took it in is not known.
+  // The client may have sent the change and the text in one go: which of the two encodings the server took it in is not
+  // known.
   const changed = !ascii && text.encoding !== context.link.encoding;
   const refusal = context.commits.refusal() ?? (changed ? ENCODING_CHANGED : undefined);
   if (refusal !== undefined) {
@@ -72,8 +73,9 @@ export function* describeDdl(context: Context, style: Style, text: ClientText): 
 }
 
 /**
- * Before a schema statement: leaves its text, role and settings in the transaction's WAL, where the other nodes find it between
- * the row changes, and tells the event triggers that the statement about to come is known. Answers the error, if any.
+ * Before a schema statement: leaves its text, role and settings in the transaction's WAL, where the other nodes find it
+ * between the row changes, and tells the event triggers that the statement about to come is known. Answers the error,
+ * if any.
  */
 export function* announceDdl(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
   try {
@@ -133,7 +135,8 @@ const asServerReads = ({ bytes, encoding }: ClientText): string =>
   `pg_catalog.convert_from(pg_catalog.decode('${bytes.toString('hex')}', 'hex'), ${literal(encoding)})`;
 
 /**
- * Where a client has switched triggers off (session_replication_role = replica), the event triggers have to see its schema statements all the same.
+ * Where a client has switched triggers off (session_replication_role = replica), the event triggers have to see its
+ * schema statements all the same.
  */
 const WITH_TRIGGERS = `CASE WHEN pg_catalog.current_setting('session_replication_role') = 'replica' THEN multimaster.switch_triggers('origin') END`;
 /** Another backend commits: what this one has counted of a dropped table or index would keep its statistics alive. */
@@ -144,8 +147,8 @@ const EXPLAIN = /^explain\b/i;
 const SETTLE_SQL = 'SELECT multimaster.settle_new_tables()';
 
 /**
- * After it: not every schema statement fires an event trigger, and the next one must be announced anew. And the other nodes must know which
- * changes of rows are the statement's own.
+ * After it: not every schema statement fires an event trigger, and the next one must be announced anew. And the other
+ * nodes must know which changes of rows are the statement's own.
  */
 export function* endDdl(context: Context, style: Style): Procedure {
   if (context.link.status !== 'T') return;

@@ -24,7 +24,9 @@ export interface ExclusiveStatement {
   readonly locks: boolean;
 }
 
-/** Tries, the first one included. Who lost keeps its priority, so each further try has fewer transactions to lose to. */
+/**
+ * Tries, the first one included. Who lost keeps its priority, so each further try has fewer transactions to lose to.
+ */
 const TRIES = 10;
 
 const LOCK_TIMEOUT = `SELECT 1000 * pg_catalog.date_part('epoch', pg_catalog.current_setting('lock_timeout')::pg_catalog.interval)`;
@@ -32,9 +34,10 @@ const LOCK_TIMEOUT = `SELECT 1000 * pg_catalog.date_part('epoch', pg_catalog.cur
 type Attempt = { readonly done: true } | { readonly done: false; readonly lost: Buffer };
 
 /**
- * A statement that locks whole tables, as an implicit transaction. On one server it would wait until nobody writes there any more. Here it
- * loses to older transactions of other nodes that have yet to be replayed; as its client has heard nothing by then, it is run
- * again, with the priority that it had, for as long as its lock_timeout would have let it wait. Everything but ReadyForQuery is sent.
+ * A statement that locks whole tables, as an implicit transaction. On one server it would wait until nobody writes
+ * there any more. Here it loses to older transactions of other nodes that have yet to be replayed; as its client has
+ * heard nothing by then, it is run again, with the priority that it had, for as long as its lock_timeout would have let
+ * it wait. Everything but ReadyForQuery is sent.
  */
 export function* exclusive(context: Context, statement: ExclusiveStatement): Procedure {
   const began = performance.now();

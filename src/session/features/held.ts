@@ -32,7 +32,10 @@ export function* readyToHold(context: Context, style: Style): Procedure<HeldBySe
   return deferred?.failed ?? ready.failed ?? new HeldBySession(context, style, BigInt(ready.rows[0][0] ?? 0));
 }
 
-/** A transaction that its session holds open, and ends as the commit protocol asks while its client waits for the outcome. */
+/**
+ * A transaction that its session holds open, and ends as the commit protocol asks while its client waits for the
+ * outcome.
+ */
 export class HeldBySession implements HeldTransaction {
   readonly xid: bigint;
   readonly #context: Context;
@@ -120,7 +123,10 @@ export class HeldBySession implements HeldTransaction {
     return true;
   }
 
-  /** PostgreSQL is asked what became of the transaction: in a procedure an error may have come before COMMIT or behind it. */
+  /**
+   * PostgreSQL is asked what became of the transaction: in a procedure an error may have come before COMMIT or behind
+   * it.
+   */
   *#commit({ name, position, time, seal }: LentOrigin): Procedure<boolean> {
     const [context, style] = [this.#context, this.#style];
     context.inject(

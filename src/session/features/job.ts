@@ -17,14 +17,16 @@ const READ_ONLY = (tag: string): PgError => new PgError('25006', `cannot execute
 const TIMEOUTS = ['lock_timeout', 'statement_timeout'];
 /** What counts for a job beside the settings of a schema statement. */
 const LIMITS = [...TIMEOUTS, 'client_min_messages'];
-/** Another backend does the work: what this one has counted of the table must not be added to the statistics afterwards. */
+/**
+ * Another backend does the work: what this one has counted of the table must not be added to the statistics afterwards.
+ */
 const LIMITS_SQL = `SELECT ${LIMITS.map((name) => `pg_catalog.current_setting('${name}')`).join(', ')},
   ${TIMEOUTS.map((name) => `1000 * pg_catalog.date_part('epoch', pg_catalog.current_setting('${name}')::pg_catalog.interval)`).join(', ')},
   pg_catalog.pg_stat_force_next_flush()`;
 
 /**
- * A statement that takes no transaction, outside of any: every node runs it, and the client waits until all have. Answers the error, if any. `offset`:
- * characters of the client's text before the statement.
+ * A statement that takes no transaction, outside of any: every node runs it, and the client waits until all have.
+ * Answers the error, if any. `offset`: characters of the client's text before the statement.
  */
 export function* runJob(
   context: Context,
@@ -51,7 +53,10 @@ export function* runJob(
   return error === undefined ? undefined : errorResponse(shifted(error, offset));
 }
 
-/** On temporary tables, of which no other node knows. Nobody else uses them, so PostgreSQL ignores CONCURRENTLY for its own kind of them as well. */
+/**
+ * On temporary tables, of which no other node knows. Nobody else uses them, so PostgreSQL ignores CONCURRENTLY for its
+ * own kind of them as well.
+ */
 function* runAlone(
   context: Context,
   style: Style,

@@ -20,8 +20,9 @@ const HAS_WRITTEN =
   ' AND pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND NOT multimaster.changes_only_temporary()';
 
 /**
- * Before COMMIT of a block. PostgreSQL prepares no transaction with a cursor WITH HOLD: so its query runs to its end now,
- * as it would at COMMIT, and the cursor is declared anew afterwards. Or the error, which has ended the transaction.
+ * Before COMMIT of a block. PostgreSQL prepares no transaction with a cursor WITH HOLD: so its query runs to its end
+ * now, as it would at COMMIT, and the cursor is declared anew afterwards. Or the error, which has ended the
+ * transaction.
  */
 export function* keepCursors(context: Context, style: Style): Procedure<readonly KeptCursor[] | Buffer> {
   if (!context.backend.holdsCursors || !context.backend.temporary.isOpen) return [];

@@ -7,7 +7,9 @@ import type { Style } from '../backend/injected.ts';
 const IF_MADE = `CASE WHEN pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0
   OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' THEN multimaster.look_last(false) END`;
 
-/** For the close look at COMMIT: has it repeated behind deferred triggers (catalog/sql/last-look.ts). Its value is null. */
+/**
+ * For the close look at COMMIT: has it repeated behind deferred triggers (catalog/sql/last-look.ts). Its value is null.
+ */
 export function lastLookExpression({ classifier, gate }: Context): string {
   // They have run when a procedure comes to its gate.
   if (gate !== undefined) return 'NULL';

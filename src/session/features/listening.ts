@@ -9,7 +9,10 @@ import { InjectedSegment } from '../backend/segments.ts';
 
 const ASK = `SELECT pg_catalog.current_setting('${LISTENING}', true)`;
 
-/** LISTEN and UNLISTEN of the transaction in progress, which savepoints may have undone: they are to be run when it ends well. Or the error, which has ended it. */
+/**
+ * LISTEN and UNLISTEN of the transaction in progress, which savepoints may have undone: they are to be run when it ends
+ * well. Or the error, which has ended it.
+ */
 export function* dueListening(context: Context, style: Style): Procedure<readonly string[] | Buffer> {
   context.backend.mayListen = true;
   const asked = context.injectFixed(style, ASK);

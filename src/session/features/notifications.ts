@@ -6,8 +6,8 @@ const CHANNEL_AT = 9;
 const OWN_CHANNEL = Buffer.from(`${SENDER_CHANNEL}\0`);
 
 /**
- * Gives the notifications for one client the process IDs of the sessions that sent them, by which applications know their
- * own. PostgreSQL hands on those of one transaction without others between them.
+ * Gives the notifications for one client the process IDs of the sessions that sent them, by which applications know
+ * their own. PostgreSQL hands on those of one transaction without others between them.
  */
 export class Senders {
   #named: { readonly deliverer: number; readonly sender: number } | undefined;

@@ -6,8 +6,8 @@ import type { Style } from '../backend/injected.ts';
 import { failureOf } from '../commit/rollback.ts';
 
 /**
- * VACUUM (PARALLEL) of named tables, on this server only. PostgreSQL takes no workers for a temporary table and says so,
- * but knows only its own kind of them. Answers the error, if any.
+ * VACUUM (PARALLEL) of named tables, on this server only. PostgreSQL takes no workers for a temporary table and says
+ * so, but knows only its own kind of them. Answers the error, if any.
  */
 export function* vacuumInParallel(
   context: Context,

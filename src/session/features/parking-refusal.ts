@@ -25,7 +25,8 @@ const NAMES_IN_USE = new PgError(
 
 /**
  * Why a transaction can't be parked, or can't commit beside those that are. The cluster's advisory locks end with their
- * session; and a node that lacks a parked transaction replays it after its commit, by the names that it was written with.
+ * session; and a node that lacks a parked transaction replays it after its commit, by the names that it was written
+ * with.
  */
 export function parkingRefusal({ transaction, advisory, commits }: Context): PgError | undefined {
   if (transaction.parkAs === undefined)

@@ -7,10 +7,11 @@ export const LEVEL_SETTING = 'multimaster.read_level';
 export const AFTER_SETTING = 'multimaster.read_after';
 
 /**
- * How new the reads of one session must be, as far as the session knows. PostgreSQL knows the settings, with all that ALTER ROLE, SET LOCAL and
- * savepoints do to them, and reports no change of them. So it is asked: at first, and again before the next read once a
- * statement has been run that may have changed them; in a block that holds such a statement before each read, and once
- * after its end. A session that asks for nothing pays one question when it connects. See session/features/reads.ts.
+ * How new the reads of one session must be, as far as the session knows. PostgreSQL knows the settings, with all that
+ * ALTER ROLE, SET LOCAL and savepoints do to them, and reports no change of them. So it is asked: at first, and again
+ * before the next read once a statement has been run that may have changed them; in a block that holds such a statement
+ * before each read, and once after its end. A session that asks for nothing pays one question when it connects. See
+ * session/features/reads.ts.
  */
 export class ReadState {
   /** Something is to be asked or waited for before the next read. */
@@ -56,7 +57,10 @@ export class ReadState {
     return strict || this.#after !== undefined ? { strict, after: this.#after } : undefined;
   }
 
-  /** What PostgreSQL says the settings are; `inBlock`: in a transaction, which may undo them. Answers why they can't be that. */
+  /**
+   * What PostgreSQL says the settings are; `inBlock`: in a transaction, which may undo them. Answers why they can't be
+   * that.
+   */
   told([level, after]: readonly [level: string, after: string], inBlock: boolean, reads: Reads): PgError | undefined {
     const known = level === '' ? reads.level : READ_LEVELS.find((one) => one === level.toLowerCase());
     if (known === undefined) return invalid(LEVEL_SETTING, level, `Available values: ${READ_LEVELS.join(', ')}.`);

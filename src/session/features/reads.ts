@@ -10,7 +10,10 @@ import { AFTER_SETTING, LEVEL_SETTING } from './read-state.ts';
 /** Reported to clients at level `session`, as PostgreSQL reports its own settings. */
 const TOKEN = 'multimaster.token';
 
-/** In a block, as unlike SELECT, SHOW takes no snapshot, which under REPEATABLE READ would be the one of the whole transaction. */
+/**
+ * In a block, as unlike SELECT, SHOW takes no snapshot, which under REPEATABLE READ would be the one of the whole
+ * transaction.
+ */
 const SHOW = [`SHOW ${LEVEL_SETTING}`, `SHOW ${AFTER_SETTING}`];
 const CURRENT = `SELECT ${[LEVEL_SETTING, AFTER_SETTING].map((name) => `pg_catalog.current_setting('${name}', true)`).join(', ')}`;
 const SHOW_ISOLATION = 'SHOW transaction_isolation';
@@ -60,7 +63,9 @@ export function reportToken(context: Context, index: LogIndex): void {
   context.client.push(parameterStatus(TOKEN, context.commits.reads.token(index)));
 }
 
-/** Asks PostgreSQL for the settings. What they can't be is put back to what it was; in a block the failure does that. */
+/**
+ * Asks PostgreSQL for the settings. What they can't be is put back to what it was; in a block the failure does that.
+ */
 function* ask(context: Context, style: Style): Procedure<PgError | undefined> {
   yield* settled(context);
   const { reads, link } = context;

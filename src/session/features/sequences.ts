@@ -6,7 +6,10 @@ import type { Style } from '../backend/injected.ts';
 import { failureOf, abortWith, rollBack } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
 
-/** What multimaster.claim_values() found in the sequences that the transaction has used (catalog/sql/sequence-blocks.ts). */
+/**
+ * What multimaster.claim_values() found in the sequences that the transaction has used
+ * (catalog/sql/sequence-blocks.ts).
+ */
 export interface SequenceClaims {
   /** For the other nodes, as JSON; undefined where there is nothing to tell. */
   readonly told: string | undefined;

@@ -22,8 +22,8 @@ export function sessionExpression(context: Context): string {
 }
 
 /**
- * Tells the other nodes by which settings, and as whom, the rows were written that the transaction has written so far. Undefined where nothing that is
- * computed with a row depends on it: an ordinary write asks for nothing.
+ * Tells the other nodes by which settings, and as whom, the rows were written that the transaction has written so far.
+ * Undefined where nothing that is computed with a row depends on it: an ordinary write asks for nothing.
  */
 function settingsExpression({ classifier }: Context): string | undefined {
   const depends = classifier.dependsOnSession;
@@ -32,7 +32,9 @@ function settingsExpression({ classifier }: Context): string | undefined {
   return tellSession(literal(`{${depends.names.join(',')}}`), String(depends.ofUser));
 }
 
-/** What may change settings or the role. SET at the beginning of a line can belong to an UPDATE, which costs a question. */
+/**
+ * What may change settings or the role. SET at the beginning of a line can belong to an UPDATE, which costs a question.
+ */
 const CHANGES_SETTINGS = /(?:^|[;\n]|\*\/)\s*(?:set|reset|discard)\b|set_config/i;
 
 /** Tells the other nodes whether anybody has checked the foreign keys of the rows since it was told last. */
@@ -59,9 +61,9 @@ export function tellBeforeParse(context: Context, message: Buffer): void {
 }
 
 /**
- * Before a Query of the client's in a transaction block: where its text may change settings, the rows so far were written by the
- * ones before. What a function of the client's changes inside is not seen. Not before anything has run: the question takes a snapshot, behind which PostgreSQL
- * refuses SET TRANSACTION ISOLATION LEVEL.
+ * Before a Query of the client's in a transaction block: where its text may change settings, the rows so far were
+ * written by the ones before. What a function of the client's changes inside is not seen. Not before anything has run:
+ * the question takes a snapshot, behind which PostgreSQL refuses SET TRANSACTION ISOLATION LEVEL.
  */
 export function tellBeforeChange(context: Context, message: Buffer): void {
   const { link } = context;

@@ -9,8 +9,8 @@ import { failureOf } from '../commit/rollback.ts';
 const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 'COMMIT'];
 
 /**
- * Before the first transaction that may make a temporary table: their schema must come about in one that ends before. Nothing but a client's own block may hold
- * such a statement that nobody sees coming.
+ * Before the first transaction that may make a temporary table: their schema must come about in one that ends before.
+ * Nothing but a client's own block may hold such a statement that nobody sees coming.
  */
 export function openTemporarySchema(context: Context, style: Style): void {
   if (context.backend.temporary.isOpen || context.ddl.temporaryTables !== true || context.link.clientReadOnly) return;
@@ -30,8 +30,8 @@ export function noteOfSession(context: Context, kind: Extract<StatementKind, { t
 const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()';
 
 /**
- * Whether a schema statement is about temporary tables, or makes something from them: then no other node must hear of it as it is written. What it makes that is
- * permanent the event triggers describe to them (catalog/sql/ddl.ts).
+ * Whether a schema statement is about temporary tables, or makes something from them: then no other node must hear of
+ * it as it is written. What it makes that is permanent the event triggers describe to them (catalog/sql/ddl.ts).
  */
 export function* concernsTemporary(context: Context, style: Style, text: ClientText): Procedure<boolean> {
   if (!context.backend.temporary.any && !context.backend.temporary.isOpen) return false;
@@ -47,7 +47,10 @@ export function* concernsTemporary(context: Context, style: Style, text: ClientT
 
 const MAY_ADD_SEQUENCE = /\balter\s+table\b[^]*\badd\b[^]*\b((small|big)?serial[248]?|identity)\b/i;
 
-/** Before a statement about temporary tables. A serial or identity column brings an unlogged sequence, which is made as the table was. */
+/**
+ * Before a statement about temporary tables. A serial or identity column brings an unlogged sequence, which is made as
+ * the table was.
+ */
 export function* enterForSequence(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
   context.backend.temporary.isEntered = MAY_ADD_SEQUENCE.test(text.bytes.toString('latin1'));
   if (!context.backend.temporary.isEntered) return undefined;

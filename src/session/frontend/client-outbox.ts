@@ -2,15 +2,17 @@ import { readSqlState } from '../../wire/backend-messages.ts';
 import { Backend, lengthAt } from '../../wire/codes.ts';
 import { Outbox } from '../outbox.ts';
 
-/** Messages that are no part of a statement's rows, nor its end; `t` and `n` describe parameters and the lack of rows. */
+/**
+ * Messages that are no part of a statement's rows, nor its end; `t` and `n` describe parameters and the lack of rows.
+ */
 const PRELUDE: ReadonlySet<number> = new Set([
   ...[Backend.parseComplete, Backend.bindComplete, Backend.closeComplete, Backend.rowDescription, ...Buffer.from('tn')],
   ...[Backend.notice, Backend.notification, Backend.parameterStatus],
 ]);
 
 /**
- * What goes to the client. The answer to a statement that may have to be run again is held back as a whole: the client has then seen nothing
- * of an attempt that came to nothing.
+ * What goes to the client. The answer to a statement that may have to be run again is held back as a whole: the client
+ * has then seen nothing of an attempt that came to nothing.
  */
 export class ClientOutbox extends Outbox {
   #held: Buffer[] | undefined;
@@ -44,7 +46,10 @@ export class ClientOutbox extends Outbox {
     this.push(...held);
   }
 
-  /** Drops what is held, except what the server reported of the session rather than in answer to the statement; then holds no more. */
+  /**
+   * Drops what is held, except what the server reported of the session rather than in answer to the statement; then
+   * holds no more.
+   */
   discard(): void {
     const kept = this.#messages().filter(([type]) => type === Backend.parameterStatus || type === Backend.notification);
     this.#held = undefined;

@@ -11,7 +11,9 @@ export interface ClientAddress {
   readonly socketDirectory?: string | undefined;
 }
 
-/** Bytes of `sun_path` on the systems where it is shortest, less the zero. Node.js would cut a longer path in silence. */
+/**
+ * Bytes of `sun_path` on the systems where it is shortest, less the zero. Node.js would cut a longer path in silence.
+ */
 const LONGEST_PATH = 103;
 
 /** Where clients connect. Nothing is read of a socket before whoever accepts it asks for that. */

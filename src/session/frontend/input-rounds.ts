@@ -16,8 +16,9 @@ const LIMIT = 100;
 const AT_ONCE = 32;
 
 /**
- * Node.js hands over what has arrived on all sockets before it looks at its timers and at sockets again. When a thousand clients write at once that takes seconds, in
- * which other nodes hear nothing and take this one for dead. So when a go takes too long nothing more is read, and then from some sessions at a time.
+ * Node.js hands over what has arrived on all sockets before it looks at its timers and at sockets again. When a
+ * thousand clients write at once that takes seconds, in which other nodes hear nothing and take this one for dead. So
+ * when a go takes too long nothing more is read, and then from some sessions at a time.
  */
 export class InputRounds {
   readonly #readers = new Set<Reader>();

@@ -16,8 +16,8 @@ export interface Listener {
   /** Resolves to the port once clients can connect. */
   start(): Promise<number>;
   /**
-   * Takes no new clients; each session ends when its transaction does, with 57P01. What is left after `drain` milliseconds is cut
-   * off.
+   * Takes no new clients; each session ends when its transaction does, with 57P01. What is left after `drain`
+   * milliseconds is cut off.
    */
   stop(drain: number): Promise<void>;
   /** Ends each present session with this error as soon as it has no transaction open, however long that takes. */

@@ -22,8 +22,8 @@ interface Settings {
 const TLS_HANDSHAKE = 0x16;
 
 /**
- * Reads from a new connection up to its StartupMessage or CancelRequest ("Start-up", "SSL Session Encryption"). TLS ends here; GSSAPI
- * encryption is declined. A client that is not done in time is dropped.
+ * Reads from a new connection up to its StartupMessage or CancelRequest ("Start-up", "SSL Session Encryption"). TLS
+ * ends here; GSSAPI encryption is declined. A client that is not done in time is dropped.
  */
 export function receiveStartup(socket: Socket, settings: Settings, done: (startup: Startup) => void): void {
   const timer = setTimeout(() => socket.destroy(), settings.timeout);

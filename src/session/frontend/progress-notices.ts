@@ -4,8 +4,8 @@ import type { ClientOutbox } from './client-outbox.ts';
 const PATIENCE = 1000;
 
 /**
- * The notices of a statement whose answer is held back, as it may be run again. Those of a long one tell how far it is, and
- * are of no use at its end: so they go ahead. What an earlier attempt has said at the same place is not said again.
+ * The notices of a statement whose answer is held back, as it may be run again. Those of a long one tell how far it is,
+ * and are of no use at its end: so they go ahead. What an earlier attempt has said at the same place is not said again.
  */
 export class ProgressNotices {
   readonly #client: ClientOutbox;

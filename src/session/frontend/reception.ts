@@ -56,7 +56,10 @@ const DEFAULT_LIMITS: ListenerLimits = {
 
 export interface ReceptionOptions {
   readonly server: ServerAddress;
-  /** What the cluster calls a database of this name; undefined where it has none. Rejects with what the client is to be told. */
+  /**
+   * What the cluster calls a database of this name; undefined where it has none. Rejects with what the client is to be
+   * told.
+   */
   readonly databases: { find(name: string): Promise<string | undefined> };
   readonly doorkeeper: Pick<Doorkeeper, 'judge'>;
   /** Why no client is taken now, whoever it is. */

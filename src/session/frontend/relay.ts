@@ -14,15 +14,18 @@ export interface RelayOptions {
   readonly client: Socket;
   readonly server: Socket;
   readonly authentication: Authentication;
-  /** What the client gets once it has shown who it is, in place of a session; PostgreSQL's own refusal goes before. Undefined: it gets its session. */
+  /**
+   * What the client gets once it has shown who it is, in place of a session; PostgreSQL's own refusal goes before.
+   * Undefined: it gets its session.
+   */
   readonly instead: PgError | undefined;
   /** A walsender's of one database. */
   readonly isLogical: boolean;
 }
 
 /**
- * Passes a connection on that is none of the cluster's business, such as a walsender's. Until PostgreSQL has let the client in, only what belongs to that passes: nothing
- * may run for somebody who is not let in after all.
+ * Passes a connection on that is none of the cluster's business, such as a walsender's. Until PostgreSQL has let the
+ * client in, only what belongs to that passes: nothing may run for somebody who is not let in after all.
  */
 export class Relay {
   readonly #options: RelayOptions;

@@ -8,7 +8,9 @@ import { takeSetting } from '../../wire/startup-packet.ts';
 /** What becomes of a StartupMessage. */
 export type StartupPlan =
   | { readonly type: 'refused'; readonly error: PgError }
-  /** Passed through as it is: a walsender connection, or one that gets `instead` once the client has shown who it is. */
+  /**
+   * Passed through as it is: a walsender connection, or one that gets `instead` once the client has shown who it is.
+   */
   | { readonly type: 'relay'; readonly who: Who; readonly instead: PgError | undefined }
   | {
       readonly type: 'session';
@@ -37,10 +39,11 @@ const ISOLATION = 'default_transaction_isolation';
 const PROXY = 'multimaster.proxy';
 
 /**
- * Server sessions of a coordinated database run with default_transaction_read_only on: what is passed on as a read can't
- * write, whatever functions and views it hides. The client's own setting is taken out and kept by the session. Parameters named in the packet
- * override `options` (process_startup_options in PostgreSQL), so both places are looked at. `coordinated`: what the cluster calls the database, if it has it.
- * `blocks`: sequences that the session makes are handed out in blocks.
+ * Server sessions of a coordinated database run with default_transaction_read_only on: what is passed on as a read
+ * can't write, whatever functions and views it hides. The client's own setting is taken out and kept by the session.
+ * Parameters named in the packet override `options` (process_startup_options in PostgreSQL), so both places are looked
+ * at. `coordinated`: what the cluster calls the database, if it has it. `blocks`: sequences that the session makes are
+ * handed out in blocks.
  */
 export function planStartup(
   parameters: ReadonlyMap<string, string>,
@@ -86,7 +89,10 @@ export function databaseOf(parameters: ReadonlyMap<string, string>): string {
 /** PostgreSQL's NAMEDATALEN, less the zero at the end. */
 const NAME_BYTES = 63;
 
-/** A name as the catalogs have it: the packet's bytes were read as latin1, and PostgreSQL cuts what is too long for a name. */
+/**
+ * A name as the catalogs have it: the packet's bytes were read as latin1, and PostgreSQL cuts what is too long for a
+ * name.
+ */
 function nameOf(latin1: string): string {
   const bytes = Buffer.from(latin1, 'latin1');
   if (!isUtf8(bytes)) return latin1.slice(0, NAME_BYTES);

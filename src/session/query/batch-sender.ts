@@ -14,7 +14,10 @@ export interface Repetition {
   readonly acknowledged: Set<string>;
 }
 
-/** The way of one batch to the server: the segment that is open, what is held back of its answers, and whether it failed. */
+/**
+ * The way of one batch to the server: the segment that is open, what is held back of its answers, and whether it
+ * failed.
+ */
 export class BatchSender {
   readonly #context: Context;
   readonly #skip: Skip | undefined;

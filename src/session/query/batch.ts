@@ -32,10 +32,10 @@ import { recordDefaultLevel } from './effects.ts';
 import { makesSerializable, isTemporary, needsSettingsReport, mayTakeHiddenLocks } from './route.ts';
 
 /**
- * Extended-protocol messages up to a Sync, taken one by one ("Extended Query", "Pipelining"). Outside a block they form one implicit
- * transaction: the session's BEGIN goes before the first that may need one, the probe after the client's Sync.
- * Where something must be done between two messages, a Sync of the session's own cuts the batch there: inside a block that
- * ends nothing. After an error the rest is skipped here, as the server would.
+ * Extended-protocol messages up to a Sync, taken one by one ("Extended Query", "Pipelining"). Outside a block they form
+ * one implicit transaction: the session's BEGIN goes before the first that may need one, the probe after the client's
+ * Sync. Where something must be done between two messages, a Sync of the session's own cuts the batch there: inside a
+ * block that ends nothing. After an error the rest is skipped here, as the server would.
  */
 export class Batch {
   readonly #context: Context;
@@ -247,7 +247,9 @@ export class Batch {
     return false;
   }
 
-  /** A CALL or DO that ends transactions runs outside the block that it was bound in. Answers whether it is dealt with. */
+  /**
+   * A CALL or DO that ends transactions runs outside the block that it was bound in. Answers whether it is dealt with.
+   */
   *#committingCall(prepared: Prepared, portal: string): Procedure<boolean> {
     const context = this.#context;
     if (this.#block.state !== 'implicit' || this.#hasExecuted) return false;
@@ -352,7 +354,9 @@ export class Batch {
     if (!this.#sender.failed) yield* answered(context.injectFixed('extended', 'SET TRANSACTION READ ONLY'));
   }
 
-  /** What BEGIN does inside a block: nothing but a warning in a block of the client's; an implicit block becomes one. */
+  /**
+   * What BEGIN does inside a block: nothing but a warning in a block of the client's; an implicit block becomes one.
+   */
   #beginInBlock(sql: string): void {
     this.#sender.releaseHeld();
     if (this.#block.state === 'explicit') this.#context.client.push(noticeResponse(ALREADY_IN_TRANSACTION));
@@ -473,7 +477,9 @@ export class Batch {
   }
 }
 
-/** Of the client's own constraints or triggers. After other errors no completion is told, which a client might believe. */
+/**
+ * Of the client's own constraints or triggers. After other errors no completion is told, which a client might believe.
+ */
 const isViolation = (error: Buffer): boolean => /^(23|P0)/.test(readSqlState(error));
 
 /** Other nodes are told it. */

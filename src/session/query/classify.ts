@@ -138,7 +138,9 @@ const MISREAD = refused(
   `Write such strings as E'...', or set client_encoding to UTF8.`,
 );
 
-/** The text that would run in its place was made of the readable one, in which some of the client's bytes are blanked. */
+/**
+ * The text that would run in its place was made of the readable one, in which some of the client's bytes are blanked.
+ */
 function isMisread({ link }: ClassifyState, { kind, start, end }: Statement, text: Buffer): boolean {
   if (insteadOf(kind) === undefined && kind.type !== 'prepare-transaction' && kind.type !== 'finish-prepared')
     return false;

@@ -333,7 +333,10 @@ export class Dispatcher {
     }
   }
 
-  /** A batch outside a block, of which nothing has been sent: passed on only when it is known to be a read up to its Sync. */
+  /**
+   * A batch outside a block, of which nothing has been sent: passed on only when it is known to be a read up to its
+   * Sync.
+   */
   #implicitBatch(): Dispatched {
     const context = this.#context;
     const result = survey.batch(context, this.#retryBytes);

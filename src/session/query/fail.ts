@@ -40,15 +40,18 @@ export function* failTransaction(context: Context, style: Style): Procedure {
 }
 
 /**
- * Rolls back the transaction that lost a conflict, and leaves the server in a failed block of a new one: its locks are gone, savepoints or not,
- * and the client finds the block it believes to be in.
+ * Rolls back the transaction that lost a conflict, and leaves the server in a failed block of a new one: its locks are
+ * gone, savepoints or not, and the client finds the block it believes to be in.
  */
 export function* poison(context: Context): Procedure {
   yield* replaceBlock(context);
   yield* failDoomed(context);
 }
 
-/** The same where the session itself finds that the transaction must not have come so far; its client is about to be told. */
+/**
+ * The same where the session itself finds that the transaction must not have come so far; its client is about to be
+ * told.
+ */
 export function* undo(context: Context, error: PgError): Procedure {
   context.aborted ??= { error, told: true };
   yield* poison(context);
@@ -85,7 +88,10 @@ export function* loseConflict(context: Context): Procedure {
   yield* replaceBlock(context);
 }
 
-/** Switches default_transaction_read_only on again after the client's side switched it off. Tried again where it fails, by statement_timeout for one. */
+/**
+ * Switches default_transaction_read_only on again after the client's side switched it off. Tried again where it fails,
+ * by statement_timeout for one.
+ */
 export function* rearm(context: Context): Procedure {
   const step = context.injectFixed('extended', 'SET default_transaction_read_only = on');
   yield* answered(step);

@@ -8,8 +8,8 @@ import { InjectedSegment } from '../backend/segments.ts';
 const STATEMENT = 0x53; // S
 
 /**
- * The messages of an extended-protocol batch, as long as it may be run again: with one Execute, of a query, and without a Flush, after which
- * the client waits for what there is.
+ * The messages of an extended-protocol batch, as long as it may be run again: with one Execute, of a query, and without
+ * a Flush, after which the client waits for what there is.
  */
 export class KeptBatch {
   readonly #context: Context;

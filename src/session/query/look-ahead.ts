@@ -5,7 +5,9 @@ import { readBind, readParse } from '../../wire/frontend-fields.ts';
 import type { Context } from '../context.ts';
 import { asParsed, classify, showsData } from './classify.ts';
 
-/** What the client's next message is, or the batch that it begins. `whole`: up to its end, or to where the client waits. */
+/**
+ * What the client's next message is, or the batch that it begins. `whole`: up to its end, or to where the client waits.
+ */
 export function lookAhead(context: Context): { whole: boolean; extended: boolean; showsData: boolean } {
   const found = { whole: false, extended: true, showsData: false };
   const inBlock = context.link.status === 'T';

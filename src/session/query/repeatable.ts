@@ -3,8 +3,8 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import type { Context } from '../context.ts';
 
 /**
- * Names of functions whose effects outlive the rollback of a prepared transaction: advisory locks of the session, settings of the session (PREPARE
- * TRANSACTION makes them final), and what is done over another connection.
+ * Names of functions whose effects outlive the rollback of a prepared transaction: advisory locks of the session,
+ * settings of the session (PREPARE TRANSACTION makes them final), and what is done over another connection.
  */
 const OUTLIVES_ROLLBACK = /advisory|set_config|dblink/i;
 
@@ -17,8 +17,8 @@ export const mayRepeat = ({ statementRetries, ddl }: Context): boolean =>
 const OTHER_CONNECTION = /dblink/i;
 
 /**
- * Statements that are run again however few retries the session wants: one that locks whole tables would lose to steady writes for ever, and one that takes
- * advisory locks which nobody could foresee finds those taken that it lost.
+ * Statements that are run again however few retries the session wants: one that locks whole tables would lose to steady
+ * writes for ever, and one that takes advisory locks which nobody could foresee finds those taken that it lost.
  */
 export const isPersistent = (kind: StatementKind): boolean => kind.type === 'locking' || locksTables(kind);
 
@@ -27,8 +27,8 @@ export const isPersistentText = (context: Context, bytes: Buffer, start: number,
   end - start <= context.retryBytes && !OTHER_CONNECTION.test(bytes.toString('latin1', start, end));
 
 /**
- * Whether a text, which is a single query, may be run again after a conflict. What a function hides can't be seen here: it happens once in
- * each attempt, as it would if the client tried again.
+ * Whether a text, which is a single query, may be run again after a conflict. What a function hides can't be seen here:
+ * it happens once in each attempt, as it would if the client tried again.
  */
 export function isRepeatable(context: Context, bytes: Buffer, start: number, end: number): boolean {
   if (!mayRepeat(context) || end - start > context.retryBytes) return false;

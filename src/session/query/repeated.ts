@@ -5,20 +5,24 @@ import { ProgressNotices } from '../frontend/progress-notices.ts';
 import { valuesMoved } from '../features/sequences.ts';
 
 /**
- * Errors after which a transaction may succeed as it is, whether another node's transaction overruled it or PostgreSQL rolled it back. 08007, an
- * unknown outcome, is not among them: it may have been committed.
+ * Errors after which a transaction may succeed as it is, whether another node's transaction overruled it or PostgreSQL
+ * rolled it back. 08007, an unknown outcome, is not among them: it may have been committed.
  */
 const MAY_SUCCEED = new Set(['40001', '40P01']);
-/** How often it is run again for want of values of a sequence, whatever the session's setting: the next ones are as many as it wanted. */
+/**
+ * How often it is run again for want of values of a sequence, whatever the session's setting: the next ones are as many
+ * as it wanted.
+ */
 const SEQUENCE_MOVES = 3;
 /** The same for want of an advisory lock, and where it `persists`. */
 const LOCK_TRIES = 10;
 
 /**
- * Runs a statement that is the whole of an implicit transaction, and runs it again where it loses a conflict: what the client would be told
- * is held back until it is known. An error means that nothing of the statement is left in the database, here or elsewhere, and the client has not
- * learned of it either. `attempt` ends the transaction and tells everything up to ReadyForQuery. It may let go of what is held:
- * then it was the last. So does an answer that is too long to be held. `persists`: what has been run is to be run again in any case; see repeatable.ts.
+ * Runs a statement that is the whole of an implicit transaction, and runs it again where it loses a conflict: what the
+ * client would be told is held back until it is known. An error means that nothing of the statement is left in the
+ * database, here or elsewhere, and the client has not learned of it either. `attempt` ends the transaction and tells
+ * everything up to ReadyForQuery. It may let go of what is held: then it was the last. So does an answer that is too
+ * long to be held. `persists`: what has been run is to be run again in any case; see repeatable.ts.
  */
 export function* repeated(
   context: Context,

@@ -55,9 +55,9 @@ interface Part {
 
 /**
  * A Query whose statements must be taken one by one: it holds transaction control, schema statements or something the
- * session answers itself. Follows PostgreSQL's rules for several statements in one Query ("Multiple Statements in a Simple
- * Query"): statements outside a block form an implicit one; BEGIN turns that into a real block; COMMIT and ROLLBACK end either;
- * after an error the rest is skipped.
+ * session answers itself. Follows PostgreSQL's rules for several statements in one Query ("Multiple Statements in a
+ * Simple Query"): statements outside a block form an implicit one; BEGIN turns that into a real block; COMMIT and
+ * ROLLBACK end either; after an error the rest is skipped.
  */
 export class Script {
   readonly #context: Context;
@@ -120,7 +120,10 @@ export class Script {
     return true;
   }
 
-  /** One statement that locks whole tables, and nothing else. In a read-only session PostgreSQL's own error is the answer. */
+  /**
+   * One statement that locks whole tables, and nothing else. In a read-only session PostgreSQL's own error is the
+   * answer.
+   */
   get #isExclusive(): boolean {
     return (
       this.#block.state === 'none' &&

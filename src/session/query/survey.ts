@@ -15,9 +15,9 @@ interface Whole {
 }
 
 /**
- * Looks at an extended-protocol batch outside a block before anything of it is sent. It can be passed on when it is there up to its Sync
- * and runs nothing but reads and statements that concern this session only. Without a Sync it may still come, up to
- * `limit` bytes; a Flush means that the client waits.
+ * Looks at an extended-protocol batch outside a block before anything of it is sent. It can be passed on when it is
+ * there up to its Sync and runs nothing but reads and statements that concern this session only. Without a Sync it may
+ * still come, up to `limit` bytes; a Flush means that the client waits.
  */
 function batch(context: Context, limit: number): Whole | 'wait' | 'attend' {
   const { stream, link } = context;

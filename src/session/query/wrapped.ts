@@ -31,8 +31,8 @@ export interface WrappedMessage {
 }
 
 /**
- * An implicit transaction of the client's that may write, as one transaction of the session's: BEGIN, the client's message as it
- * is, and the probe go out in one piece. The last CommandComplete waits for the outcome.
+ * An implicit transaction of the client's that may write, as one transaction of the session's: BEGIN, the client's
+ * message as it is, and the probe go out in one piece. The last CommandComplete waits for the outcome.
  */
 export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   const { message, style, certain, copyIn, skip } = parts;
@@ -119,8 +119,9 @@ export function* withCopyData(context: Context, statement: ClientSegment): Proce
 }
 
 /**
- * For several statements in one Query that the parser here does not understand: PostgreSQL may, in a later version, and one of them may be COMMIT. As
- * a Parse the text is checked and never run: a syntax error is reported as it would have been.
+ * For several statements in one Query that the parser here does not understand: PostgreSQL may, in a later version, and
+ * one of them may be COMMIT. As a Parse the text is checked and never run: a syntax error is reported as it would have
+ * been.
  */
 export function* checkOnly(context: Context, check: Buffer): Procedure {
   yield* settled(context);

@@ -1,7 +1,7 @@
 /**
  * Finds anomalies in histories of lists that are appended to and read, after Kingsbury and Alvaro, "Elle: Inferring
- * Isolation Anomalies from Experimental Observations". As every list read tells the order of all appends before it, what
- * depended on what follows from what clients saw, and nothing has to be guessed.
+ * Isolation Anomalies from Experimental Observations". As every list read tells the order of all appends before it,
+ * what depended on what follows from what clients saw, and nothing has to be guessed.
  */
 import { findCycles, type Cycle } from './cycles.ts';
 import { Graph } from './graph.ts';

@@ -1,7 +1,10 @@
 import { COMMITTED } from './run-order.ts';
 import type { Outcome } from './target.ts';
 
-/** With these a cluster may end a transaction that one server lets commit, as long as the rest is as if it had never run. */
+/**
+ * With these a cluster may end a transaction that one server lets commit, as long as the rest is as if it had never
+ * run.
+ */
 const ABORTS: ReadonlySet<string> = new Set(['40001', '40P01', '23505', '23503', '23P01']);
 
 /** What one server can come to. */

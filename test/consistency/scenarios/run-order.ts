@@ -4,7 +4,9 @@ import type { Level, SessionSteps, Step } from './scenario.ts';
 
 /** Nobody may wait for longer than this, whatever happens: it would be a hang. */
 const HANG_MS = 60_000;
-/** Polls in a row that must find a statement waiting, so that a lock that goes by itself is not taken for an obstacle. */
+/**
+ * Polls in a row that must find a statement waiting, so that a lock that goes by itself is not taken for an obstacle.
+ */
 const PATIENCE = 3;
 
 export const COMMITTED = 'committed';

@@ -12,13 +12,17 @@ export type SessionSteps = readonly Step[] | string;
 export type Errors = Readonly<Record<Level, readonly string[]>>;
 
 /**
- * Transactions that meet, in the manner of PostgreSQL's isolation tests. They are run in all orders of their steps on one server, in some or all
- * on the nodes of a cluster; what the document says of them is here as well, and is held against what the runs showed.
+ * Transactions that meet, in the manner of PostgreSQL's isolation tests. They are run in all orders of their steps on
+ * one server, in some or all on the nodes of a cluster; what the document says of them is here as well, and is held
+ * against what the runs showed.
  */
 export interface Scenario {
   /** In the words of the document's table. */
   readonly conflict: string;
-  /** Made once, or before each run where the sessions change them; names are looked up in a schema of the scenario's own. */
+  /**
+   * Made once, or before each run where the sessions change them; names are looked up in a schema of the scenario's
+   * own.
+   */
   readonly tables: readonly string[];
   readonly changesSchema?: boolean;
   /** Brings the rows back that each run starts from. */

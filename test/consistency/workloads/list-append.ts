@@ -11,7 +11,8 @@ interface Row {
 
 /**
  * When an append has to be seen: on the node where it was made; by all that begin after it was acknowledged, as writers
- * wait for every node (`remote_apply`); or by those transactions that ask for it (`strict`, which are two of three here).
+ * wait for every node (`remote_apply`); or by those transactions that ask for it (`strict`, which are two of three
+ * here).
  */
 export type Recency = 'local' | 'remote_apply' | 'strict';
 

@@ -10,7 +10,9 @@ export const SCHEMA = [
   'CREATE TABLE message (id int PRIMARY KEY)',
 ];
 
-/** Comes, looks, maybe writes, and leaves: as it should, in the middle of a transaction, or in the middle of an answer. */
+/**
+ * Comes, looks, maybe writes, and leaves: as it should, in the middle of a transaction, or in the middle of an answer.
+ */
 export const visitor: Duty = {
   name: 'visitor',
   pause: 20,
@@ -63,7 +65,10 @@ export const reports: Duty = {
   },
 };
 
-/** One listens on the next node to what the other sends with its writes: all that is acknowledged arrives, once and in order. */
+/**
+ * One listens on the next node to what the other sends with its writes: all that is acknowledged arrives, once and in
+ * order.
+ */
 export function messages(wrong: (what: string) => void): Duty {
   let next = 0;
   return {

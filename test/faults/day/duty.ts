@@ -20,7 +20,10 @@ interface At {
   readonly connect: (to?: { node?: number; database?: string }) => Promise<pg.Client>;
 }
 
-/** What any client can meet on a day on which backends are terminated: a lost conflict, a deadlock, the end of its session. */
+/**
+ * What any client can meet on a day on which backends are terminated: a lost conflict, a deadlock, the end of its
+ * session.
+ */
 const MAY_HAPPEN = /^(?:40001|40P01|57P01|08...|connection)$/;
 
 /** Does one duty on the nodes in turn until it is stopped, and keeps what went wrong. */
@@ -89,7 +92,9 @@ export class Worker {
     }
   }
 
-  /** Ends after the round under way; `once`: after one more that succeeds, so that whoever was interrupted has gone on. */
+  /**
+   * Ends after the round under way; `once`: after one more that succeeds, so that whoever was interrupted has gone on.
+   */
   async stop({ once }: { readonly once: boolean }): Promise<void> {
     this.#last = once ? this.rounds + 1 : 0;
     await this.#done;

@@ -117,7 +117,10 @@ export function canDump(serverMajor: number): boolean {
   }
 }
 
-/** What a program of PostgreSQL's fails with counts as what a client would be told: the end of its session, or a schema change of another node that was there first. */
+/**
+ * What a program of PostgreSQL's fails with counts as what a client would be told: the end of its session, or a schema
+ * change of another node that was there first.
+ */
 async function dumped<T>(work: Promise<T>): Promise<T> {
   try {
     return await work;

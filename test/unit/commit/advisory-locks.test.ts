@@ -296,7 +296,10 @@ describe('advisory locks in the log', () => {
     for (const command of commands) expect(decodeCommand(encodeCommand(command))).toEqual(command);
   });
 
-  /** After any commands: no two holders exclude each other, who could have a lock has it, a snapshot goes on like the original. */
+  /**
+   * After any commands: no two holders exclude each other, who could have a lock has it, a snapshot goes on like the
+   * original.
+   */
   it('keep their rules whatever comes', () => {
     const step = fc.record({
       who: fc.constantFrom('a1', 'a2', 'b1', 'c1'),

@@ -94,7 +94,10 @@ interface Node {
   readonly disk: MemoryDisk;
   core: RaftCore | null;
   incarnation: number;
-  /** The name of what it remembers, and whether its voice counts: not after its disk was emptied, until an entry of the log names the new one. */
+  /**
+   * The name of what it remembers, and whether its voice counts: not after its disk was emptied, until an entry of the
+   * log names the new one.
+   */
   memory: { readonly name: string; counts: boolean };
   /** The delivered index when each read was asked for may be lower than what was committed anywhere then. */
   readonly reads: Map<number, LogIndex>;
@@ -244,7 +247,10 @@ export class Cluster {
     }
   }
 
-  /** Has a node elected by the referee alone; then the referee forgets that, is set up again, and is asked by the other node. */
+  /**
+   * Has a node elected by the referee alone; then the referee forgets that, is set up again, and is asked by the other
+   * node.
+   */
   #replaceReferee(node: Node): void {
     this.#cut = new Set(['1>2', '2>1']);
     for (const one of this.#nodes) {
@@ -269,8 +275,8 @@ export class Cluster {
   }
 
   /**
-   * Its voter forgets what it promised, mostly just after it voted or acknowledged, with answers under way. Those that are left must be a majority: if
-   * more forget, nothing can help.
+   * Its voter forgets what it promised, mostly just after it voted or acknowledged, with answers under way. Those that
+   * are left must be a majority: if more forget, nothing can help.
    */
   #emptyDisk(node: Node): void {
     // One that waits to be let in forgets again now and then only.
@@ -296,7 +302,8 @@ export class Cluster {
     node.memory = { name: `m${node.id}.${node.disk.former.length}`, counts: false };
     this.statistics.emptied++;
     this.#start(node);
-    // Now and then it gets a part of that again, or is let in. Then the one that led is gone, and another one would like to lead.
+    // Now and then it gets a part of that again, or is let in. Then the one that led is gone, and another one would
+    // like to lead.
     if (this.#prng.below(2) === 0) this.#busy(leader, this.#prng.below(60));
     if (this.#prng.below(3) === 0) this.#letSomeIn();
     this.#cut = this.#between(this.#prng.below(4) > 0 ? [leader] : [...few, node].slice(1));

@@ -108,7 +108,9 @@ describe('the directory of a log', () => {
     return disk;
   }
 
-  /** What counts of it: the state that was durable, or that without the last batch, which a crash may have cut short. */
+  /**
+   * What counts of it: the state that was durable, or that without the last batch, which a crash may have cut short.
+   */
   function expectTrue({ hardState, snapshot, entries }: Restored): void {
     expect(hardState).toEqual({ term: 1, votedFor: 2 });
     expect(snapshot).toEqual({ index: 9, term: 1, state: new Uint8Array([9, 9, 9]) });

@@ -1,4 +1,6 @@
-/** Single steps that random runs reach rarely or never; each would be a hole if the sender behaved a little differently. */
+/**
+ * Single steps that random runs reach rarely or never; each would be a hole if the sender behaved a little differently.
+ */
 import { expect, test } from 'vitest';
 import type { Message } from '../../../src/consensus/core/messages.ts';
 import { RaftCore } from '../../../src/consensus/core/raft-core.ts';

@@ -1,4 +1,7 @@
-/** The referee's Redis in memory: what the Lua script says, once more. `postgres/referee-script.test.ts` compares the two. */
+/**
+ * The referee's Redis in memory: what the Lua script says, once more. `postgres/referee-script.test.ts` compares the
+ * two.
+ */
 import type { LogPosition } from '../../../src/consensus/core/referee.ts';
 import type { RefereeCommand, ScriptAnswer, Verdict } from '../../../src/consensus/referee/script.ts';
 import type { LogIndex } from '../../../src/runtime/ids.ts';

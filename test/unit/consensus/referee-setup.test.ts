@@ -1,4 +1,7 @@
-/** Which memory of a referee counts: random walks through crashes, lost and replaced stores, and addresses that are changed. */
+/**
+ * Which memory of a referee counts: random walks through crashes, lost and replaced stores, and addresses that are
+ * changed.
+ */
 import { expect, test } from 'vitest';
 import { nextStep, wentBack, type RefereeMemory } from '../../../src/consensus/core/referee-setup.ts';
 import { Prng } from '../../../src/consensus/core/random.ts';

@@ -1,4 +1,6 @@
-/** The referee among the voters of the random runs: its store in memory, and what each node's adapter remembers of it. */
+/**
+ * The referee among the voters of the random runs: its store in memory, and what each node's adapter remembers of it.
+ */
 import { nextStep, type RefereeMemory } from '../../../src/consensus/core/referee-setup.ts';
 import { repliesTo, type LogPosition, type RefereeRequest } from '../../../src/consensus/core/referee.ts';
 import type { Message } from '../../../src/consensus/core/messages.ts';
@@ -24,7 +26,9 @@ export class RefereeVoter {
   readonly #memories = new Map<NodeId, RefereeMemory>();
   /** The memory that each node's adapter relies on; lost in a crash. */
   readonly #active = new Map<NodeId, string>();
-  /** `term/index` → the terms of the log that ends there: the same whoever says so, if positions mean what they should. */
+  /**
+   * `term/index` → the terms of the log that ends there: the same whoever says so, if positions mean what they should.
+   */
   readonly #logs = new Map<string, readonly number[]>([['0/0', []]]);
   readonly #forgotten: (readonly number[])[] = [];
   #made = 0;
@@ -98,8 +102,9 @@ export class RefereeVoter {
   }
 
   /**
-   * Everything in the store is gone. An acknowledgement that is on its way may still commit an entry, which then is on the leader's
-   * disk alone: that is allowed, as no other memory counts before this leader has told it where its log ends.
+   * Everything in the store is gone. An acknowledgement that is on its way may still commit an entry, which then is on
+   * the leader's disk alone: that is allowed, as no other memory counts before this leader has told it where its log
+   * ends.
    */
   lose(): void {
     this.lost++;

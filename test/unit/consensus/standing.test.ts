@@ -1,6 +1,7 @@
 /**
- * Which memories of voters count, in random runs: messages are lost, repeated and late, voters crash before and after a decision is durable, and
- * forget everything. As long as the memories that are there, or begin, can't be told from those of a cluster that has begun, none may begin anew.
+ * Which memories of voters count, in random runs: messages are lost, repeated and late, voters crash before and after a
+ * decision is durable, and forget everything. As long as the memories that are there, or begin, can't be told from
+ * those of a cluster that has begun, none may begin anew.
  */
 import { expect, test } from 'vitest';
 import { Prng } from '../../../src/consensus/core/random.ts';

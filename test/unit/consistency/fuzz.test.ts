@@ -17,7 +17,10 @@ function forbidden(seed: number, level: ToyLevel, bug?: Bug): Record<string, num
   return countKinds(anomalies.filter(({ kind }) => isForbidden(kind, LEVEL[level], 'strict')));
 }
 
-/** As in a run under faults: what is of unknown outcome is asked for, and strict transactions alone keep the order of time. */
+/**
+ * As in a run under faults: what is of unknown outcome is asked for, and strict transactions alone keep the order of
+ * time.
+ */
 function underFaults(seed: number, level: ToyLevel, bug?: Bug): Record<string, number> {
   const store = new ToyStore(new Rng(seed), level, bug);
   const { transactions, final } = store.run(400);

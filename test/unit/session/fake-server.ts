@@ -42,7 +42,10 @@ export class FakeServer {
   readonly failures: string[] = [];
   /** So many of the next INSERTs wait until they are interrupted. */
   waits = 0;
-  /** First words of statements, or Close and a name for that message, of which the next ones don't begin until they are interrupted or let go. */
+  /**
+   * First words of statements, or Close and a name for that message, of which the next ones don't begin until they are
+   * interrupted or let go.
+   */
   readonly held: string[] = [];
   #heldText = '';
   #waiting: 'simple' | 'extended' | undefined;

@@ -45,7 +45,9 @@ const messages = fc
   )
   .map((all) => Buffer.concat(all));
 
-/** What a stream exposes of these bytes; CopyData may come in parts. Ends where the stream finds an impossible length. */
+/**
+ * What a stream exposes of these bytes; CopyData may come in parts. Ends where the stream finds an impossible length.
+ */
 function exposed(pieces: readonly Buffer[]): string[] {
   const stream = new ClientStream(1000);
   const found: string[] = [];

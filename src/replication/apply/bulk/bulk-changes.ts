@@ -5,10 +5,15 @@ import { KeyedChanges } from './keyed-changes.ts';
 import { KeylessChanges } from './keyless-changes.ts';
 import type { BulkSink } from './sink.ts';
 
-/** Bytes of changes that may wait. Of a table without a key each statement reads all rows: few large ones are better. */
+/**
+ * Bytes of changes that may wait. Of a table without a key each statement reads all rows: few large ones are better.
+ */
 const MAX_SIZE = 16 * 1024 * 1024;
 
-/** Of one query in PostgreSQL, less those that changes of a table without a key need beside each column's old and new values. */
+/**
+ * Of one query in PostgreSQL, less those that changes of a table without a key need beside each column's old and new
+ * values.
+ */
 const MOST_COLUMNS = 1660;
 
 /** Changes without a key are merged, where they meet in one row. Checksums are of every row that the origin wrote. */
@@ -19,8 +24,8 @@ const mayMerge = ({ info }: TableStatements, type: number): boolean =>
 export type Together = 'all' | 'keyless' | 'none';
 
 /**
- * The changes of a large transaction, gathered by table: rows of different tables may overtake each other, as nothing but a trigger of the user can see that. `flush` comes
- * before everything that is no row change.
+ * The changes of a large transaction, gathered by table: rows of different tables may overtake each other, as nothing
+ * but a trigger of the user can see that. `flush` comes before everything that is no row change.
  */
 export class BulkChanges {
   readonly #sink: BulkSink;
@@ -35,7 +40,9 @@ export class BulkChanges {
     this.#together = together;
   }
 
-  /** False for a change that only a statement of its own can carry out; what has to come before it is handed over then. */
+  /**
+   * False for a change that only a statement of its own can carry out; what has to come before it is handed over then.
+   */
   add(table: TableStatements, record: Buffer): boolean {
     if (table.info.hasTriggers) {
       this.flush();

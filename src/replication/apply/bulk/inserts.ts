@@ -51,8 +51,8 @@ export class Inserts implements Gathering {
   }
 
   /**
-   * Takes the whole records `[u32 length][INSERT]` from `at` on that are of the first one's relation. It sends nothing: the
-   * record that fills a COPY is left to `add`, whose caller waits for the server.
+   * Takes the whole records `[u32 length][INSERT]` from `at` on that are of the first one's relation. It sends nothing:
+   * the record that fills a COPY is left to `add`, whose caller waits for the server.
    */
   addRun(bytes: Buffer, at: number): Run {
     if (!this.#isMany) return { rows: 0, end: at };

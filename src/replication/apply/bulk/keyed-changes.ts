@@ -13,8 +13,8 @@ const STATEMENT_SIZE = 512 * 1024;
 const ROW = 6;
 
 /**
- * Updates that leave the key alone, or deletes, of rows that are found by their key. Rows are changed in the order of the arrays, which is that of the origin: unique keys
- * may wander from row to row.
+ * Updates that leave the key alone, or deletes, of rows that are found by their key. Rows are changed in the order of
+ * the arrays, which is that of the origin: unique keys may wander from row to row.
  */
 export class KeyedChanges implements Gathering {
   readonly type: number;
@@ -42,7 +42,10 @@ export class KeyedChanges implements Gathering {
     this.#settable = type === Message.update ? table.writtenColumns.filter((i) => !this.#key.includes(i)) : [];
   }
 
-  /** Whether changes of this table can be gathered at all: of an identity that may have changed only the row itself tells. */
+  /**
+   * Whether changes of this table can be gathered at all: of an identity that may have changed only the row itself
+   * tells.
+   */
   static suits(table: TableStatements): boolean {
     const { relation } = table;
     const isHidden = (i: number) => !relation.columns[i].key && columnInfo(table, i)?.identityAlways === true;

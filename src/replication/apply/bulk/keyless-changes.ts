@@ -9,15 +9,19 @@ import { changeByImage, columnInfo, indexedColumn } from './many-rows.ts';
 import { openImage, RowImages, type RowImage } from './row-images.ts';
 import { MANY, type BulkSink, type Gathering } from './sink.ts';
 
-/** A row that was there before what is gathered here (`old`), and what has become of it. A new row has no old one, a deleted one is nothing now. */
+/**
+ * A row that was there before what is gathered here (`old`), and what has become of it. A new row has no old one, a
+ * deleted one is nothing now.
+ */
 interface Fate {
   readonly old: RowImage | undefined;
   now: RowImage | undefined;
 }
 
 /**
- * Changes of a table without a key, as many as may be: each statement reads the whole table. Rows of which all values are the same are as good as each other, so all
- * that matters is how many of which there are: a row that is changed twice is changed once, to what it is in the end.
+ * Changes of a table without a key, as many as may be: each statement reads the whole table. Rows of which all values
+ * are the same are as good as each other, so all that matters is how many of which there are: a row that is changed
+ * twice is changed once, to what it is in the end.
  */
 export class KeylessChanges implements Gathering {
   readonly table: TableStatements;

@@ -3,8 +3,8 @@ import type { TableStatements } from '../statements.ts';
 import type { ColumnInfo } from '../table-info.ts';
 
 /**
- * Statements that carry out many changes of one table at once. What they change comes as one array for each column, whose type reads a value
- * as the column itself would; where there is none, as text that is cast.
+ * Statements that carry out many changes of one table at once. What they change comes as one array for each column,
+ * whose type reads a value as the column itself would; where there is none, as text that is cast.
  */
 
 export const columnInfo = ({ relation, info }: TableStatements, i: number): ColumnInfo | undefined =>
@@ -75,8 +75,9 @@ function lookup(table: TableStatements, indexed: number | undefined, before: num
 }
 
 /**
- * Changes or deletes rows without a key: those with these images as text, of equal ones as many as are wanted. The table is read once, or what an index finds by `indexed`, whose
- * values come first among the parameters of the old rows. Parameters: an array for each written column, for each column of the old rows, and which of equal rows it is.
+ * Changes or deletes rows without a key: those with these images as text, of equal ones as many as are wanted. The
+ * table is read once, or what an index finds by `indexed`, whose values come first among the parameters of the old
+ * rows. Parameters: an array for each written column, for each column of the old rows, and which of equal rows it is.
  */
 export function changeByImage(table: TableStatements, written: readonly number[], indexed: number | undefined): string {
   const columns = table.writtenColumns;

@@ -20,9 +20,9 @@ export const LOCKS_LOST = new PgError(
 );
 
 /**
- * What one session has of the cluster's advisory locks. PostgreSQL counts how often a session took a lock, knows savepoints, and says what it still
- * holds; here stands only what the cluster has granted, so that it can be given back when PostgreSQL holds it no more. A
- * session that never locks pays nothing: all flags stay false.
+ * What one session has of the cluster's advisory locks. PostgreSQL counts how often a session took a lock, knows
+ * savepoints, and says what it still holds; here stands only what the cluster has granted, so that it can be given back
+ * when PostgreSQL holds it no more. A session that never locks pays nothing: all flags stay false.
  */
 export class SessionLocks {
   /** Something was run that may have let go of locks, and PostgreSQL has not been asked what is left. */

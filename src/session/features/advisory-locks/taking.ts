@@ -18,7 +18,10 @@ import { beginUnforeseen, giveBackDisowned } from './unforeseen.ts';
 /** Numbers of try_ calls that the cluster denies, or the ErrorResponse. */
 export type Taken = { readonly denied: ReadonlySet<number> } | { readonly error: Buffer };
 
-/** Asks PostgreSQL what keys a statement names; see keysSql. With parameters, `bind` is the client's Bind, `types` what its Parse says of their types. */
+/**
+ * Asks PostgreSQL what keys a statement names; see keysSql. With parameters, `bind` is the client's Bind, `types` what
+ * its Parse says of their types.
+ */
 export function askForKeys(
   context: Context,
   style: Style,
@@ -40,8 +43,8 @@ export function askForKeys(
 }
 
 /**
- * Before a statement that locks: takes from the cluster what it is about to take from PostgreSQL, call after call. Where the wait ends with an
- * error, nothing of the statement is run.
+ * Before a statement that locks: takes from the cluster what it is about to take from PostgreSQL, call after call.
+ * Where the wait ends with an error, nothing of the statement is run.
  */
 export function* takeLocks(context: Context, locks: LockStatement, asked: InjectedSegment): Procedure<Taken> {
   yield* answered(asked);
@@ -127,8 +130,8 @@ export function* setDenied(context: Context, denied: ReadonlySet<number>): Proce
 }
 
 /**
- * Gives back to the cluster what PostgreSQL does not hold any more, and waits until that stands in the log: whoever hears of it can have the
- * lock. Puts it off while the transaction is a failed one, which can't be asked.
+ * Gives back to the cluster what PostgreSQL does not hold any more, and waits until that stands in the log: whoever
+ * hears of it can have the lock. Puts it off while the transaction is a failed one, which can't be asked.
  */
 export function* settleLocks(context: Context, style: Style): Procedure {
   const { advisory } = context;

@@ -6,9 +6,10 @@ import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
 
 /**
- * Advisory locks that a statement takes where its text does not show which: in a function or a trigger, in a WHERE clause, for each row. PostgreSQL gives
- * them to it, and they are claimed from the cluster before the client is answered. Where another node has one, the transaction is
- * undone as after any other conflict. That is rare: what others had when the statement began this PostgreSQL knows to be taken (cluster/advisory-locks/lock-stand-in.ts).
+ * Advisory locks that a statement takes where its text does not show which: in a function or a trigger, in a WHERE
+ * clause, for each row. PostgreSQL gives them to it, and they are claimed from the cluster before the client is
+ * answered. Where another node has one, the transaction is undone as after any other conflict. That is rare: what
+ * others had when the statement began this PostgreSQL knows to be taken (cluster/advisory-locks/lock-stand-in.ts).
  */
 export function* beginUnforeseen(context: Context): Procedure {
   const { advisory, backend, wake } = context;
@@ -90,8 +91,9 @@ function* claim(context: Context, lock: HeldLock): Procedure<PgError | undefined
 }
 
 /**
- * A statement that fails claims nothing, so nobody knows whether its lock was its own. A duplicate key, which such locks
- * are there to prevent, may be the row of another node that had the lock: the conflict to tell in its place, if so.
+ * A statement that fails claims nothing, so nobody knows whether its lock was its own. A duplicate key, which such
+ * locks are there to prevent, may be the row of another node that had the lock: the conflict to tell in its place, if
+ * so.
  */
 export function duplicateUnderLock(context: Context, sqlstate: string, message: Buffer): PgError | undefined {
   if (sqlstate !== '23505' || context.classifier.changingSince !== undefined) return undefined;
@@ -110,8 +112,8 @@ const conflict = (lock?: HeldLock): PgError =>
   });
 
 /**
- * Outside a transaction that has failed: lets PostgreSQL take back the locks of the session, which ROLLBACK leaves it, that came with a statement
- * that was undone. Counted there, so asked for again until it is gone.
+ * Outside a transaction that has failed: lets PostgreSQL take back the locks of the session, which ROLLBACK leaves it,
+ * that came with a statement that was undone. Counted there, so asked for again until it is gone.
  */
 export function* giveBackDisowned(context: Context, style: Style): Procedure {
   const { advisory } = context;
