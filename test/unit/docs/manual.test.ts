@@ -7,6 +7,7 @@ import { checkPeerTls } from '../../../src/cli/check/peer-tls.ts';
 import { loadProgram } from '../../../src/cli/program.ts';
 import { parseConfig } from '../../../src/config/load.ts';
 import { configSchema } from '../../../src/config/schema.ts';
+import { has } from '../../support/programs.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';
 import { blocksOf, exampleConfig, filesIn, PAGES, read, ROOT } from './pages.ts';
 
@@ -95,9 +96,7 @@ describe('the manual', () => {
     expect(mentions.filter(({ page }) => !PAGES.includes(page))).toEqual([]);
   });
 
-  const hasOpenSsl = /^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout));
-
-  it.runIf(hasOpenSsl)('makes a certificate for a node that "pgmm check" accepts', async () => {
+  it.runIf(has('openssl'))('makes a certificate for a node that "pgmm check" accepts', async () => {
     const cwd = makeTempDir('manual');
     onTestFinished(() => removeTempDir(cwd));
     const script = blocksOf('docs/security.md', 'sh').find((block) => block.startsWith('openssl'))!;
