@@ -223,6 +223,6 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
 
   it('leave out only what needs a clone, or has a test of its own', () => {
     const left = PAGES.flatMap((page) => blocksOf(page, 'sh')).filter((text) => !followed.has(text));
-    expect(left.filter((text) => !/npm run|npx |npm pack|^openssl|^pgmm adopt/.test(text))).toEqual([]);
+    expect(left.filter((text) => !/npm run|npm test|npx |npm pack|^openssl|^pgmm adopt/.test(text))).toEqual([]);
   });
 });
