@@ -105,5 +105,7 @@ export async function readDatabases(config: Config): Promise<readonly KnownDatab
 
 export async function ownSequences(config: Config): Promise<OwnSequences> {
   const { dataDir, node } = config;
-  return new OwnSequences({ dataDir, node, databases: await readDatabases(config) }, (name) => connect(config, name, APPLICATION_NAME));
+  return new OwnSequences({ dataDir, node, databases: await readDatabases(config) }, (name) =>
+    connect(config, name, APPLICATION_NAME),
+  );
 }

@@ -1,6 +1,19 @@
 import { statedOrdinal } from '../../catalog/ddl-message.ts';
 import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/writing-functions.ts';
-import { CHECKED_PREFIX, DDL_PREFIX, END_PREFIX, GENERATED_PREFIX, GID_PREFIX, MAY_SKIP_PREFIX, NAMES_PREFIX, NOTIFY_PREFIX, ROWS_PREFIX, SEQUENCES_PREFIX, SESSION_PREFIX, UNCHECKED_PREFIX } from '../../postgres/message-prefixes.ts';
+import {
+  CHECKED_PREFIX,
+  DDL_PREFIX,
+  END_PREFIX,
+  GENERATED_PREFIX,
+  GID_PREFIX,
+  MAY_SKIP_PREFIX,
+  NAMES_PREFIX,
+  NOTIFY_PREFIX,
+  ROWS_PREFIX,
+  SEQUENCES_PREFIX,
+  SESSION_PREFIX,
+  UNCHECKED_PREFIX,
+} from '../../postgres/message-prefixes.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { Message, readLogicalMessage, readRelationId, readTruncate, type Relation } from '../pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
