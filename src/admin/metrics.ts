@@ -10,7 +10,7 @@ export const PHASES = ['prepare', 'decode', 'vote', 'precommit', 'commit', 'tota
 export type Phase = (typeof PHASES)[number];
 
 /** `read_only`: a block that was looked at and had written nothing. */
-export const OUTCOMES = ['committed', 'aborted', 'unknown', 'read_only'] as const;
+const OUTCOMES = ['committed', 'aborted', 'unknown', 'read_only'] as const;
 export type Outcome = (typeof OUTCOMES)[number];
 
 /**

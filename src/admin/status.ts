@@ -70,10 +70,10 @@ export interface ClusterStatus {
   readonly startedAt: string;
 }
 
-export type LinkStatus = LinkProtection & Pick<NodeStatus, 'id'>;
+type LinkStatus = LinkProtection & Pick<NodeStatus, 'id'>;
 
 /** `joining` catches up and asks for admission; `excluded` votes in elections but holds no part of new transactions. */
-export type MemberState = 'member' | 'joining' | 'excluded' | 'unknown';
+type MemberState = 'member' | 'joining' | 'excluded' | 'unknown';
 
 export interface NodeStatus {
   readonly id: number;
@@ -90,7 +90,7 @@ export interface NodeStatus {
   readonly client: string | null;
 }
 
-export interface PostgresStatus {
+interface PostgresStatus {
   readonly state: 'up' | 'down' | 'starting';
   readonly version: string | null;
   readonly address: string;

@@ -58,16 +58,14 @@ import { WRITTEN } from './sql/written.ts';
  * Raised when the database is not fit for a cluster, or its objects were installed by something that this program can't
  * replace.
  */
-export class CatalogError extends Error {
+class CatalogError extends Error {
   override readonly name = 'CatalogError';
 }
 
 /** Goes up when the tables of schema `multimaster` change; functions are replaced whenever their text differs. */
-export const CATALOG_VERSION = 1;
+const CATALOG_VERSION = 1;
 /** The publication that every slot of the proxy reads. */
 export const PUBLICATION = 'pgmm';
-/** Set, local to the transaction, to anything but '' just before every top-level DDL statement of a client. */
-export const ANNOUNCE_SETTING = 'multimaster.ddl';
 
 /** Every module of `sql/`, under the name of its file, in the order of installation. */
 export const MODULES: Readonly<Record<string, CatalogModule>> = {

@@ -56,7 +56,7 @@ export interface ClusterNodeOptions {
 }
 
 /** Hooks for metrics. */
-export interface ClusterObserver {
+interface ClusterObserver {
   /** The log has admitted or excluded a node. */
   membership(command: Extract<LogCommand, { type: 'admit' | 'exclude' }>): void;
   leader(node: NodeId | null): void;

@@ -36,7 +36,7 @@ export class ConfigError extends Error {
 }
 
 /** `file:line:col: setting: what was expected` */
-export function formatProblem({ file, line, column, setting, message }: ConfigProblem): string {
+function formatProblem({ file, line, column, setting, message }: ConfigProblem): string {
   return `${file}:${line}:${column}: ${setting === '' ? '' : `${setting}: `}${message}`;
 }
 

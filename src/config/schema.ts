@@ -23,7 +23,7 @@ import {
  * `descriptions.ts`. Names are in snake_case here as in the file; `Config` has them in camelCase.
  */
 
-export const MAX_NODE_ID = 63;
+const MAX_NODE_ID = 63;
 
 const host = () => text('a host name or address');
 const file = () => text('the path of a file');
@@ -229,7 +229,7 @@ export type Config = Omit<CamelConfig, 'cluster' | 'postgres' | 'referee'> & {
   readonly postgres: Omit<CamelConfig['postgres'], 'passwordFile'>;
   readonly referee?: RefereeConfig | undefined;
 };
-export type RefereeConfig = Omit<NonNullable<CamelConfig['referee']>, 'passwordFile'> & { readonly password?: string };
+type RefereeConfig = Omit<NonNullable<CamelConfig['referee']>, 'passwordFile'> & { readonly password?: string };
 export type NodeConfig = Config['nodes'][number];
 
 /** Whether this node only votes. */

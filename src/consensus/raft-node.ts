@@ -25,7 +25,7 @@ import type { Storage } from './log-store.ts';
 import { RaftClock, type RaftClockOptions } from './raft-clock.ts';
 
 /** What the layer above is told, in the order it happened. A handler may call the node again; none may throw. */
-export interface RaftHandlers {
+interface RaftHandlers {
   /** The state machine is to be replaced: at start, if there is a snapshot, and when the leader sent one. */
   install(snapshot: Snapshot): void;
   /** Committed and durable here; in order, each entry once per run, no-ops included. */

@@ -32,7 +32,7 @@ export interface Job {
 }
 
 /** How far this node is with it. */
-export interface JobState {
+interface JobState {
   /** What was there before it began; undefined: it has not begun. */
   readonly note: JobNote | undefined;
   /** What it has come to, and how. */

@@ -31,7 +31,7 @@ export const FAULT_POINTS = {
 } as const;
 
 /** Steps in which a logical copy takes the place of the former databases. */
-export const COPY_FAULT_POINTS = ['copy.noted', 'copy.first-replaced', 'copy.adopted'] as const;
+type CopyFaultPoint = 'copy.noted' | 'copy.first-replaced' | 'copy.adopted';
 
 /** Some members of a group are committed on their origin, and the last one is not. */
 type GroupFaultPoint = 'coordinator.group.begun';
@@ -43,7 +43,7 @@ type LargeFaultPoint = 'coordinator.changes.partly-decoded';
 type Role = keyof typeof FAULT_POINTS;
 type FaultPoint =
   | { [R in Role]: `${R}.${(typeof FAULT_POINTS)[R][number]}` }[Role]
-  | (typeof COPY_FAULT_POINTS)[number]
+  | CopyFaultPoint
   | GroupFaultPoint
   | HeldFaultPoint
   | LargeFaultPoint;

@@ -30,7 +30,7 @@ export type Answer =
 export type Judged = readonly Statement[] | undefined;
 
 /** What a text is can't be told. */
-export class NotJudged extends Error {}
+class NotJudged extends Error {}
 
 interface Waiting {
   readonly statements: Statement[];

@@ -177,7 +177,7 @@ export interface SchemaCalls {
   cancelJob(job: number): void;
 }
 
-export type CoreCalls = LifeCalls & StateCalls & ClientCalls & CommitCalls & LockCalls & SchemaCalls;
+type CoreCalls = LifeCalls & StateCalls & ClientCalls & CommitCalls & LockCalls & SchemaCalls;
 
 export interface WorkerCalls {
   drain(error: PgError): void;

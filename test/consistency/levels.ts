@@ -1,7 +1,6 @@
 import type { AnomalyKind } from './checker/check.ts';
 
-export const LEVELS = ['READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE'] as const;
-export type Level = (typeof LEVELS)[number];
+export type Level = 'READ COMMITTED' | 'REPEATABLE READ' | 'SERIALIZABLE';
 
 /** What PostgreSQL's levels let happen, without the order that a cycle needed; anything else is forbidden. */
 const ALLOWED: Record<Level, readonly string[]> = {

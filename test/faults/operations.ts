@@ -19,7 +19,7 @@ export interface Operation {
   error?: string;
 }
 
-export const ACCOUNTS = 20;
+const ACCOUNTS = 20;
 const BALANCE = 1000;
 const LISTS = 8;
 export const TOTAL = ACCOUNTS * BALANCE;

@@ -45,7 +45,7 @@ export interface Backend {
   gone: () => void;
 }
 
-export type Result<T> = { readonly ok: true; readonly value: T } | { readonly ok: false; readonly sqlstate: string };
+type Result<T> = { readonly ok: true; readonly value: T } | { readonly ok: false; readonly sqlstate: string };
 export type Reply<T> = (result: Result<T>) => void;
 
 export interface PostgresHooks {

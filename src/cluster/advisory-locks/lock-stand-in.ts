@@ -11,7 +11,7 @@ export interface LockConnection {
 }
 
 /** A backend that waits for what is held here. */
-export interface LockWaiter extends HeldLock {
+interface LockWaiter extends HeldLock {
   readonly backend: number;
 }
 

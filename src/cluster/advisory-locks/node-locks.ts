@@ -18,7 +18,7 @@ import { LockStandIn } from './lock-stand-in.ts';
 import type { LockConnection } from './lock-stand-in.ts';
 
 /** By process id; 0 stands for a prepared transaction. */
-export type LockWaits = ReadonlyMap<number, readonly number[]>;
+type LockWaits = ReadonlyMap<number, readonly number[]>;
 
 export interface NodeLocksOptions {
   /** Takes an event of the node core's. */

@@ -9,7 +9,7 @@ import { DroppedDatabase, NoDonor, type HistoryClient } from './history-client.t
 import { CatchUpTroubles, type Hopeless } from './catch-up-troubles.ts';
 
 /** Keeps what was read and waits to be replayed; see replication/decode/spool.ts. */
-export interface CatchUpSpool {
+interface CatchUpSpool {
   begin(key: Gid): void;
   append(key: Gid, bytes: Buffer): boolean;
   complete(key: Gid): Buffer | undefined;

@@ -70,7 +70,7 @@ export interface CommitObserver {
 }
 
 /** Seconds that each step took (see PHASES in admin/metrics.ts); undefined for what was not reached. */
-export interface CommitPhases {
+interface CommitPhases {
   readonly prepare: number | undefined;
   readonly decode: number | undefined;
   readonly vote: number | undefined;

@@ -33,7 +33,7 @@ const START_TLS = `${JSON.stringify({ tls: true })}\n`;
 /** `control` carries messages in order; `bulk` carries the chunks of large transactions. */
 export type LinkKind = 'control' | 'bulk';
 
-export const PROTOCOL = 1;
+const PROTOCOL = 1;
 const MAX_LINE = 4096;
 /** The role in the proof of an acceptor's fourth line. */
 const OBJECTOR = 'objector';

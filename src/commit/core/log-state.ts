@@ -14,7 +14,7 @@ type Park = Extract<LogCommand, { type: 'park' }>;
 export type Votes = ReadonlyMap<NodeId, Epoch>;
 
 /** How many of the newest COMMIT entries are remembered by name, to find proposals that come twice. */
-export const RECENT_COMMITS = 16384;
+const RECENT_COMMITS = 16384;
 
 export interface LogSnapshot {
   readonly index: LogIndex;

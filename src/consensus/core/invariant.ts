@@ -1,5 +1,5 @@
 /** A broken rule of the protocol. Going on could lose a commit, so the process must stop. */
-export class InvariantViolation extends Error {
+class InvariantViolation extends Error {
   constructor(message: string) {
     super(`raft invariant violated: ${message}`);
     this.name = 'InvariantViolation';

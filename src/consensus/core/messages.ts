@@ -30,7 +30,7 @@ export interface Vote {
   readonly transfer: boolean;
 }
 
-export interface VoteReply {
+interface VoteReply {
   readonly type: 'voteReply';
   readonly term: number;
   readonly granted: boolean;
@@ -123,7 +123,7 @@ export interface Learner {
 }
 
 /** "Campaign now": the leader hands over (section 3.10). */
-export interface TimeoutNow {
+interface TimeoutNow {
   readonly type: 'timeoutNow';
   readonly term: number;
 }
@@ -132,7 +132,7 @@ export interface TimeoutNow {
  * Answer to a leader of an older term. Without it a voter whose term ran ahead is stuck: it may not follow that leader,
  * and its own campaigns are ignored by everyone who hears that leader.
  */
-export interface Stale {
+interface Stale {
   readonly type: 'stale';
   readonly term: number;
 }

@@ -36,7 +36,7 @@ export function manifestReader(): { push: (data: Buffer) => void; read: () => Ma
 }
 
 /** Throws when it is not a manifest, or not as it was written. */
-export function parseManifest(bytes: Buffer): Manifest {
+function parseManifest(bytes: Buffer): Manifest {
   const at = bytes.lastIndexOf(LAST_LINE);
   if (at === -1) throw new Error('the copy came without its manifest');
   const { Files: files, 'Manifest-Checksum': checksum } = format.parse(JSON.parse(bytes.toString('utf8')));

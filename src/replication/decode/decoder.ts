@@ -21,7 +21,7 @@ import { firmLength, hasGid, StreamedTransactions, type Streamed, type StreamSto
 import { connectForText } from '../../postgres/text-settings.ts';
 import { TransactionRecords } from './transaction-records.ts';
 
-export interface DecoderHandlers {
+interface DecoderHandlers {
   /** Whether a prepared transaction is one of this run's, whose changes are needed. */
   wants(gid: Gid): boolean;
   /** A part of it, as `TransactionRecords` describes. False pauses the decoder until `resume`. */

@@ -12,7 +12,7 @@ import { connectForText } from '../../postgres/text-settings.ts';
 import { TransactionRecords } from '../decode/transaction-records.ts';
 import { GroupParts, type Unit } from './group-parts.ts';
 
-export interface HistoryHandlers {
+interface HistoryHandlers {
   /** A part of the transaction committed under `index`. False pauses the reader until `resume`. */
   piece(index: LogIndex, records: Buffer): boolean;
   /**

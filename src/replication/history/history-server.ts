@@ -40,7 +40,7 @@ export interface HistoryAnswer {
 }
 
 /** Everything up to `index` is committed before `position` in the WAL. */
-export interface CommittedMark {
+interface CommittedMark {
   readonly index: LogIndex;
   readonly position: Lsn;
 }
@@ -53,7 +53,7 @@ export interface HistorySource {
 }
 
 /** The history that is kept here begins later. */
-export class HistoryGone extends Error {
+class HistoryGone extends Error {
   override readonly name = 'HistoryGone';
 }
 

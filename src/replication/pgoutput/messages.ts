@@ -26,7 +26,7 @@ export const Message = {
   streamPrepare: 0x70, // p
 } as const;
 
-export interface Column {
+interface Column {
   readonly name: string;
   /** Part of the replica identity. */
   readonly key: boolean;

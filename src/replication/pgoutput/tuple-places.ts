@@ -1,7 +1,7 @@
 import { damagedMessage } from './messages.ts';
 
 /** What `starts` has for a value that is NULL, and for a TOASTed one that stayed as it was and was not sent. */
-export const NULL_VALUE = -1;
+const NULL_VALUE = -1;
 export const NOT_SENT = -2;
 
 /**

@@ -15,7 +15,7 @@ export interface CorePorts extends Pick<ListenerOptions, 'databases' | 'doorkeep
 }
 
 /** What a worker needs to admit and name transactions itself. */
-export interface Naming {
+interface Naming {
   /** Whether `refusal` is undefined. */
   readonly isWritable: boolean;
   readonly epoch: Epoch;

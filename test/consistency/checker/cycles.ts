@@ -1,6 +1,6 @@
 import type { Edge, EdgeKind, Graph } from './graph.ts';
 
-export type CycleKind = 'G0' | 'G1c' | 'G-single' | 'G-nonadjacent' | 'G2-item';
+type CycleKind = 'G0' | 'G1c' | 'G-single' | 'G-nonadjacent' | 'G2-item';
 export type OrderSuffix = '' | '-process' | '-realtime';
 
 export interface Cycle {

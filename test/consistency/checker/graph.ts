@@ -1,5 +1,4 @@
-export const EDGE_KINDS = ['ww', 'wr', 'rw', 'process', 'realtime'] as const;
-export type EdgeKind = (typeof EDGE_KINDS)[number];
+export type EdgeKind = 'ww' | 'wr' | 'rw' | 'process' | 'realtime';
 
 export interface Edge {
   readonly from: number;

@@ -16,7 +16,7 @@ interface Inode {
 
 type Names = Map<string, Inode>;
 
-export class PowerLoss extends Error {}
+class PowerLoss extends Error {}
 
 export class FakeDisk implements Disk {
   #names: Names = new Map();

@@ -20,7 +20,7 @@ const join = (...parts: (Buffer | string)[]) => Buffer.concat(parts.map((part) =
 
 export type Cell = string | Buffer | null | undefined;
 
-export function tuple(cells: readonly Cell[]): Buffer {
+function tuple(cells: readonly Cell[]): Buffer {
   const parts = cells.map((cell) => {
     if (cell === null) return Buffer.from('n');
     if (cell === undefined) return Buffer.from('u');

@@ -131,7 +131,7 @@ function* holds(context: Context, style: Style, lock: HeldLock): Procedure<boole
 }
 
 /** With their types: an integer alone would do as well for a bigint, but not the smallest. */
-export function argumentsOf({ key }: Pick<HeldLock, 'key'>): string {
+function argumentsOf({ key }: Pick<HeldLock, 'key'>): string {
   const parts = key.split(',');
   const type = parts.length === 1 ? 'int8' : 'int4';
   return parts.map((part) => `'${BigInt(part)}'::pg_catalog.${type}`).join(', ');
