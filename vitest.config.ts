@@ -24,12 +24,14 @@ export default defineConfig({
     teardownTimeout: 60_000,
     reporters: ['default', new RunReporter()],
     projects: [
-      project(0, 'unit', ['unit', 'transcripts', 'sim'], 2, { isolate: false }),
-      project(1, 'quick', ['quick'], SHARED_CLUSTERS, { globalSetup: 'test/support/setup/shared-clusters.ts' }),
-      project(2, 'postgres', ['postgres'], 2),
-      project(2, 'faults', ['faults', 'consistency'], 2),
+      project(0, 'unit', ['unit', 'transcripts', 'sim'], 2, { isolate: false, restoreMocks: true, unstubEnvs: true }),
+      // These files replace modules, so each needs a process of its own.
+      project(1, 'mocked', ['mocked'], 2),
+      project(2, 'quick', ['quick'], SHARED_CLUSTERS, { globalSetup: 'test/support/setup/shared-clusters.ts' }),
+      project(3, 'postgres', ['postgres'], 2),
+      project(3, 'faults', ['faults', 'consistency'], 2),
       // These files load the machine as much as they can, or depend on how long something takes.
-      project(3, 'load', ['load'], 1),
+      project(4, 'load', ['load'], 1),
     ],
   },
 });

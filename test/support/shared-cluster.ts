@@ -1,3 +1,5 @@
+import { mkdirSync, rmdirSync } from 'node:fs';
+import { join } from 'node:path';
 import pg from 'pg';
 import { RunningCluster } from './running-cluster.ts';
 import { waitFor } from './wait-for.ts';
@@ -5,6 +7,18 @@ import { waitFor } from './wait-for.ts';
 /** The number of shared clusters, and of the files of test/quick that run at a time. */
 export const SHARED_CLUSTERS = 2;
 const NODES = 3;
+const IN_USE = 'in-use';
+
+/** Returns true if this process is the one that marks the cluster as in use. */
+function claim(dir: string): boolean {
+  try {
+    mkdirSync(join(dir, IN_USE));
+    return true;
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'EEXIST') return false;
+    throw error;
+  }
+}
 
 /**
  * A database of its own for a test file, in a cluster with workers that setup/shared-clusters.ts has started. Files use
@@ -14,7 +28,8 @@ export class SharedCluster extends RunningCluster {
   static async createDatabase(): Promise<SharedCluster> {
     const directories = process.env['PGMM_TEST_SHARED_CLUSTERS'];
     if (directories === undefined) throw new Error('only the files of test/quick can use a shared cluster');
-    const dir = (JSON.parse(directories) as string[])[Number(process.env['VITEST_POOL_ID']) % SHARED_CLUSTERS];
+    const dir = (JSON.parse(directories) as string[]).find(claim);
+    if (dir === undefined) throw new Error('no shared cluster is free: an earlier file did not stop its own');
     const cluster = new SharedCluster(dir, NODES, `test_${process.pid}`);
     for (let id = 1; id <= NODES; id++) {
       const isReady = async (): Promise<boolean> => (await fetch(new URL('/readyz', cluster.node(id).metrics))).ok;
@@ -33,7 +48,7 @@ export class SharedCluster extends RunningCluster {
       );
       const roles = rows.map(({ name }) => name).join(', ');
       if (roles !== '') await client.query(`DROP OWNED BY ${roles}; DROP ROLE ${roles}`);
-    });
+    }).finally(() => rmdirSync(join(this.dir, IN_USE)));
   }
 
   async #administer(work: (client: pg.Client) => Promise<unknown>): Promise<void> {

@@ -1,11 +1,11 @@
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
-import { HistorySlot } from '../../../../src/replication/history/history-slot.ts';
-import * as durable from '../../../../src/runtime/durable-file.ts';
-import { logIndex } from '../../../../src/runtime/ids.ts';
-import { makeTempDir, removeTempDir } from '../../../support/temp-dir.ts';
+import { HistorySlot } from '../../src/replication/history/history-slot.ts';
+import * as durable from '../../src/runtime/durable-file.ts';
+import { logIndex } from '../../src/runtime/ids.ts';
+import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 
-vi.mock('../../../../src/runtime/durable-file.ts', { spy: true });
+vi.mock('../../src/runtime/durable-file.ts', { spy: true });
 
 const RETENTION = { wal: 1 << 30, time: 3_600_000 };
 
@@ -25,7 +25,7 @@ describe('the note of what a history slot has', () => {
         await act(...args);
         done.push(what);
       };
-    const real = await vi.importActual<typeof durable>('../../../../src/runtime/durable-file.ts');
+    const real = await vi.importActual<typeof durable>('../../src/runtime/durable-file.ts');
     vi.mocked(durable.replaceDurably).mockImplementation(ends('note', real.replaceDurably));
     vi.mocked(durable.removeDurably).mockImplementation(ends('no note', real.removeDurably));
     const server = { hasSlot: false, position: '0/1000000', oldest: '700', age: 0, now: 0, stepTakes: 0 };

@@ -1,13 +1,13 @@
 import { describe, expect, it, vi } from 'vitest';
-import { CommitReporter } from '../../../src/admin/commit-reporter.ts';
-import type { CommitCourse } from '../../../src/cluster/clients/commit-course.ts';
-import type { CoordinatorOutcome } from '../../../src/commit/core/coordinator.ts';
-import * as reports from '../../../src/commit/core/reports.ts';
-import type { GidParts } from '../../../src/commit/gid.ts';
-import type { Config } from '../../../src/config/schema.ts';
-import { logIndex, nodeId, type Gid } from '../../../src/runtime/ids.ts';
-import { createLogger } from '../../../src/runtime/log.ts';
-import { TestCollector } from '../../support/collector.ts';
+import { CommitReporter } from '../../src/admin/commit-reporter.ts';
+import type { CommitCourse } from '../../src/cluster/clients/commit-course.ts';
+import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
+import * as reports from '../../src/commit/core/reports.ts';
+import type { GidParts } from '../../src/commit/gid.ts';
+import type { Config } from '../../src/config/schema.ts';
+import { logIndex, nodeId, type Gid } from '../../src/runtime/ids.ts';
+import { createLogger } from '../../src/runtime/log.ts';
+import { TestCollector } from '../support/collector.ts';
 
 const library = vi.hoisted(() => ({ isLoaded: false }));
 vi.mock('@opentelemetry/sdk-trace', (original) => {
