@@ -1,5 +1,6 @@
 import pg from 'pg';
 import type { Rng } from '../sim/rng.ts';
+import { pace } from '../support/pace.ts';
 import { isUnknown, perform, TOTAL, type Answer, type Operation } from './operations.ts';
 
 const KINDS = ['transfer', 'append', 'insert'] as const;
@@ -49,6 +50,7 @@ export class FaultClient {
       const operation: Operation = { id: this.#next(), kind, node: this.#target.node, answer: 'unknown' };
       this.operations.push(operation);
       operation.answer = await this.#attempt(client, operation);
+      await pace();
     }
   }
 

@@ -6,6 +6,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { restartProxy } from '../support/committers.ts';
+import { pace } from '../support/pace.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -87,6 +88,7 @@ class Writer {
     const id = this.#next();
     await client.query('INSERT INTO t VALUES ($1)', [id]);
     this.acknowledged.push(id);
+    await pace();
   }
 
   async stop(): Promise<void> {

@@ -8,6 +8,7 @@ import { LOGICAL_COPY_NOTE } from '../../src/reclone/logical-target.ts';
 import { REQUEST_FILE } from '../../src/reclone/recloner.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
+import { pace } from '../support/pace.ts';
 import { installedBin } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
@@ -235,6 +236,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
           // Refused, as long as there is no majority; the connection itself stays.
           if (!(error instanceof pg.DatabaseError)) throw error;
         }
+        await pace();
       }
     })();
     load.catch(() => writing.abort());

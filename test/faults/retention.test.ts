@@ -7,6 +7,7 @@ import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
+import { pace } from '../support/pace.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -98,9 +99,10 @@ describe('a node that is away for longer than others keep what it needs', () => 
         while (!writing.signal.aborted) {
           await other.query('INSERT INTO t DEFAULT VALUES').then(
             () => written++,
-            // A client that is gone says so at once: the rest of this process must get its turn.
-            () => new Promise(setImmediate),
+            // Writes are refused while there is no majority.
+            () => undefined,
           );
+          await pace();
         }
       })();
       await back(donor);

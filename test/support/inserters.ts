@@ -1,9 +1,6 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import type { Machine } from './machine.ts';
+import { pace } from './pace.ts';
 import { waitFor } from './wait-for.ts';
-
-/** Milliseconds between the inserts of one client: the processors are needed for what is tested beside them. */
-const PACE = 20;
 
 /** One client for each machine given, inserting into `t (id serial)`. They try again after 40001 and nothing else. */
 export class Inserters {
@@ -26,7 +23,7 @@ export class Inserters {
       } catch (error) {
         if ((error as { code?: string }).code !== '40001') throw error;
       }
-      await sleep(PACE);
+      await pace();
     }
     await client.end();
   }

@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { inspect } from 'node:util';
 import { poll } from '../../src/cli/dev/poll.ts';
 
@@ -21,15 +22,21 @@ export async function waitFor<T>(
   options: WaitOptions = {},
 ): Promise<Truthy<T>> {
   const { timeoutMs = 60_000, everyMs = 25, describe } = options;
+  let took = 0;
   let last: unknown = 'nothing seen yet';
   const found = await poll<{ value: Truthy<T> }>(
     what,
     async () => {
+      // A costly probe, such as one that connects, must not take the processor from what it waits for.
+      if (options.everyMs === undefined && took > 1) await sleep(Math.min(3 * took, 150));
+      const began = performance.now();
       try {
         last = await probe();
       } catch (error) {
         last = error;
         return undefined;
+      } finally {
+        took = performance.now() - began;
       }
       return Boolean(last) && { value: last as Truthy<T> };
     },
