@@ -11,6 +11,8 @@ import type { Target } from './targets.ts';
 interface Commit {
   readonly index: number;
   readonly gid: string;
+  /** Of a group: the names of its transactions. */
+  readonly members?: readonly string[] | undefined;
 }
 
 /** What one node's WAL tells, in its order. */
@@ -49,8 +51,22 @@ export async function compareOrder(targets: readonly Target[], database: string)
     else lists.push({ name, ...history });
     if (history?.isSorted === true) notes.push(`${name} commits in the order "relaxed": compared by log index`);
   });
-  const common = commonPart(lists);
+  const common = commonPart(nameFirstGroups(lists));
   return { commits: common.at(0)?.commits.length ?? 0, differences: compareLists(common), notes };
+}
+
+/**
+ * A history that begins just before the last member of a group has that member's name in place of the group's. The
+ * other nodes have the group's name and its members.
+ */
+export function nameFirstGroups(histories: readonly History[]): History[] {
+  return histories.map((history) => {
+    const first = history.commits.at(0);
+    const group = histories
+      .map(({ commits }) => commits.find(({ index }) => index === first?.index))
+      .find((commit) => first !== undefined && commit?.members?.at(-1) === first.gid);
+    return group === undefined ? history : { ...history, commits: history.commits.with(0, group) };
+  });
 }
 
 /**
@@ -126,8 +142,8 @@ function readUpTo(client: pg.Client, slot: string, end: bigint, database: string
       headersOnly: true,
       handlers: {
         piece: () => true,
-        committed: (index, gid, _time, after) => {
-          commits.push({ index, gid });
+        committed: (index, gid, _time, after, members) => {
+          commits.push({ index, gid, members });
           isSorted ||= after !== index;
         },
         caughtUp: (position) => {

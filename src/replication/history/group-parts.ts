@@ -29,10 +29,10 @@ export class GroupParts {
   }
 
   /**
-   * What is complete with a transaction that calls itself so. Throws when some of it was committed before the reading
-   * began.
+   * Returns the log entry that the transaction of this name completes. With `needsRecords` it throws if a member was
+   * committed before the reading began: a slot can be at any position, also between the members of a group.
    */
-  complete(name: string): Unit {
+  complete(name: string, needsRecords = true): Unit {
     const group = this.#groups.get(name);
     if (group === undefined) return { ...readNames(name), records: [] };
     this.#groups.delete(name);
@@ -43,7 +43,8 @@ export class GroupParts {
       return part;
     });
     const found = records.filter((part) => part !== undefined);
-    if (found.length < records.length) throw new Error(`the history that is kept here begins within ${gid}`);
+    if (needsRecords && found.length < records.length)
+      throw new Error(`the history that is kept here begins within ${gid}`);
     return { gid, members, records: found.flat() };
   }
 }

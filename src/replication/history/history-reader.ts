@@ -173,7 +173,7 @@ export class HistoryReader {
   /** `index`: undefined where nobody wants it. */
   #complete(index: LogIndex | undefined): Unit | undefined {
     try {
-      return this.#groups.complete(this.#gid);
+      return this.#groups.complete(this.#gid, !this.#options.headersOnly);
     } catch (error) {
       if (index !== undefined) this.#options.handlers.closed(new PgError('55000', (error as Error).message));
       return undefined;

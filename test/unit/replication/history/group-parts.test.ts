@@ -28,4 +28,10 @@ describe('the members of a group in the WAL of their origin', () => {
     parts.announce('group a b c');
     expect(() => parts.complete('c')).toThrow(/begins within group/);
   });
+
+  it('names a group whose first members were not read, for a reader that needs no changes', () => {
+    const parts = new GroupParts();
+    parts.announce('group a b');
+    expect(parts.complete('b', false)).toMatchObject({ gid: 'group', members: ['a', 'b'] });
+  });
 });
