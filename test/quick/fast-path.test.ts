@@ -39,8 +39,8 @@ describe('confined transactions', () => {
   /** A worker reports its counts periodically: when a refusal is counted, all earlier statements of the session are. */
   async function confinedSoFar(node: number): Promise<number> {
     const refused = await counted(node, 'refused');
-    const refusal = nodes[node - 1].query(`ALTER DATABASE ${cluster.database} ALLOW_CONNECTIONS false`);
-    await expect(refusal).rejects.toMatchObject({ code: '0A000' });
+    const refusal = nodes[node - 1].query('ALTER EVENT TRIGGER multimaster_10_start DISABLE');
+    await expect(refusal).rejects.toMatchObject({ code: '42501' });
     await waitFor('the worker reports the refusal', async () => (await counted(node, 'refused')) > refused);
     return await counted(node, 'confined');
   }

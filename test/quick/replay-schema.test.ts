@@ -200,7 +200,9 @@ describe('replay of schema changes', () => {
     ]);
   });
 
-  it('reads an expression, and makes a role, by the settings of an ordinary session', async () => {
+  it('reads an expression, and makes a role, by the settings of an ordinary session', async (test) => {
+    // createrole_self_grant is new in PostgreSQL 16.
+    if (Number((await rows('SHOW server_version_num'))[0]) < 160_000) test.skip();
     await c.run('CREATE ROLE setter CREATEROLE; CREATE SCHEMA setter AUTHORIZATION setter');
     await c.run(
       'SET LOCAL SESSION AUTHORIZATION setter',
