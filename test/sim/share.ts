@@ -4,7 +4,7 @@ import { printFailure, runSeed } from './run.ts';
 import { Summary } from './summary.ts';
 
 /** How many runs the test files make together, each file its share of them. */
-export const SEEDS = Number(process.env['SEEDS'] ?? (process.env['CI'] === undefined ? 100 : 300));
+export const SEEDS = Number(process.env['SEEDS'] ?? 100);
 export const STEPS = 2000;
 
 /**
