@@ -10,7 +10,7 @@ import { parseConfig } from '../../src/config/load.ts';
 import { nodeId } from '../../src/runtime/ids.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
-import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
+import { makeTempDir, ON_DISK, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /** The text of a configuration for a server. */
@@ -38,7 +38,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
   let peer: Server;
 
   beforeAll(async () => {
-    dir = makeTempDir('check');
+    dir = makeTempDir('check', ON_DISK);
     server = await startPostgres({ bin });
     peer = createServer().listen(0, '127.0.0.1');
   });

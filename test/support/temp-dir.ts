@@ -2,6 +2,9 @@ import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 
+/** For tests of `pgmm check`, which refuses a data_dir in memory, as TMPDIR may be. */
+export const ON_DISK = '/var/tmp';
+
 /** A new directory that PostgreSQL's user can pass through as well. */
 export function makeTempDir(prefix: string, parent = tmpdir()): string {
   const dir = mkdtempSync(join(parent, `pgmm-test-${prefix}-`));
