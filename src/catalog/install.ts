@@ -26,6 +26,7 @@ import { NOTIFICATIONS } from './sql/notifications.ts';
 import { OUTCOME } from './sql/outcome.ts';
 import { noteOwnRole, OWN_ACCESS } from './sql/own-access.ts';
 import { CLAIM_SQL, OWN_OBJECTS, RELEASE_SQL } from './sql/own-objects.ts';
+import { OWN_PRIVILEGES } from './sql/own-privileges.ts';
 import { OWN_TRIGGERS } from './sql/own-triggers.ts';
 import { OWNERS } from './sql/owners.ts';
 import { REFRESH } from './sql/refresh.ts';
@@ -119,8 +120,9 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   TEMPORARY_FUNCTIONS,
   OWN_OBJECTS,
   SESSION_STATE,
-  // This module changes the functions of all others.
+  // These modules change the objects of all others.
   UNCOMPILED,
+  OWN_PRIVILEGES,
 };
 
 /** One part of every module that has it, each under a heading. */

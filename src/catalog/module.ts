@@ -6,8 +6,8 @@ export interface CatalogModule {
   /** Creates the objects. An upgrade runs it again, over the objects of another version. */
   readonly install: string;
   /**
-   * Opens objects of this module to ordinary roles, one object to a line. It runs after `install` of all modules. A
-   * function that is not named here is closed to PUBLIC; a procedure is open unless its module revokes the privilege.
+   * Opens objects of this module to ordinary roles, one object to a line. It runs after `install` of all modules. An
+   * object that is not named here is closed. Each needs a reason in test/postgres/open-objects.ts.
    */
   readonly grants?: string;
   /**

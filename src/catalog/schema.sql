@@ -5,7 +5,6 @@
 
 -- ==== SCHEMA: install
 CREATE SCHEMA IF NOT EXISTS multimaster;
-REVOKE ALL ON SCHEMA multimaster FROM PUBLIC;
 COMMENT ON SCHEMA multimaster IS 'Objects of pgmm, the multimaster proxy. Removed by "pgmm leave".';
 
 CREATE TABLE IF NOT EXISTS multimaster.installation (
@@ -44,8 +43,6 @@ CREATE TABLE IF NOT EXISTS multimaster.membership (
   log text NOT NULL
 );
 COMMENT ON TABLE multimaster.membership IS 'Which decision log of which node this server belongs to; see docs/reference/identity.md.';
-
-REVOKE ALL ON ALL TABLES IN SCHEMA multimaster FROM PUBLIC;
 
 -- A dump that was restored on some other server brings the event triggers along; they must not do anything there.
 CREATE OR REPLACE FUNCTION multimaster.is_active() RETURNS boolean
@@ -915,7 +912,6 @@ CREATE TABLE IF NOT EXISTS multimaster.guard (
   proxy text NOT NULL
 );
 COMMENT ON TABLE multimaster.guard IS 'Has a row while the guard is on: where the proxy of this server is.';
-REVOKE ALL ON multimaster.guard FROM PUBLIC;
 
 -- Where to go instead; null when this session may write here.
 CREATE OR REPLACE FUNCTION multimaster.way_through_proxy() RETURNS text
@@ -1482,7 +1478,6 @@ $function$;
 -- ==== DDL: install
 CREATE TABLE IF NOT EXISTS multimaster.statement (id uuid PRIMARY KEY, body text NOT NULL);
 COMMENT ON TABLE multimaster.statement IS 'Schema statements inside functions and the like, for a moment, on their way to the other nodes.';
-REVOKE ALL ON multimaster.statement FROM PUBLIC;
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_nested(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -2670,7 +2665,6 @@ $function$;
 CREATE TABLE IF NOT EXISTS multimaster.seal (secret uuid NOT NULL);
 INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
 COMMENT ON TABLE multimaster.seal IS 'By which this node knows what its own proxy has found.';
-REVOKE ALL ON multimaster.seal FROM PUBLIC;
 
 CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -3675,7 +3669,6 @@ CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);
 COMMENT ON TABLE multimaster.held IS 'Has a row for a moment when a transaction is held until its outcome is known.';
 CREATE TABLE IF NOT EXISTS multimaster.lent_origin (origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
 COMMENT ON TABLE multimaster.lent_origin IS 'Replication origins with which a held transaction is being committed.';
-REVOKE ALL ON multimaster.held, multimaster.lent_origin FROM PUBLIC;
 
 -- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any of it.
 CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text
@@ -4009,8 +4002,6 @@ CREATE TABLE IF NOT EXISTS multimaster.job_parent (
   relation regclass NOT NULL,
   name text NOT NULL
 );
-
-REVOKE ALL ON multimaster.job_count, multimaster.job, multimaster.job_report, multimaster.job_state, multimaster.job_parent FROM PUBLIC;
 
 -- The table that a job's target is for its client.
 CREATE OR REPLACE FUNCTION multimaster.target_of_job(command jsonb) RETURNS regclass
@@ -4683,9 +4674,28 @@ BEGIN
 END
 $do$;
 
+-- ==== OWN_PRIVILEGES: install
+DO $do$
+DECLARE
+  grantees text := concat_ws(', ', 'PUBLIC', (
+    SELECT string_agg(DISTINCT x.grantee::regrole::text, ', ') FROM (
+      SELECT n.nspowner, n.nspacl FROM pg_namespace n WHERE n.nspname = 'multimaster'
+      UNION ALL SELECT c.relowner, c.relacl FROM pg_class c WHERE c.relnamespace = 'multimaster'::regnamespace
+      UNION ALL SELECT p.proowner, p.proacl FROM pg_proc p WHERE p.pronamespace = 'multimaster'::regnamespace
+    ) o (owner, privileges), aclexplode(o.privileges) x WHERE x.grantee NOT IN (0, o.owner)));
+  objects text;
+BEGIN
+  FOREACH objects IN ARRAY ARRAY['SCHEMA', 'ALL TABLES IN SCHEMA', 'ALL ROUTINES IN SCHEMA'] LOOP
+    EXECUTE format('REVOKE ALL ON %s multimaster FROM %s CASCADE', objects, grantees);
+  END LOOP;
+END
+$do$;
+
+-- ALTER TABLE would wait for prepared transactions that have used a table, and those can end only after the installation.
+UPDATE pg_class SET relrowsecurity = true
+WHERE relnamespace = 'multimaster'::regnamespace AND relkind = 'r' AND NOT relrowsecurity;
+
 -- ==== SCHEMA: grants
--- These grants come first. No function is open to PUBLIC unless a later line says so.
-REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA multimaster FROM PUBLIC;
 GRANT USAGE ON SCHEMA multimaster TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.switch_triggers(text) TO PUBLIC;
 

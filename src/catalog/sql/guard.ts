@@ -24,7 +24,6 @@ CREATE TABLE IF NOT EXISTS multimaster.guard (
   proxy text NOT NULL
 );
 COMMENT ON TABLE multimaster.guard IS 'Has a row while the guard is on: where the proxy of this server is.';
-REVOKE ALL ON multimaster.guard FROM PUBLIC;
 
 -- Where to go instead; null when this session may write here.
 CREATE OR REPLACE FUNCTION multimaster.way_through_proxy() RETURNS text

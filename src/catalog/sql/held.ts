@@ -16,7 +16,6 @@ CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);
 COMMENT ON TABLE multimaster.held IS 'Has a row for a moment when a transaction is held until its outcome is known.';
 CREATE TABLE IF NOT EXISTS multimaster.lent_origin (origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
 COMMENT ON TABLE multimaster.lent_origin IS 'Replication origins with which a held transaction is being committed.';
-REVOKE ALL ON multimaster.held, multimaster.lent_origin FROM PUBLIC;
 
 -- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any of it.
 CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text

@@ -60,8 +60,6 @@ CREATE TABLE IF NOT EXISTS multimaster.job_parent (
   name text NOT NULL
 );
 
-REVOKE ALL ON multimaster.job_count, multimaster.job, multimaster.job_report, multimaster.job_state, multimaster.job_parent FROM PUBLIC;
-
 -- The table that a job's target is for its client.
 CREATE OR REPLACE FUNCTION multimaster.target_of_job(command jsonb) RETURNS regclass
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$

@@ -10,7 +10,6 @@ import type { CatalogModule } from '../module.ts';
 export const SCHEMA: CatalogModule = {
   install: `
 CREATE SCHEMA IF NOT EXISTS multimaster;
-REVOKE ALL ON SCHEMA multimaster FROM PUBLIC;
 COMMENT ON SCHEMA multimaster IS 'Objects of pgmm, the multimaster proxy. Removed by "pgmm leave".';
 
 CREATE TABLE IF NOT EXISTS multimaster.installation (
@@ -49,8 +48,6 @@ CREATE TABLE IF NOT EXISTS multimaster.membership (
   log text NOT NULL
 );
 COMMENT ON TABLE multimaster.membership IS 'Which decision log of which node this server belongs to; see docs/reference/identity.md.';
-
-REVOKE ALL ON ALL TABLES IN SCHEMA multimaster FROM PUBLIC;
 
 -- A dump that was restored on some other server brings the event triggers along; they must not do anything there.
 CREATE OR REPLACE FUNCTION multimaster.is_active() RETURNS boolean
@@ -91,8 +88,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 $function$;
 `,
   grants: `
--- These grants come first. No function is open to PUBLIC unless a later line says so.
-REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA multimaster FROM PUBLIC;
 GRANT USAGE ON SCHEMA multimaster TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.switch_triggers(text) TO PUBLIC;
 `,

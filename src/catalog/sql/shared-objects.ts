@@ -14,7 +14,6 @@ export const SHARED_OBJECTS: CatalogModule = {
 CREATE TABLE IF NOT EXISTS multimaster.seal (secret uuid NOT NULL);
 INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
 COMMENT ON TABLE multimaster.seal IS 'By which this node knows what its own proxy has found.';
-REVOKE ALL ON multimaster.seal FROM PUBLIC;
 
 CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
