@@ -29,6 +29,7 @@ import { CLAIM_SQL, OWN_OBJECTS, RELEASE_SQL } from './sql/own-objects.ts';
 import { OWN_PRIVILEGES } from './sql/own-privileges.ts';
 import { OWN_TRIGGERS } from './sql/own-triggers.ts';
 import { OWNERS } from './sql/owners.ts';
+import { PINNED_SETTINGS } from './sql/pinned-settings.ts';
 import { REFRESH } from './sql/refresh.ts';
 import { RENAMED_ROLES } from './sql/renamed-roles.ts';
 import { REPLAYED_LARGE_OBJECTS } from './sql/replayed-large-objects.ts';
@@ -47,7 +48,6 @@ import { TEMPORARY_FUNCTIONS } from './sql/temporary-functions.ts';
 import { TEMPORARY_TABLES } from './sql/temporary-tables.ts';
 import { EVENT_TRIGGERS } from './sql/triggers.ts';
 import { TWO_PHASE } from './sql/two-phase.ts';
-import { UNCOMPILED } from './sql/uncompiled.ts';
 import { UNREADABLE_TYPES } from './sql/unreadable-types.ts';
 import { UNSEEN_CHANGES } from './sql/unseen-changes.ts';
 import { USER_EVENT_TRIGGERS } from './sql/user-event-triggers.ts';
@@ -121,7 +121,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   OWN_OBJECTS,
   SESSION_STATE,
   // These modules change the objects of all others.
-  UNCOMPILED,
+  PINNED_SETTINGS,
   OWN_PRIVILEGES,
 };
 

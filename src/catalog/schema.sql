@@ -4660,7 +4660,7 @@ SELECT CASE WHEN EXISTS (SELECT FROM dependent) THEN
 END
 $function$;
 
--- ==== UNCOMPILED: install
+-- ==== PINNED_SETTINGS: install
 DO $do$
 DECLARE
   own regprocedure;

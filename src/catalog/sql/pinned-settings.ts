@@ -7,7 +7,7 @@ import type { CatalogModule } from '../module.ts';
  * Comes behind all functions. Those without a SET clause must stay so, to be inlined or to see the client's settings;
  * and the query of a materialized view is the user's.
  */
-export const UNCOMPILED: CatalogModule = {
+export const PINNED_SETTINGS: CatalogModule = {
   install: `
 DO $do$
 DECLARE
