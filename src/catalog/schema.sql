@@ -1527,6 +1527,8 @@ DECLARE
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
   texts jsonb := coalesce(nullif(current_setting('multimaster.ddl_texts', true), ''), '{}')::jsonb;
+  -- For a statement that is written here, and not by the client.
+  described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
 BEGIN
   IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
     PERFORM multimaster.refuse_nested(tag);
@@ -1534,13 +1536,13 @@ BEGIN
   -- It may name a role that the same function has made.
   IF multimaster.changed_shared_objects(NULL) THEN PERFORM multimaster.tell_shared_objects(); END IF;
   IF tag = 'IMPORT FOREIGN SCHEMA' THEN
-    PERFORM multimaster.write_statement(body || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', multimaster.describe_foreign_table(c.objid))))
+    PERFORM multimaster.write_statement(described || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', multimaster.describe_foreign_table(c.objid))))
     FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE FOREIGN TABLE';
     RETURN;
   END IF;
   -- A table that is made like a temporary one comes without a call stack.
   IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR tag = 'CREATE TABLE' AND strpos(stack, E'\n') = 0 THEN
-    SELECT body || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
+    SELECT described || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
     FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table';
   ELSIF strpos(stack, E'\n') = 0 THEN
     PERFORM multimaster.refuse_nested(tag);
@@ -1553,7 +1555,9 @@ BEGIN
     PERFORM multimaster.refuse_nested(tag);
   END IF;
   IF tag ~ '^(CREATE|ALTER) .*TABLE$' AND concat(called, sources[1]) ~* 'partition' THEN
-    body := body || jsonb_build_object('bound', multimaster.new_bound(tag));
+    -- The bound becomes a part of the client's text.
+    body := body || jsonb_build_object('bound', replace(multimaster.new_bound(tag), chr(92),
+      repeat(chr(92), CASE body #>> '{settings,standard_conforming_strings}' WHEN 'off' THEN 2 ELSE 1 END)));
   END IF;
   PERFORM multimaster.write_statement(body || jsonb_build_object('number', coalesce((texts -> md5(called))::int, 0)));
   IF tag = 'CREATE TABLE' AND strpos(stack, E'\n') = 0 THEN
@@ -4144,10 +4148,10 @@ BEGIN
   IF pg_catalog.current_setting('multimaster.notifies', true) IS DISTINCT FROM 'on' THEN
     PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
     PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
-      '\x00'::pg_catalog.bytea OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'UTF8'));
+      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'UTF8'));
   END IF;
   PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
-    pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) '\x00'::pg_catalog.bytea OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
+    pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
 END
 $function$;
 
@@ -4667,9 +4671,9 @@ DECLARE
 BEGIN
   FOR own IN
     SELECT p.oid FROM pg_proc p WHERE p.pronamespace = 'multimaster'::regnamespace AND p.prokind = 'f'
-      AND NOT p.proconfig @> '{jit=off}' AND p.proname !~ '^refresh_'
+      AND p.proconfig IS NOT NULL AND p.proname !~ '^refresh_'
   LOOP
-    EXECUTE format('ALTER FUNCTION %s SET jit = off', own);
+    EXECUTE format('ALTER FUNCTION %s SET jit = off SET standard_conforming_strings = on SET quote_all_identifiers = off SET plpgsql.extra_errors = none', own);
   END LOOP;
 END
 $do$;

@@ -81,6 +81,8 @@ DECLARE
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
   texts jsonb := coalesce(nullif(current_setting('multimaster.ddl_texts', true), ''), '{}')::jsonb;
+  -- For a statement that is written here, and not by the client.
+  described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
 BEGIN
   IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
     PERFORM multimaster.refuse_nested(tag);
@@ -88,13 +90,13 @@ BEGIN
   -- It may name a role that the same function has made.
   IF multimaster.changed_shared_objects(NULL) THEN PERFORM multimaster.tell_shared_objects(); END IF;
   IF tag = 'IMPORT FOREIGN SCHEMA' THEN
-    PERFORM multimaster.write_statement(body || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', multimaster.describe_foreign_table(c.objid))))
+    PERFORM multimaster.write_statement(described || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', multimaster.describe_foreign_table(c.objid))))
     FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE FOREIGN TABLE';
     RETURN;
   END IF;
   -- A table that is made like a temporary one comes without a call stack.
   IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR tag = 'CREATE TABLE' AND strpos(stack, E'\\n') = 0 THEN
-    SELECT body || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
+    SELECT described || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
     FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table';
   ELSIF strpos(stack, E'\\n') = 0 THEN
     PERFORM multimaster.refuse_nested(tag);
@@ -107,7 +109,9 @@ BEGIN
     PERFORM multimaster.refuse_nested(tag);
   END IF;
   IF tag ~ '^(CREATE|ALTER) .*TABLE$' AND concat(called, sources[1]) ~* 'partition' THEN
-    body := body || jsonb_build_object('bound', multimaster.new_bound(tag));
+    -- The bound becomes a part of the client's text.
+    body := body || jsonb_build_object('bound', replace(multimaster.new_bound(tag), chr(92),
+      repeat(chr(92), CASE body #>> '{settings,standard_conforming_strings}' WHEN 'off' THEN 2 ELSE 1 END)));
   END IF;
   PERFORM multimaster.write_statement(body || jsonb_build_object('number', coalesce((texts -> md5(called))::int, 0)));
   IF tag = 'CREATE TABLE' AND strpos(stack, E'\\n') = 0 THEN

@@ -69,10 +69,10 @@ BEGIN
   IF pg_catalog.current_setting('multimaster.notifies', true) IS DISTINCT FROM 'on' THEN
     PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
     PERFORM pg_catalog.pg_logical_emit_message(true, '${NOTIFY_PREFIX}',
-      '\\x00'::pg_catalog.bytea OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'UTF8'));
+      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'UTF8'));
   END IF;
   PERFORM pg_catalog.pg_logical_emit_message(true, '${NOTIFY_PREFIX}',
-    pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) '\\x00'::pg_catalog.bytea OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
+    pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
 END
 $function$;
 `,
