@@ -37,6 +37,7 @@ import { REWRITE } from './sql/rewrite.ts';
 import { ROW_SIZE } from './sql/row-size.ts';
 import { ROWS } from './sql/rows.ts';
 import { SCHEMA } from './sql/schema.ts';
+import { SEAL } from './sql/seal.ts';
 import { SECOND_RUN } from './sql/second-run.ts';
 import { SEQUENCE_BLOCKS } from './sql/sequence-blocks.ts';
 import { SEQUENCE_BOUNDS } from './sql/sequence-bounds.ts';
@@ -71,6 +72,7 @@ export const PUBLICATION = 'pgmm';
 /** Every module of `sql/`, under the name of its file, in the order of installation. */
 export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SCHEMA,
+  SEAL,
   IDENTITY,
   SEQUENCES,
   SEQUENCE_BLOCKS,

@@ -62,17 +62,15 @@ BEGIN
 END
 $function$;
 
--- For one schema statement of a client whose session fires no triggers, and back: 'replica' only where 'origin' came before in the same transaction,
--- as the seal tells, which nobody can make up.
+-- For one schema statement of a client whose session fires no triggers, and back: 'replica' only where this function has left that mode
+-- earlier in the same transaction.
 CREATE OR REPLACE FUNCTION multimaster.switch_triggers(mode text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  seal text := multimaster.seal_of('triggers of ' || pg_current_xact_id());
 BEGIN
-  IF mode = 'origin' THEN
-    PERFORM set_config('session_replication_role', mode, true), set_config('multimaster.triggers_off', seal, true);
-  ELSIF current_setting('multimaster.triggers_off', true) = seal THEN
-    PERFORM set_config('session_replication_role', 'replica', true), set_config('multimaster.triggers_off', '', true);
+  IF mode = 'origin' AND NOT multimaster.is_origin() THEN
+    PERFORM set_config('session_replication_role', mode, true), multimaster.set_sealed('triggers_off', transaction_timestamp(), 'on');
+  ELSIF mode = 'replica' AND multimaster.get_sealed('triggers_off', transaction_timestamp()) = 'on' THEN
+    PERFORM set_config('session_replication_role', mode, true), multimaster.set_sealed('triggers_off', transaction_timestamp(), '');
   END IF;
 END
 $function$;
@@ -80,6 +78,44 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.is_origin() RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT current_setting('session_replication_role') <> 'replica'
+$function$;
+
+-- ==== SEAL: install
+-- Only once: after COMMENT the event trigger of an earlier version would alter the table, and wait for prepared transactions.
+DO $do$
+BEGIN
+  IF to_regclass('multimaster.seal') IS NULL THEN
+    CREATE TABLE multimaster.seal (secret uuid NOT NULL);
+    COMMENT ON TABLE multimaster.seal IS 'The secret by which this node recognizes what its own proxy has written.';
+  END IF;
+END
+$do$;
+INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
+
+-- PL/pgSQL keeps the plan for the session.
+CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (SELECT encode(sha256(convert_to(s.secret || content || s.secret, 'UTF8')), 'hex') FROM multimaster.seal s LIMIT 1);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.set_sealed(name text, since timestamptz, value text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.' || name, value, true),
+    set_config('multimaster.' || name || '_seal', CASE value WHEN '' THEN '' ELSE multimaster.seal_of(concat_ws(' ', 'setting', name, pg_backend_pid(), extract(epoch FROM since), value)) END, true);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.get_sealed(name text, since timestamptz) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  value text := coalesce(current_setting('multimaster.' || name, true), '');
+BEGIN
+  IF value = '' THEN RETURN ''; END IF;
+  RETURN CASE WHEN current_setting('multimaster.' || name || '_seal', true) = multimaster.seal_of(concat_ws(' ', 'setting', name, pg_backend_pid(), extract(epoch FROM since), value)) THEN value ELSE '' END;
+END
 $function$;
 
 -- ==== IDENTITY: install
@@ -817,8 +853,8 @@ BEGIN
   IF (multimaster.sequence_now(relation)).next <> run.first THEN RETURN; END IF;
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, s.seqstart));
   -- One that is not called was restarted.
-  PERFORM setval(relation, s.seqstart, true), set_config('multimaster.ready_for_bounds',
-    concat(current_setting('multimaster.ready_for_bounds', true), ' ', relation::oid), true);
+  PERFORM setval(relation, s.seqstart, true),
+    multimaster.set_sealed('ready_for_bounds', transaction_timestamp(), concat(multimaster.get_sealed('ready_for_bounds', transaction_timestamp()), ' ', relation::oid));
 END
 $function$;
 
@@ -828,12 +864,12 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   now record := multimaster.sequence_now(relation);
   bounds nummultirange := nummultirange(numrange(now.low, now.high + 1));
-  ready text[] := string_to_array(current_setting('multimaster.ready_for_bounds', true), ' ');
+  ready text[] := string_to_array(multimaster.get_sealed('ready_for_bounds', transaction_timestamp()), ' ');
   is_ready boolean := relation::oid::text = ANY (ready);
   run multimaster.sequence_run;
 BEGIN
   IF is_ready THEN
-    PERFORM set_config('multimaster.ready_for_bounds', array_to_string(array_remove(ready, relation::oid::text), ' '), true);
+    PERFORM multimaster.set_sealed('ready_for_bounds', transaction_timestamp(), array_to_string(array_remove(ready, relation::oid::text), ' '));
   END IF;
   SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
   IF NOT now.called OR run.ascending IS DISTINCT FROM (now.sign > 0) THEN
@@ -1526,7 +1562,7 @@ DECLARE
   called text := substr(stack, strpos(stack, E'\n') + 1);
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
-  texts jsonb := coalesce(nullif(current_setting('multimaster.ddl_texts', true), ''), '{}')::jsonb;
+  texts jsonb := coalesce(nullif(multimaster.get_sealed('ddl_texts', transaction_timestamp()), ''), '{}')::jsonb;
   -- For a statement that is written here, and not by the client.
   described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
 BEGIN
@@ -1571,13 +1607,19 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_start() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
-  stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
-  announced boolean := coalesce(current_setting('multimaster.ddl', true), '') <> '';
+  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
   state text := 'u';
   called text;
+  context text := '';
+  is_nested boolean;
+  of_temporary text;
 BEGIN
+  GET DIAGNOSTICS called = PG_CONTEXT;
+  is_nested := called ~ '^[^\n]*\n(?!unnamed portal |portal ")';
+  IF NOT is_nested THEN of_temporary := current_setting('multimaster.of_temporary', true); END IF;
+  IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(true); END IF;
   IF tg_tag = 'IMPORT FOREIGN SCHEMA' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
-  IF announced THEN
+  IF NOT is_nested AND current_setting('multimaster.ddl', true) <> '' THEN
     PERFORM set_config('multimaster.ddl', '', true);
     state := CASE WHEN tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$' THEN 'e' ELSE 'a' END;
   ELSIF right(stack, 1) = 'e' THEN
@@ -1585,27 +1627,27 @@ BEGIN
   ELSIF NOT multimaster.is_active() OR tg_tag IN ('REINDEX', 'CLUSTER', 'VACUUM', 'ANALYZE') THEN
     state := 'a';
   -- No command tells whose privileges, statistics or rules these were.
-  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS', 'DROP RULE') AND current_setting('multimaster.of_temporary', true) = 'on' THEN
+  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS', 'DROP RULE') AND of_temporary = 'on' THEN
     state := 'a';
-  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS') AND current_setting('multimaster.of_temporary', true) = 'some' THEN
+  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS') AND of_temporary = 'some' THEN
     RAISE EXCEPTION 'temporary and permanent tables cannot be named by one % here', tg_tag
       USING ERRCODE = '0A000', DETAIL = 'The other nodes have no such temporary objects.', HINT = 'Use two statements.';
   ELSE
     PERFORM multimaster.tell_owners();
     -- Nobody could tell any more when they are gone.
     IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
-      PERFORM set_config('multimaster.passing_functions', ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text, true);
+      PERFORM multimaster.set_sealed('passing_functions', statement_timestamp(), ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text);
     END IF;
-    GET DIAGNOSTICS called = PG_CONTEXT;
+    -- For second-run.ts; without the line of this function.
+    context := coalesce(substring(called FROM '\n.*'), '');
     IF tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$' THEN
       state := 'e';
       PERFORM multimaster.tell_statement(tg_tag, called);
     END IF;
   END IF;
   PERFORM set_config('multimaster.of_temporary', '', true);
-  -- For second-run.ts; without the line of this function.
-  PERFORM set_config('multimaster.ddl_context', coalesce(substring(called FROM '\n.*'), ''), true);
-  PERFORM set_config('multimaster.ddl_stack', stack || state, true);
+  PERFORM set_config('multimaster.ddl_context', context, true);
+  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), stack || state);
 END
 $function$;
 
@@ -1618,10 +1660,19 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
 $function$;
 
+-- The schema in which the session is creating a temporary view (temporary-tables.ts), or null.
+CREATE OR REPLACE FUNCTION multimaster.view_workshop() RETURNS oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (SELECT n.oid FROM pg_namespace n JOIN pg_authid r ON r.oid = n.nspowner
+    WHERE n.nspname = ('pgmm_views_' || pg_backend_pid())::name AND r.rolsuper);
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION multimaster.is_temporary(catalog oid, object oid, schema text) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT coalesce(schema = 'pg_temp' OR to_regnamespace(quote_ident(schema)) = pg_my_temp_schema() OR (
-    SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c
+  SELECT coalesce(schema = 'pg_temp' OR to_regnamespace(quote_ident(schema)) IN (pg_my_temp_schema(), multimaster.view_workshop()) OR (
+    SELECT c.relpersistence = 't' OR c.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop()) FROM pg_class c
     WHERE c.oid = CASE catalog
       WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object)
       WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object)
@@ -1636,11 +1687,22 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_statement() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
-  state text := right(current_setting('multimaster.ddl_stack', true), 1);
+  state text;
   called text;
 BEGIN
-  IF (pg_catalog."right"(pg_catalog.current_setting('multimaster.ddl_stack', true), 1) OPERATOR(pg_catalog.~) '[udm]') IS NOT TRUE THEN RETURN; END IF;
+  -- The schema was renamed, which on_own_check() refuses.
+  IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
+  state := right(multimaster.get_sealed('ddl_stack', statement_timestamp()), 1);
+  IF state = 'e' THEN RETURN; END IF;
   GET DIAGNOSTICS called = PG_CONTEXT;
+  IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(false); END IF;
+  IF state IN ('a', '') THEN
+    -- The statement has run a function that cleared the stack, or restored that of an announced statement.
+    IF (CASE WHEN called ~ '^[^\n]*\n(?!unnamed portal |portal ")' THEN tg_tag <> 'REINDEX' ELSE state = '' AND NOT tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CREATE|ALTER) EXTENSION)$' END) THEN
+      IF multimaster.is_active() THEN PERFORM multimaster.refuse_nested(tg_tag); END IF;
+    END IF;
+    RETURN;
+  END IF;
   -- It has used temporary tables, of which no event trigger hears.
   IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\mconcurrently\M|\nSQL function' THEN
     PERFORM set_config('multimaster.has_temporary', 'on', false), set_config('multimaster.own_temporary', 'on', false), set_config('multimaster.touches_own', 'on', true);
@@ -1683,22 +1745,22 @@ DECLARE
   texts jsonb;
 BEGIN
   IF called !~ '^SQL statement "[^;]*;\s*[^\s"]' THEN RETURN; END IF;
-  texts := coalesce(nullif(current_setting('multimaster.ddl_texts', true), ''), '{}')::jsonb;
-  PERFORM set_config('multimaster.ddl_texts',
-    (texts || jsonb_build_object(md5(called), coalesce((texts -> md5(called))::int, 0) + 1))::text, true);
+  texts := coalesce(nullif(multimaster.get_sealed('ddl_texts', transaction_timestamp()), ''), '{}')::jsonb;
+  texts := texts || jsonb_build_object(md5(called), coalesce((texts -> md5(called))::int, 0) + 1);
+  PERFORM multimaster.set_sealed('ddl_texts', transaction_timestamp(), texts::text);
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
+  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
   relation oid;
 BEGIN
   PERFORM multimaster.note_owners();
   -- Empty after a statement that commits on its way, such as CREATE INDEX CONCURRENTLY; those can't be nested.
   IF stack = '' THEN RETURN; END IF;
-  PERFORM set_config('multimaster.ddl_stack', left(stack, -1), true);
+  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), left(stack, -1));
   IF tg_tag = 'ALTER TABLE' THEN
     FOR relation IN
       SELECT DISTINCT c.objid FROM pg_event_trigger_ddl_commands() c
@@ -1724,14 +1786,15 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_drop_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
+  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
   permanent text;
   has_temporary boolean;
+  passing oid[] := coalesce(nullif(multimaster.get_sealed('passing_functions', statement_timestamp()), ''), '{}');
 BEGIN
   IF right(stack, 1) <> 'u' THEN RETURN; END IF;
   SELECT string_agg(d.object_identity, ', ') FILTER (WHERE NOT t.passes), bool_or(t.passes) INTO permanent, has_temporary
   FROM pg_event_trigger_dropped_objects() d, LATERAL (SELECT d.is_temporary OR d.classid = 'pg_proc'::regclass
-    AND d.objid = ANY (coalesce(nullif(current_setting('multimaster.passing_functions', true), ''), '{}')::oid[])) t (passes)
+    AND d.objid = ANY (passing)) t (passes)
   WHERE d.original;
   IF has_temporary AND tg_tag !~ '^DROP (TABLE|VIEW|SEQUENCE|INDEX|TRIGGER|POLICY)$' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
   IF permanent IS NULL THEN RETURN; END IF;
@@ -1743,7 +1806,7 @@ BEGIN
   ELSE
     stack := left(stack, -1) || 'd';
   END IF;
-  PERFORM set_config('multimaster.ddl_stack', stack, true);
+  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), stack);
 END
 $function$;
 
@@ -1753,7 +1816,14 @@ DECLARE
   touched record;
   names jsonb;
 BEGIN
-  IF current_setting('multimaster.quiet', true) = 'on' OR NOT multimaster.is_active() THEN RETURN; END IF;
+  IF current_setting('multimaster.quiet', true) = 'on' THEN
+    IF NOT multimaster.is_origin() THEN RETURN; END IF;
+    -- Any role can set it, so with triggers on it counts for temporary objects only.
+    IF NOT EXISTS (
+      SELECT FROM pg_event_trigger_ddl_commands() c WHERE NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
+    ) THEN RETURN; END IF;
+  END IF;
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
   -- A client's session that fires no triggers: nobody would tell the other nodes.
   IF NOT multimaster.is_origin() AND current_setting('multimaster.proxy', true) = 'on' AND coalesce(current_setting('multimaster.ddl', true), '') = '' THEN
     PERFORM multimaster.refuse_nested(tg_tag);
@@ -1777,6 +1847,8 @@ BEGIN
     SELECT o.objid::regclass AS relation, (
       SELECT r.relkind FROM pg_class r
       WHERE r.oid = o.objid AND r.relkind IN ('r', 'p', 'S') AND r.relpersistence <> 't' AND r.relnamespace <> pg_my_temp_schema()
+        -- An upgrade must not alter the proxy's own tables: prepared transactions may hold locks on them.
+        AND r.relnamespace <> 'multimaster'::regnamespace
     ) AS relkind
     FROM (
       SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass
@@ -2215,13 +2287,13 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_rows() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  rewritten oid[] := string_to_array(nullif(current_setting('multimaster.rewritten', true), ''), ' ')::oid[];
+  rewritten oid[] := string_to_array(nullif(multimaster.get_sealed('rewritten', statement_timestamp()), ''), ' ')::oid[];
   -- Inside a function the statement is told when it is done, behind the rows that it has written.
   nested boolean := coalesce(current_setting('multimaster.ddl_stack', true), '') ~ '[ud]$';
   touched record;
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
-  PERFORM set_config('multimaster.rewritten', '', true);
+  PERFORM multimaster.set_sealed('rewritten', statement_timestamp(), '');
   FOR touched IN
     SELECT DISTINCT c.oid::regclass AS relation, c.relkind, c.relpersistence, c.relispopulated, d.command_tag
     FROM pg_event_trigger_ddl_commands() d JOIN pg_class c ON c.oid = d.objid
@@ -2483,7 +2555,7 @@ BEGIN
     OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable(concat(current_query(), current_setting('multimaster.ddl_context', true)))
     OR reason & 4 <> 0 AND multimaster.may_read_moments(concat(current_query(), current_setting('multimaster.ddl_context', true)))
   THEN
-    PERFORM set_config('multimaster.rewritten', ltrim(concat(current_setting('multimaster.rewritten', true), ' ', relation::oid)), true);
+    PERFORM multimaster.set_sealed('rewritten', statement_timestamp(), ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));
     -- For second-run.ts; of the first table where the statement rewrites several.
     PERFORM set_config('multimaster.inserted', coalesce(nullif(current_setting('multimaster.inserted', true), ''), (SELECT sum(pg_stat_get_xact_tuples_inserted(c.oid))::text FROM pg_class c
   WHERE c.oid >= 16384 AND c.relkind = 'r' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()))), true);
@@ -2666,15 +2738,6 @@ END
 $function$;
 
 -- ==== SHARED_OBJECTS: install
-CREATE TABLE IF NOT EXISTS multimaster.seal (secret uuid NOT NULL);
-INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
-COMMENT ON TABLE multimaster.seal IS 'By which this node knows what its own proxy has found.';
-
-CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT encode(sha256(convert_to(s.secret || content || s.secret, 'UTF8')), 'hex') FROM multimaster.seal s
-$function$;
-
 -- Asked over another connection.
 CREATE OR REPLACE FUNCTION multimaster.shared_objects() RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -2704,7 +2767,7 @@ CREATE OR REPLACE FUNCTION multimaster.tell_roles(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
-  told jsonb := coalesce(nullif(current_setting('multimaster.told_roles', true), ''), '{}')::jsonb;
+  told jsonb := coalesce(nullif(multimaster.get_sealed('told_roles', transaction_timestamp()), ''), '{}')::jsonb;
   role pg_authid;
   before text;
   gone record;
@@ -2730,7 +2793,7 @@ BEGIN
     IF known IS NULL AND before IS NULL THEN told := told || jsonb_build_object('first ' || role.oid, role.rolname); END IF;
     told := told || jsonb_build_object(role.oid::text, role.rolname);
   END LOOP;
-  PERFORM set_config('multimaster.told_roles', told::text, true);
+  PERFORM multimaster.set_sealed('told_roles', transaction_timestamp(), told::text);
   IF known IS NULL THEN RETURN; END IF;
   -- DROP ROLE leaves a lock on what is gone.
   FOR gone IN
@@ -3652,6 +3715,14 @@ BEGIN
   IF pg_catalog.current_setting('multimaster.named_roles', true) OPERATOR(pg_catalog.<>) '' THEN
     PERFORM multimaster.refuse_renamed_roles();
   END IF;
+  IF pg_my_temp_schema() <> 0 THEN
+    IF EXISTS (
+    SELECT FROM pg_catalog.pg_namespace n
+    WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema() AND NOT pg_catalog.starts_with(n.nspname::pg_catalog.text, 'pg_temp_')
+  ) THEN
+    RAISE insufficient_privilege USING MESSAGE = 'cannot commit while the temporary schema is renamed';
+  END IF;
+  END IF;
   IF pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.refuse_lockout(); END IF;
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
   -- Once, and behind the roles that may own them.
@@ -3802,6 +3873,12 @@ BEGIN
     PERFORM multimaster.refuse_catalog_writes();
     IF pg_catalog.current_setting('multimaster.named_roles', true) OPERATOR(pg_catalog.<>) '' THEN
     PERFORM multimaster.refuse_renamed_roles();
+  END IF;
+    IF EXISTS (
+    SELECT FROM pg_catalog.pg_namespace n
+    WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema() AND NOT pg_catalog.starts_with(n.nspname::pg_catalog.text, 'pg_temp_')
+  ) THEN
+    RAISE insufficient_privilege USING MESSAGE = 'cannot commit while the temporary schema is renamed';
   END IF;
   END IF;
   IF pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) THEN
@@ -4189,6 +4266,9 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.leave_temporary_schema() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
+  IF multimaster.view_workshop() IS NOT NULL THEN
+    RAISE insufficient_privilege USING MESSAGE = 'cannot leave the temporary schema while a temporary view is being created';
+  END IF;
   UPDATE pg_namespace SET nspname = substr(nspname, 6) WHERE oid = pg_my_temp_schema() AND nspname LIKE 'pgmm\_%';
   PERFORM multimaster.explain_locks('{pg_namespace}'), set_config('multimaster.quiet', '', true);
 END
@@ -4240,7 +4320,7 @@ DECLARE
   place name;
 BEGIN
   SELECT * INTO found_view FROM pg_class WHERE oid = made;
-  IF found_view.relnamespace = pg_my_temp_schema() OR NOT EXISTS (
+  IF found_view.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop()) OR NOT EXISTS (
     SELECT FROM pg_rewrite r JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid
       JOIN pg_class c ON d.refclassid = 'pg_class'::regclass AND c.oid = d.refobjid
     WHERE r.ev_class = made AND c.relnamespace = pg_my_temp_schema()
@@ -4328,8 +4408,6 @@ BEGIN
     RETURN;
   END IF;
   workshop := multimaster.open_view_workshop(name, or_replace OPERATOR(pg_catalog.=) 'true');
-  -- As if it were announced: no other node is to hear of it.
-  PERFORM pg_catalog.set_config('multimaster.ddl', 'temporary view', true);
   EXECUTE pg_catalog.concat(command, kind, ' ', workshop, '.', pg_catalog.quote_ident(name), ' ', definition);
   PERFORM multimaster.close_view_workshop(name);
 END
@@ -4342,15 +4420,32 @@ DECLARE
   place text := multimaster.enter_temporary_schema();
   workshop text := 'pgmm_views_' || pg_backend_pid();
   kind "char" := (SELECT c.relkind FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relname = name);
+  caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
-  IF kind IS NOT NULL AND NOT replaces THEN
+  IF NOT has_database_privilege(caller, current_database(), 'TEMPORARY') THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied to create temporary tables in database "%s"', current_database());
+  ELSIF kind IS NOT NULL AND NOT replaces THEN
     RAISE EXCEPTION 'relation "%" already exists', name USING ERRCODE = 'duplicate_table';
   ELSIF kind <> 'v' THEN
     RAISE EXCEPTION '"%" is not a view', name USING ERRCODE = 'wrong_object_type';
   END IF;
-  PERFORM multimaster.execute_quietly(format('CREATE SCHEMA %I; GRANT USAGE, CREATE ON SCHEMA %1$I TO PUBLIC', workshop));
+  PERFORM multimaster.execute_quietly(format('CREATE SCHEMA %I; GRANT USAGE ON SCHEMA %1$I TO PUBLIC', workshop));
+  -- No event trigger would do it.
+  IF NOT multimaster.is_origin() THEN PERFORM multimaster.allow_in_view_workshop(true); END IF;
   IF kind = 'v' THEN PERFORM multimaster.execute_quietly(format('ALTER VIEW %I.%I SET SCHEMA %I', place, name, workshop)); END IF;
   RETURN workshop;
+END
+$function$;
+
+-- The event triggers allow CREATE in that schema for the duration of CREATE VIEW.
+CREATE OR REPLACE FUNCTION multimaster.allow_in_view_workshop(is_allowed boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  workshop regnamespace := multimaster.view_workshop();
+BEGIN
+  IF workshop IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.execute_quietly(format(
+    CASE WHEN is_allowed THEN 'GRANT CREATE ON SCHEMA %s TO PUBLIC' ELSE 'REVOKE CREATE ON SCHEMA %s FROM PUBLIC' END, workshop));
 END
 $function$;
 

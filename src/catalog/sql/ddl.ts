@@ -1,10 +1,15 @@
 import type { CatalogModule } from '../module.ts';
 import { SEQUENCES, STATEMENT_SETTINGS } from '../statement-settings.ts';
+import { getSealed, setSealed } from './seal.ts';
 
 /** Of a statement in progress that was not announced: it has to be told to the other nodes when it is done. */
 const UNANNOUNCED = `pg_catalog."right"(pg_catalog.current_setting('multimaster.ddl_stack', true), 1) OPERATOR(pg_catalog.~) '[udm]'`;
 /** These run the script of an extension, which is told before it runs. */
 const EXTENSION = `tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$'`;
+/** Whether the call stack `called` of an event trigger has a function or a script in it. */
+const IS_NESTED = String.raw`called ~ '^[^\n]*\n(?!unnamed portal |portal ")'`;
+/** A statement can lose `multimaster.ddl_stack` by committing on its way, and an extension's script by RESET ALL. */
+const MAY_LOSE_STACK = `tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CREATE|ALTER) EXTENSION)$'`;
 
 /**
  * What happens around DDL.
@@ -23,7 +28,9 @@ const EXTENSION = `tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$'`;
  *
  * The proxy says by `multimaster.of_temporary` that a statement about to come names temporary tables only.
  *
- * This guards against accidents: who sets `multimaster.ddl` by hand gets what he asked for.
+ * A client can set `multimaster.ddl` and `multimaster.of_temporary` too. So they count only for a top-level statement,
+ * before which the proxy overwrites them, unless it sends the statement as a plain write (`fillTable` in sql/ddl.ts).
+ * The stack is sealed (seal.ts), and a statement that ends without its entry is refused.
  *
  * None of this runs under session_replication_role = replica, which is how DDL is replayed; keeping identities and
  * sequences in order (the ENABLE ALWAYS triggers) does.
@@ -80,7 +87,7 @@ DECLARE
   called text := substr(stack, strpos(stack, E'\\n') + 1);
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
-  texts jsonb := coalesce(nullif(current_setting('multimaster.ddl_texts', true), ''), '{}')::jsonb;
+  texts jsonb := coalesce(nullif(${getSealed('ddl_texts')}, ''), '{}')::jsonb;
   -- For a statement that is written here, and not by the client.
   described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
 BEGIN
@@ -125,13 +132,19 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_start() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
-  stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
-  announced boolean := coalesce(current_setting('multimaster.ddl', true), '') <> '';
+  stack text := ${getSealed('ddl_stack')};
   state text := 'u';
   called text;
+  context text := '';
+  is_nested boolean;
+  of_temporary text;
 BEGIN
+  GET DIAGNOSTICS called = PG_CONTEXT;
+  is_nested := ${IS_NESTED};
+  IF NOT is_nested THEN of_temporary := current_setting('multimaster.of_temporary', true); END IF;
+  IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(true); END IF;
   IF tg_tag = 'IMPORT FOREIGN SCHEMA' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
-  IF announced THEN
+  IF NOT is_nested AND current_setting('multimaster.ddl', true) <> '' THEN
     PERFORM set_config('multimaster.ddl', '', true);
     state := CASE WHEN ${EXTENSION} THEN 'e' ELSE 'a' END;
   ELSIF right(stack, 1) = 'e' THEN
@@ -139,27 +152,27 @@ BEGIN
   ELSIF NOT multimaster.is_active() OR tg_tag IN ('REINDEX', 'CLUSTER', 'VACUUM', 'ANALYZE') THEN
     state := 'a';
   -- No command tells whose privileges, statistics or rules these were.
-  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS', 'DROP RULE') AND current_setting('multimaster.of_temporary', true) = 'on' THEN
+  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS', 'DROP RULE') AND of_temporary = 'on' THEN
     state := 'a';
-  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS') AND current_setting('multimaster.of_temporary', true) = 'some' THEN
+  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS') AND of_temporary = 'some' THEN
     RAISE EXCEPTION 'temporary and permanent tables cannot be named by one % here', tg_tag
       USING ERRCODE = '0A000', DETAIL = 'The other nodes have no such temporary objects.', HINT = 'Use two statements.';
   ELSE
     PERFORM multimaster.tell_owners();
     -- Nobody could tell any more when they are gone.
     IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
-      PERFORM set_config('multimaster.passing_functions', ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text, true);
+      PERFORM ${setSealed('passing_functions', 'ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text')};
     END IF;
-    GET DIAGNOSTICS called = PG_CONTEXT;
+    -- For second-run.ts; without the line of this function.
+    context := coalesce(substring(called FROM '\\n.*'), '');
     IF ${EXTENSION} THEN
       state := 'e';
       PERFORM multimaster.tell_statement(tg_tag, called);
     END IF;
   END IF;
   PERFORM set_config('multimaster.of_temporary', '', true);
-  -- For second-run.ts; without the line of this function.
-  PERFORM set_config('multimaster.ddl_context', coalesce(substring(called FROM '\\n.*'), ''), true);
-  PERFORM set_config('multimaster.ddl_stack', stack || state, true);
+  PERFORM set_config('multimaster.ddl_context', context, true);
+  PERFORM ${setSealed('ddl_stack', 'stack || state')};
 END
 $function$;
 
@@ -172,10 +185,19 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
 $function$;
 
+-- The schema in which the session is creating a temporary view (temporary-tables.ts), or null.
+CREATE OR REPLACE FUNCTION multimaster.view_workshop() RETURNS oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (SELECT n.oid FROM pg_namespace n JOIN pg_authid r ON r.oid = n.nspowner
+    WHERE n.nspname = ('pgmm_views_' || pg_backend_pid())::name AND r.rolsuper);
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION multimaster.is_temporary(catalog oid, object oid, schema text) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT coalesce(schema = 'pg_temp' OR to_regnamespace(quote_ident(schema)) = pg_my_temp_schema() OR (
-    SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c
+  SELECT coalesce(schema = 'pg_temp' OR to_regnamespace(quote_ident(schema)) IN (pg_my_temp_schema(), multimaster.view_workshop()) OR (
+    SELECT c.relpersistence = 't' OR c.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop()) FROM pg_class c
     WHERE c.oid = CASE catalog
       WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object)
       WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object)
@@ -190,11 +212,22 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_statement() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
 DECLARE
-  state text := right(current_setting('multimaster.ddl_stack', true), 1);
+  state text;
   called text;
 BEGIN
-  IF (${UNANNOUNCED}) IS NOT TRUE THEN RETURN; END IF;
+  -- The schema was renamed, which on_own_check() refuses.
+  IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
+  state := right(${getSealed('ddl_stack')}, 1);
+  IF state = 'e' THEN RETURN; END IF;
   GET DIAGNOSTICS called = PG_CONTEXT;
+  IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(false); END IF;
+  IF state IN ('a', '') THEN
+    -- The statement has run a function that cleared the stack, or restored that of an announced statement.
+    IF (CASE WHEN ${IS_NESTED} THEN tg_tag <> 'REINDEX' ELSE state = '' AND NOT ${MAY_LOSE_STACK} END) THEN
+      IF multimaster.is_active() THEN PERFORM multimaster.refuse_nested(tg_tag); END IF;
+    END IF;
+    RETURN;
+  END IF;
   -- It has used temporary tables, of which no event trigger hears.
   IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\\mconcurrently\\M|\\nSQL function' THEN
     PERFORM set_config('multimaster.has_temporary', 'on', false), set_config('multimaster.own_temporary', 'on', false), set_config('multimaster.touches_own', 'on', true);
@@ -237,22 +270,22 @@ DECLARE
   texts jsonb;
 BEGIN
   IF called !~ '^SQL statement "[^;]*;\\s*[^\\s"]' THEN RETURN; END IF;
-  texts := coalesce(nullif(current_setting('multimaster.ddl_texts', true), ''), '{}')::jsonb;
-  PERFORM set_config('multimaster.ddl_texts',
-    (texts || jsonb_build_object(md5(called), coalesce((texts -> md5(called))::int, 0) + 1))::text, true);
+  texts := coalesce(nullif(${getSealed('ddl_texts')}, ''), '{}')::jsonb;
+  texts := texts || jsonb_build_object(md5(called), coalesce((texts -> md5(called))::int, 0) + 1);
+  PERFORM ${setSealed('ddl_texts', 'texts::text')};
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.on_ddl_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
+  stack text := ${getSealed('ddl_stack')};
   relation oid;
 BEGIN
   PERFORM multimaster.note_owners();
   -- Empty after a statement that commits on its way, such as CREATE INDEX CONCURRENTLY; those can't be nested.
   IF stack = '' THEN RETURN; END IF;
-  PERFORM set_config('multimaster.ddl_stack', left(stack, -1), true);
+  PERFORM ${setSealed('ddl_stack', 'left(stack, -1)')};
   IF tg_tag = 'ALTER TABLE' THEN
     FOR relation IN
       SELECT DISTINCT c.objid FROM pg_event_trigger_ddl_commands() c
@@ -278,14 +311,15 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_drop_check() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  stack text := coalesce(current_setting('multimaster.ddl_stack', true), '');
+  stack text := ${getSealed('ddl_stack')};
   permanent text;
   has_temporary boolean;
+  passing oid[] := coalesce(nullif(${getSealed('passing_functions')}, ''), '{}');
 BEGIN
   IF right(stack, 1) <> 'u' THEN RETURN; END IF;
   SELECT string_agg(d.object_identity, ', ') FILTER (WHERE NOT t.passes), bool_or(t.passes) INTO permanent, has_temporary
   FROM pg_event_trigger_dropped_objects() d, LATERAL (SELECT d.is_temporary OR d.classid = 'pg_proc'::regclass
-    AND d.objid = ANY (coalesce(nullif(current_setting('multimaster.passing_functions', true), ''), '{}')::oid[])) t (passes)
+    AND d.objid = ANY (passing)) t (passes)
   WHERE d.original;
   IF has_temporary AND tg_tag !~ '^DROP (TABLE|VIEW|SEQUENCE|INDEX|TRIGGER|POLICY)$' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
   IF permanent IS NULL THEN RETURN; END IF;
@@ -297,7 +331,7 @@ BEGIN
   ELSE
     stack := left(stack, -1) || 'd';
   END IF;
-  PERFORM set_config('multimaster.ddl_stack', stack, true);
+  PERFORM ${setSealed('ddl_stack', 'stack')};
 END
 $function$;
 
@@ -307,7 +341,14 @@ DECLARE
   touched record;
   names jsonb;
 BEGIN
-  IF current_setting('multimaster.quiet', true) = 'on' OR NOT multimaster.is_active() THEN RETURN; END IF;
+  IF current_setting('multimaster.quiet', true) = 'on' THEN
+    IF NOT multimaster.is_origin() THEN RETURN; END IF;
+    -- Any role can set it, so with triggers on it counts for temporary objects only.
+    IF NOT EXISTS (
+      SELECT FROM pg_event_trigger_ddl_commands() c WHERE NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
+    ) THEN RETURN; END IF;
+  END IF;
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
   -- A client's session that fires no triggers: nobody would tell the other nodes.
   IF NOT multimaster.is_origin() AND current_setting('multimaster.proxy', true) = 'on' AND coalesce(current_setting('multimaster.ddl', true), '') = '' THEN
     PERFORM multimaster.refuse_nested(tg_tag);
@@ -331,6 +372,8 @@ BEGIN
     SELECT o.objid::regclass AS relation, (
       SELECT r.relkind FROM pg_class r
       WHERE r.oid = o.objid AND r.relkind IN ('r', 'p', 'S') AND r.relpersistence <> 't' AND r.relnamespace <> pg_my_temp_schema()
+        -- An upgrade must not alter the proxy's own tables: prepared transactions may hold locks on them.
+        AND r.relnamespace <> 'multimaster'::regnamespace
     ) AS relkind
     FROM (
       SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass

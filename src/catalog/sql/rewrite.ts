@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { getSealed, setSealed } from './seal.ts';
 import { INSERTED_ROWS, RUNNING_TEXT } from './second-run.ts';
 
 /** Function `p` is a user's, and may be declared IMMUTABLE without being so. */
@@ -180,7 +181,7 @@ BEGIN
     OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable(${RUNNING_TEXT})
     OR reason & 4 <> 0 AND multimaster.may_read_moments(${RUNNING_TEXT})
   THEN
-    PERFORM set_config('multimaster.rewritten', ltrim(concat(current_setting('multimaster.rewritten', true), ' ', relation::oid)), true);
+    PERFORM ${setSealed('rewritten', `ltrim(concat(${getSealed('rewritten')}, ' ', relation::oid))`)};
     -- For second-run.ts; of the first table where the statement rewrites several.
     PERFORM set_config('multimaster.inserted', coalesce(nullif(current_setting('multimaster.inserted', true), ''), ${INSERTED_ROWS}), true);
   END IF;

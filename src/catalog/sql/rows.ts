@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { getSealed, setSealed } from './seal.ts';
 
 /**
  * What a schema statement makes of rows and values, where PostgreSQL does not decode it and the other nodes would come
@@ -80,13 +81,13 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_rows() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  rewritten oid[] := string_to_array(nullif(current_setting('multimaster.rewritten', true), ''), ' ')::oid[];
+  rewritten oid[] := string_to_array(nullif(${getSealed('rewritten')}, ''), ' ')::oid[];
   -- Inside a function the statement is told when it is done, behind the rows that it has written.
   nested boolean := coalesce(current_setting('multimaster.ddl_stack', true), '') ~ '[ud]$';
   touched record;
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
-  PERFORM set_config('multimaster.rewritten', '', true);
+  PERFORM ${setSealed('rewritten', `''`)};
   FOR touched IN
     SELECT DISTINCT c.oid::regclass AS relation, c.relkind, c.relpersistence, c.relispopulated, d.command_tag
     FROM pg_event_trigger_ddl_commands() d JOIN pg_class c ON c.oid = d.objid

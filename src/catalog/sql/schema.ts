@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { getSealed, setSealed } from './seal.ts';
 
 /**
  * The schema and its tables. Their rows describe this server only (object ids, this node's sequence classes), so a
@@ -67,17 +68,15 @@ BEGIN
 END
 $function$;
 
--- For one schema statement of a client whose session fires no triggers, and back: 'replica' only where 'origin' came before in the same transaction,
--- as the seal tells, which nobody can make up.
+-- For one schema statement of a client whose session fires no triggers, and back: 'replica' only where this function has left that mode
+-- earlier in the same transaction.
 CREATE OR REPLACE FUNCTION multimaster.switch_triggers(mode text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  seal text := multimaster.seal_of('triggers of ' || pg_current_xact_id());
 BEGIN
-  IF mode = 'origin' THEN
-    PERFORM set_config('session_replication_role', mode, true), set_config('multimaster.triggers_off', seal, true);
-  ELSIF current_setting('multimaster.triggers_off', true) = seal THEN
-    PERFORM set_config('session_replication_role', 'replica', true), set_config('multimaster.triggers_off', '', true);
+  IF mode = 'origin' AND NOT multimaster.is_origin() THEN
+    PERFORM set_config('session_replication_role', mode, true), ${setSealed('triggers_off', `'on'`)};
+  ELSIF mode = 'replica' AND ${getSealed('triggers_off')} = 'on' THEN
+    PERFORM set_config('session_replication_role', mode, true), ${setSealed('triggers_off', `''`)};
   END IF;
 END
 $function$;

@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { getSealed, setSealed } from './seal.ts';
 
 /**
  * New bounds for a sequence in blocks (sequence-blocks.ts). PostgreSQL refuses bounds that a sequence has gone beyond
@@ -32,8 +33,8 @@ BEGIN
   IF (multimaster.sequence_now(relation)).next <> run.first THEN RETURN; END IF;
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, s.seqstart));
   -- One that is not called was restarted.
-  PERFORM setval(relation, s.seqstart, true), set_config('multimaster.ready_for_bounds',
-    concat(current_setting('multimaster.ready_for_bounds', true), ' ', relation::oid), true);
+  PERFORM setval(relation, s.seqstart, true),
+    ${setSealed('ready_for_bounds', `concat(${getSealed('ready_for_bounds')}, ' ', relation::oid)`)};
 END
 $function$;
 
@@ -43,12 +44,12 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   now record := multimaster.sequence_now(relation);
   bounds nummultirange := nummultirange(numrange(now.low, now.high + 1));
-  ready text[] := string_to_array(current_setting('multimaster.ready_for_bounds', true), ' ');
+  ready text[] := string_to_array(${getSealed('ready_for_bounds')}, ' ');
   is_ready boolean := relation::oid::text = ANY (ready);
   run multimaster.sequence_run;
 BEGIN
   IF is_ready THEN
-    PERFORM set_config('multimaster.ready_for_bounds', array_to_string(array_remove(ready, relation::oid::text), ' '), true);
+    PERFORM ${setSealed('ready_for_bounds', `array_to_string(array_remove(ready, relation::oid::text), ' ')`)};
   END IF;
   SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
   IF NOT now.called OR run.ascending IS DISTINCT FROM (now.sign > 0) THEN

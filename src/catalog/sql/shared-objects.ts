@@ -1,5 +1,6 @@
 import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
+import { getSealed, setSealed } from './seal.ts';
 
 /**
  * Roles, their memberships, settings and comments, and the privileges for databases, as a function or a DO block may
@@ -11,15 +12,6 @@ import { madeByOwn } from './own-rows.ts';
  */
 export const SHARED_OBJECTS: CatalogModule = {
   install: `
-CREATE TABLE IF NOT EXISTS multimaster.seal (secret uuid NOT NULL);
-INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
-COMMENT ON TABLE multimaster.seal IS 'By which this node knows what its own proxy has found.';
-
-CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT encode(sha256(convert_to(s.secret || content || s.secret, 'UTF8')), 'hex') FROM multimaster.seal s
-$function$;
-
 -- Asked over another connection.
 CREATE OR REPLACE FUNCTION multimaster.shared_objects() RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -49,7 +41,7 @@ CREATE OR REPLACE FUNCTION multimaster.tell_roles(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
-  told jsonb := coalesce(nullif(current_setting('multimaster.told_roles', true), ''), '{}')::jsonb;
+  told jsonb := coalesce(nullif(${getSealed('told_roles')}, ''), '{}')::jsonb;
   role pg_authid;
   before text;
   gone record;
@@ -72,7 +64,7 @@ BEGIN
     IF known IS NULL AND before IS NULL THEN told := told || jsonb_build_object('first ' || role.oid, role.rolname); END IF;
     told := told || jsonb_build_object(role.oid::text, role.rolname);
   END LOOP;
-  PERFORM set_config('multimaster.told_roles', told::text, true);
+  PERFORM ${setSealed('told_roles', 'told::text')};
   IF known IS NULL THEN RETURN; END IF;
   -- DROP ROLE leaves a lock on what is gone.
   FOR gone IN

@@ -5,6 +5,17 @@ import { madeByOwn } from './own-rows.ts';
 const NAME = String.raw`(?:"(?:[^"]|"")*"|[^\s."(]+)`;
 
 /**
+ * A statement for the probe at COMMIT, under any search_path. Under another name, the temporary schema would outlive its
+ * session, on this node only.
+ */
+export const REFUSE_ENTERED_SCHEMA = `IF EXISTS (
+    SELECT FROM pg_catalog.pg_namespace n
+    WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema() AND NOT pg_catalog.starts_with(n.nspname::pg_catalog.text, 'pg_temp_')
+  ) THEN
+    RAISE insufficient_privilege USING MESSAGE = 'cannot commit while the temporary schema is renamed';
+  END IF;`;
+
+/**
  * Temporary tables, and the views and sequences beside them. PostgreSQL prepares no transaction that has touched one of
  * its own, as they are kept in the backend's memory. An unlogged table in the session's temporary schema is found by
  * the same names, is the session's alone, goes with it, and can be a part of a prepared transaction; neither its rows
@@ -50,6 +61,9 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.leave_temporary_schema() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
+  IF multimaster.view_workshop() IS NOT NULL THEN
+    RAISE insufficient_privilege USING MESSAGE = 'cannot leave the temporary schema while a temporary view is being created';
+  END IF;
   UPDATE pg_namespace SET nspname = substr(nspname, 6) WHERE oid = pg_my_temp_schema() AND nspname LIKE 'pgmm\\_%';
   PERFORM multimaster.explain_locks('{pg_namespace}'), set_config('multimaster.quiet', '', true);
 END
@@ -101,7 +115,7 @@ DECLARE
   place name;
 BEGIN
   SELECT * INTO found_view FROM pg_class WHERE oid = made;
-  IF found_view.relnamespace = pg_my_temp_schema() OR NOT EXISTS (
+  IF found_view.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop()) OR NOT EXISTS (
     SELECT FROM pg_rewrite r JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid
       JOIN pg_class c ON d.refclassid = 'pg_class'::regclass AND c.oid = d.refobjid
     WHERE r.ev_class = made AND c.relnamespace = pg_my_temp_schema()
@@ -186,8 +200,6 @@ BEGIN
     RETURN;
   END IF;
   workshop := multimaster.open_view_workshop(name, or_replace OPERATOR(pg_catalog.=) 'true');
-  -- As if it were announced: no other node is to hear of it.
-  PERFORM pg_catalog.set_config('multimaster.ddl', 'temporary view', true);
   EXECUTE pg_catalog.concat(command, kind, ' ', workshop, '.', pg_catalog.quote_ident(name), ' ', definition);
   PERFORM multimaster.close_view_workshop(name);
 END
@@ -200,15 +212,32 @@ DECLARE
   place text := multimaster.enter_temporary_schema();
   workshop text := 'pgmm_views_' || pg_backend_pid();
   kind "char" := (SELECT c.relkind FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relname = name);
+  caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
-  IF kind IS NOT NULL AND NOT replaces THEN
+  IF NOT has_database_privilege(caller, current_database(), 'TEMPORARY') THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied to create temporary tables in database "%s"', current_database());
+  ELSIF kind IS NOT NULL AND NOT replaces THEN
     RAISE EXCEPTION 'relation "%" already exists', name USING ERRCODE = 'duplicate_table';
   ELSIF kind <> 'v' THEN
     RAISE EXCEPTION '"%" is not a view', name USING ERRCODE = 'wrong_object_type';
   END IF;
-  PERFORM multimaster.execute_quietly(format('CREATE SCHEMA %I; GRANT USAGE, CREATE ON SCHEMA %1$I TO PUBLIC', workshop));
+  PERFORM multimaster.execute_quietly(format('CREATE SCHEMA %I; GRANT USAGE ON SCHEMA %1$I TO PUBLIC', workshop));
+  -- No event trigger would do it.
+  IF NOT multimaster.is_origin() THEN PERFORM multimaster.allow_in_view_workshop(true); END IF;
   IF kind = 'v' THEN PERFORM multimaster.execute_quietly(format('ALTER VIEW %I.%I SET SCHEMA %I', place, name, workshop)); END IF;
   RETURN workshop;
+END
+$function$;
+
+-- The event triggers allow CREATE in that schema for the duration of CREATE VIEW.
+CREATE OR REPLACE FUNCTION multimaster.allow_in_view_workshop(is_allowed boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  workshop regnamespace := multimaster.view_workshop();
+BEGIN
+  IF workshop IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.execute_quietly(format(
+    CASE WHEN is_allowed THEN 'GRANT CREATE ON SCHEMA %s TO PUBLIC' ELSE 'REVOKE CREATE ON SCHEMA %s FROM PUBLIC' END, workshop));
 END
 $function$;
 

@@ -3,6 +3,7 @@ import { madeByOwn } from './own-rows.ts';
 import { REFUSE_LOCKED_TYPES } from './locked-types.ts';
 import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
 import { REFUSE_LONG_ROWS } from './row-size.ts';
+import { REFUSE_ENTERED_SCHEMA } from './temporary-tables.ts';
 
 const TOTAL = (...catalogs: readonly number[]): string =>
   catalogs
@@ -93,6 +94,9 @@ BEGIN
   ${REFUSE_LONG_ROWS}
   ${REFUSE_LOCKED_TYPES}
   ${REFUSE_RENAMED_ROLES}
+  IF pg_my_temp_schema() <> 0 THEN
+    ${REFUSE_ENTERED_SCHEMA}
+  END IF;
   IF ${TOTAL(1260, 1262)} > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.refuse_lockout(); END IF;
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
   -- Once, and behind the roles that may own them.

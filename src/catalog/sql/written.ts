@@ -3,6 +3,7 @@ import { changedCatalogs } from './catalog-writes.ts';
 import { USES_POSTGRES_FDW } from './held.ts';
 import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
 import { MAY_HAVE_LONG_ROWS, REFUSE_LONG_ROWS } from './row-size.ts';
+import { REFUSE_ENTERED_SCHEMA } from './temporary-tables.ts';
 import { UNSEEN_CATALOGS, UNSEEN_ROWS, UNTOLD_ROWS } from './unseen-changes.ts';
 
 /** Written so, all operators bind alike, from left to right. */
@@ -74,6 +75,7 @@ BEGIN
     IF ${from(`${UNSEEN_ROWS} + ${UNTOLD_ROWS} + ${NEW_TRIGGERS} > 0`)} THEN RETURN NULL; END IF;
     PERFORM multimaster.refuse_catalog_writes();
     ${REFUSE_RENAMED_ROLES}
+    ${REFUSE_ENTERED_SCHEMA}
   END IF;
   ${REFUSE_LONG_ROWS}
   -- Before the look at sequences, which locks them.

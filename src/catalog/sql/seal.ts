@@ -1,0 +1,75 @@
+import type { CatalogModule } from '../module.ts';
+
+const STATEMENT = 'statement_timestamp()';
+const TRANSACTION = 'transaction_timestamp()';
+
+/** The settings `multimaster.*` that only the proxy's functions may write, and how long a value of each is valid. */
+const LIFETIMES = {
+  ddl_stack: STATEMENT,
+  passing_functions: STATEMENT,
+  rewritten: STATEMENT,
+  ddl_texts: TRANSACTION,
+  ready_for_bounds: TRANSACTION,
+  told_roles: TRANSACTION,
+  triggers_off: TRANSACTION,
+};
+
+type SealedSetting = keyof typeof LIFETIMES;
+
+/** SQL: the value of the setting, or an empty string if it has no valid seal. */
+export const getSealed = (name: SealedSetting): string => `multimaster.get_sealed('${name}', ${LIFETIMES[name]})`;
+
+/** SQL: sets the setting to the expression `value`, until the end of the transaction. */
+export const setSealed = (name: SealedSetting, value: string): string =>
+  `multimaster.set_sealed('${name}', ${LIFETIMES[name]}, ${value})`;
+
+const SEAL_OF_SETTING = `multimaster.seal_of(concat_ws(' ', 'setting', name, pg_backend_pid(), extract(epoch FROM since), value))`;
+
+/**
+ * A seal is a hash of a text and of a secret that only superusers can read. It proves that the proxy or one of its
+ * functions wrote the text.
+ *
+ * Any role can change any setting `multimaster.*`. So a setting that a function must trust has a seal in a second
+ * setting, for one backend and one statement or transaction. A client can still clear such a setting, or restore a
+ * value that it had earlier in that time. Neither must give it a right.
+ */
+export const SEAL: CatalogModule = {
+  install: `
+-- Only once: after COMMENT the event trigger of an earlier version would alter the table, and wait for prepared transactions.
+DO $do$
+BEGIN
+  IF to_regclass('multimaster.seal') IS NULL THEN
+    CREATE TABLE multimaster.seal (secret uuid NOT NULL);
+    COMMENT ON TABLE multimaster.seal IS 'The secret by which this node recognizes what its own proxy has written.';
+  END IF;
+END
+$do$;
+INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
+
+-- PL/pgSQL keeps the plan for the session.
+CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (SELECT encode(sha256(convert_to(s.secret || content || s.secret, 'UTF8')), 'hex') FROM multimaster.seal s LIMIT 1);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.set_sealed(name text, since timestamptz, value text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.' || name, value, true),
+    set_config('multimaster.' || name || '_seal', CASE value WHEN '' THEN '' ELSE ${SEAL_OF_SETTING} END, true);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.get_sealed(name text, since timestamptz) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  value text := coalesce(current_setting('multimaster.' || name, true), '');
+BEGIN
+  IF value = '' THEN RETURN ''; END IF;
+  RETURN CASE WHEN current_setting('multimaster.' || name || '_seal', true) = ${SEAL_OF_SETTING} THEN value ELSE '' END;
+END
+$function$;
+`,
+};

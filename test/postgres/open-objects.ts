@@ -1,0 +1,144 @@
+/**
+ * Everything in schema `multimaster` that an ordinary role can call or read, with the reason why that is acceptable.
+ * rights.test.ts compares these lists with an installed database. A new GRANT needs an entry here.
+ */
+
+const group = (reason: string, ...objects: readonly string[]): Record<string, string> =>
+  Object.fromEntries(objects.map((object) => [object, reason]));
+
+export const READABLE: Readonly<Record<string, string>> = group(
+  'The view shows the status that the proxy puts into a setting of the session. It reads no table.',
+  'conflicts',
+  'events',
+  'nodes',
+  'settings',
+  'transactions',
+);
+
+/** These run with the caller's rights, so the caller could run their statements itself. */
+export const AS_CALLER: Readonly<Record<string, string>> = {
+  ...group(
+    'Applications call it, directly or through a documented function or view.',
+    'answers()',
+    'current_gid()',
+    'in_doubt()',
+    'outcome(text)',
+    'token()',
+  ),
+  ...group(
+    'The session calls it at COMMIT or around a schema statement.',
+    'changed_event_triggers(bigint)',
+    'changed_shared_objects(bigint)',
+    'explain_locks(regclass[])',
+    'note_catalog_locks()',
+    'note_owners()',
+    'note_roles(text)',
+    'owners_changed()',
+    'refuse_catalog_writes()',
+    'shared_rows()',
+    'tell_checksums()',
+    'tell_session(text[],boolean,name[])',
+    'unseen_change(bigint)',
+  ),
+  ...group(
+    'The session calls it for a statement about temporary objects.',
+    'create_temporary_function(text,text)',
+    'create_temporary_sequence(text,text,text)',
+    'create_temporary_table(text,text,text,text,text)',
+    'create_temporary_view(text,text,text,text)',
+    'drop_temporary_function(text,text)',
+    'has_other_kind(regclass[])',
+    'has_own_temporary()',
+    'has_temporary_parent()',
+    'note_filled(boolean,bigint)',
+    'passing_functions()',
+    'vacuums_without_workers(regclass)',
+  ),
+  ...group(
+    'The session calls it for a procedure that commits.',
+    'close_gate()',
+    'procedures_named(text)',
+    'serve_proxy(integer,text)',
+    'set_gate(integer,boolean)',
+  ),
+  ...group(
+    'The session calls it to keep a cursor WITH HOLD.',
+    'fetch_all(text)',
+    'keep_cursor(refcursor,boolean,integer,oid[],integer[])',
+  ),
+  'await_job(text,boolean)': 'The session calls it to wait for a job.',
+  'move_all(text,text,text,text[],boolean)': 'The session calls it for ALTER TABLE ALL IN TABLESPACE.',
+};
+
+/** These are SECURITY DEFINER, and a direct call gains nothing. */
+export const HARMLESS: Readonly<Record<string, string>> = {
+  ...group(
+    "It changes nothing, and reports only on the caller's transaction.",
+    'changes_only_temporary()',
+    'held_mark(boolean)',
+    'refuse_lockout()',
+    'refuse_renamed_roles()',
+    'unclaimed_sequences()',
+  ),
+  ...group(
+    "It drops only objects in the session's temporary schema, as DISCARD TEMP does.",
+    'drop_copied_procedures()',
+    'drop_cursor_table(integer)',
+    'remove_temporary_function(oid)',
+  ),
+  ...group(
+    "It takes no arguments, and sends the other nodes what the catalogs show of the caller's own changes.",
+    'tell_large_objects()',
+    'tell_owners()',
+  ),
+  ...group(
+    "It renames only the session's temporary schema, and COMMIT fails until that has its name again.",
+    'enter_temporary_schema()',
+    'leave_temporary_schema()',
+  ),
+  ...group(
+    'It needs TEMPORARY. The schema allows CREATE only during CREATE VIEW, and COMMIT fails until it is dropped.',
+    'close_view_workshop(text)',
+    'open_view_workshop(text,boolean)',
+  ),
+  'ask_proxy(integer,text,text)': 'It returns the content of a mailbox only if that has the random token of this call.',
+  'hide_own_triggers()': "It can only hide and enable the proxy's own triggers, which is their normal state.",
+  'hold(text)': "The decoder accepts the message only with the proxy's signature.",
+  'is_enabled(oid,boolean)': 'It shows what every role can read in pg_subscription.subenabled on one server.',
+  'look_last(boolean)': "It queues one more check of the caller's transaction.",
+  'open_temporary_schema()': 'To create something in that schema still needs TEMPORARY.',
+  'ready_to_hold()': 'It changes settings that any role may change, and writes and deletes a row that nobody reads.',
+  'ready_to_park(text,integer,boolean)': "It checks and marks only the caller's transaction.",
+  'refuse_mixed(oid)': 'It changes nothing, and reads only catalogs that every role can read.',
+  'switch_triggers(text)': 'It returns to "replica" only in a transaction that was in that mode, as a seal proves.',
+  'take_origin(text,pg_lsn,double precision,text)': "It needs the committer's seal for this very transaction.",
+  'take_subscription_everywhere(name)': "It acts only if the session's role has the privileges of a superuser owner.",
+  'tell_shared_objects(text,text)': "It accepts only a sealed argument, and sends the caller's own changes.",
+};
+
+/** These are SECURITY DEFINER, and still allow something that one server does not. docs/security.md names each kind. */
+export const KNOWN_GAPS: Readonly<Record<string, string>> = {
+  ...group(
+    "It plans or parses a query of a user's relation as a superuser, which can run the owner's functions.",
+    'refresh_concurrently(regclass,text)',
+    'refuse_locked_types()',
+    'refuse_long_rows(bigint,bigint)',
+    'tell_new_tables()',
+  ),
+  ...group(
+    'It calls refuse_long_rows(), and writes a transaction name that the caller chooses into the WAL.',
+    'probe(text,boolean,oid[])',
+    'written(text,boolean)',
+  ),
+  ...group(
+    'A direct call changes, on this node only, a sequence that the caller uses or owns.',
+    'claim_values(boolean,integer[])',
+    'ready_for_bounds(regclass,text)',
+  ),
+  'copy_procedure(oid,text,text)': 'It creates a temporary procedure without TEMPORARY or USAGE on plpgsql.',
+  'create_cursor_table(integer,oid[],integer[])': 'It creates a temporary table without TEMPORARY or USAGE on types.',
+  'end_temporary_tables()': "It truncates the caller's temporary tables as a superuser, which can fire their triggers.",
+  'release_origin(xid8)': "A user's function that runs during replay can detach that session from its origin.",
+  'settle_new_tables()': 'A direct call keeps a table that EXPLAIN ANALYZE has created from the other nodes.',
+  'show_own_triggers(regclass)': "A direct call lets a table's owner disable the proxy's triggers on it.",
+};
