@@ -66,9 +66,12 @@ describe('the settings and calls of an ordinary role', () => {
     expect(await c.rows(`SELECT to_regclass('nested'), to_regclass('alike')`)).toEqual([['nested', 'alike']]);
   });
 
-  it.each(['enter_temporary_schema()', `open_view_workshop('v', false)`])('leave no schema behind: %s', async (call) => {
-    await run('CREATE TEMP TABLE own (a int)');
-    await expect(run(`SELECT multimaster.${call}`)).rejects.toMatchObject({ code: '42501' });
-    expect(await c.rows(`SELECT nspname FROM pg_namespace WHERE nspname LIKE 'pgmm%'`)).toEqual([]);
-  });
+  it.each(['enter_temporary_schema()', `open_view_workshop('v', false)`])(
+    'leave no schema behind: %s',
+    async (call) => {
+      await run('CREATE TEMP TABLE own (a int)');
+      await expect(run(`SELECT multimaster.${call}`)).rejects.toMatchObject({ code: '42501' });
+      expect(await c.rows(`SELECT nspname FROM pg_namespace WHERE nspname LIKE 'pgmm%'`)).toEqual([]);
+    },
+  );
 });
