@@ -140,19 +140,14 @@ describe.each(BOTH_VERSIONS)('an ordinary role, on $name', ({ postgresBin: bin }
     });
 
     it('cannot have the proxy read a table, which would run the functions of its indexes', async () => {
-      await sentBy(
-        ANNOUNCE,
-        'CREATE TABLE indexed (a int)',
-        ANNOUNCE,
-        `CREATE FUNCTION witness(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
-         BEGIN IF current_user <> 'app' THEN RAISE 'runs as %', current_user; END IF; RETURN x; END $$`,
-        ANNOUNCE,
-        'CREATE INDEX ON indexed ((a + public.witness(1)))',
-        ANNOUNCE,
-        'GRANT SELECT ON indexed TO PUBLIC',
-        `SELECT ${set('rewritten', `'indexed'::regclass::oid::text`)}`,
-        ANNOUNCE,
-      );
+      // In another session, because PostgreSQL evaluates the constant only when a session first reads the index.
+      const owner = await server.connect({ user: 'app' });
+      await owner.query(`${ANNOUNCE}; CREATE TABLE indexed (a int);
+        ${ANNOUNCE}; CREATE FUNCTION witness(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
+          BEGIN IF current_user <> 'app' THEN RAISE 'runs as %', current_user; END IF; RETURN x; END $$;
+        ${ANNOUNCE}; CREATE INDEX ON indexed ((a + witness(1)))`);
+      await owner.end();
+      await sentBy(`SELECT ${set('rewritten', `'indexed'::regclass::oid::text`)}`, ANNOUNCE);
       await expect(app.query('CREATE TABLE other ()')).resolves.toMatchObject({ command: 'CREATE' });
     });
 

@@ -35,15 +35,10 @@ const SEAL_OF_SETTING = `multimaster.seal_of(concat_ws(' ', 'setting', name, pg_
  */
 export const SEAL: CatalogModule = {
   install: `
--- Only once: after COMMENT the event trigger of an earlier version would alter the table, and wait for prepared transactions.
-DO $do$
-BEGIN
-  IF to_regclass('multimaster.seal') IS NULL THEN
-    CREATE TABLE multimaster.seal (secret uuid NOT NULL);
-    COMMENT ON TABLE multimaster.seal IS 'The secret by which this node recognizes what its own proxy has written.';
-  END IF;
-END
-$do$;
+CREATE TABLE IF NOT EXISTS multimaster.seal (secret uuid NOT NULL);
+-- Otherwise an earlier version does this by ALTER TABLE when it is installed, and waits for prepared schema changes.
+UPDATE pg_class SET relreplident = 'f' WHERE oid = to_regclass('multimaster.seal') AND relreplident <> 'f';
+COMMENT ON TABLE multimaster.seal IS 'The secret by which this node recognizes what its own proxy has written.';
 INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
 
 -- PL/pgSQL keeps the plan for the session.
