@@ -1,10 +1,10 @@
 import { Command } from 'commander';
-import pg from 'pg';
-import { clientConfig } from '../postgres/client-config.ts';
+import type pg from 'pg';
 import { namedDatabases } from '../config/databases.ts';
 import { ConfigError, loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { findDatabases, pickDatabases } from '../replication/databases/known-databases.ts';
+import { connectToCheck } from './check/client.ts';
 import { checkDatabase } from './check/database.ts';
 import { connectionCure } from './check/connection.ts';
 import { checkMachine } from './check/machine.ts';
@@ -47,11 +47,10 @@ export function checkCommand(print: (line: string) => void = console.log): Comma
 
 /** Everything about the PostgreSQL server: its settings, what the proxy may do there, and the coordinated databases. */
 export async function checkPostgres(config: Config): Promise<CheckResult[]> {
-  const client = new pg.Client(clientConfig(config.postgres));
-  client.on('error', () => undefined);
   const { host, port, user, database } = config.postgres;
+  let client: pg.Client;
   try {
-    await client.connect();
+    client = await connectToCheck(config);
   } catch (error) {
     return [failed('connection', message(error), connectionCure(error, config.postgres, database))];
   }

@@ -6,7 +6,6 @@ import type { Gid } from '../runtime/ids.ts';
 import { literal } from '../runtime/sql-text.ts';
 import type { Commits } from '../ports/commits.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
-import { NO_TIMEOUTS } from '../postgres/own-session.ts';
 import type { ServerObjects } from './server-objects.ts';
 
 export interface CoordinatedWriterOptions {
@@ -86,7 +85,7 @@ export class CoordinatedWriter {
       ...this.#options.server,
       database: this.#options.nameOf(this.#database),
       applicationName: 'pgmm job writer',
-      settings: { ...UNLIMITED, search_path: '', standard_conforming_strings: 'on', 'multimaster.proxy': 'on' },
+      settings: { 'multimaster.proxy': 'on' },
     });
     return await this.#connection;
   }
@@ -100,6 +99,3 @@ export class CoordinatedWriter {
     this.#connection = undefined;
   }
 }
-
-/** What a role, a database or the server may have set, and what must not end the work of the proxy. */
-export const UNLIMITED = { ...NO_TIMEOUTS, default_transaction_read_only: 'off' };

@@ -30,10 +30,12 @@ export async function nameIndex(
   }
 }
 
+/** Runs under the client's search_path, so its queries qualify every operator. */
 async function choose(client: ControlClient, target: string, statement: string): Promise<string> {
   const found = await client.query<{ schema: string; table: string }>(
-    `SELECT n.nspname AS schema, c.relname AS table FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-     WHERE c.oid = pg_catalog.to_regclass($1)`,
+    `SELECT n.nspname AS schema, c.relname AS table
+     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) c.relnamespace
+     WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($1)`,
     [target],
   );
   if (found.rows.length === 0) throw new PgError('42P01', `relation "${target.replaceAll('"', '')}" does not exist`);
@@ -42,8 +44,9 @@ async function choose(client: ControlClient, target: string, statement: string):
   await client.query(`CREATE TEMPORARY TABLE ${quote(table)} (LIKE ${target})`);
   await client.query(onOtherTable(statement, copy));
   const made = await client.query<{ name: string }>(
-    `SELECT c.relname AS name FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
-     WHERE i.indrelid = pg_catalog.to_regclass($1)`,
+    `SELECT c.relname AS name
+     FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid OPERATOR(pg_catalog.=) i.indexrelid
+     WHERE i.indrelid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($1)`,
     [copy],
   );
   for (let number = 0; ; number++) {

@@ -17,11 +17,7 @@ FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid JO
 WHERE NOT i.indisvalid AND c.relkind = 'i' AND n.nspname !~ '^pg_(toast|temp_)'`;
 
 export async function invalidIndexes(session: WorkSession): Promise<InvalidIndex[]> {
-  // So that a definition has the schemas of all that it names.
-  await session.run('BEGIN; SET LOCAL search_path = pg_catalog');
-  const found = await session.run<InvalidIndex>(INVALID);
-  await session.run('COMMIT');
-  return found;
+  return await session.run<InvalidIndex>(INVALID);
 }
 
 /** This node's build may have failed as well, may have come to its end, or was never begun. */

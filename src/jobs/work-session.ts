@@ -2,10 +2,10 @@ import type pg from 'pg';
 import { SHOW_WORK_SQL } from '../catalog/sql/jobs.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { asPgError } from '../postgres/errors.ts';
+import { NO_TIMEOUTS, OWN_SEARCH_PATH } from '../postgres/own-session.ts';
 import { PgError } from '../runtime/errors.ts';
 import { literal, quote } from '../runtime/sql-text.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
-import { UNLIMITED } from './coordinated-writer.ts';
 import type { JobCommand } from './job.ts';
 import type { ServerObjects } from './server-objects.ts';
 
@@ -24,7 +24,10 @@ export interface Limits {
   readonly statement?: string;
 }
 
-const BE_ONESELF = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET SESSION AUTHORIZATION';
+/** These override the client's settings. The client's search_path applies only to statements under its role. */
+const OWN_SETTINGS = { ...NO_TIMEOUTS, search_path: OWN_SEARCH_PATH, session_replication_role: 'replica' };
+
+const BE_ONESELF = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET search_path; RESET SESSION AUTHORIZATION';
 
 /**
  * The connection that a job's statement runs on: as the client's role and with the settings that the client had, but
@@ -57,7 +60,7 @@ export class WorkSession implements ConflictVictim {
     const client = options.connect();
     try {
       await client.connect();
-      const settings = { ...options.command.settings, ...UNLIMITED, session_replication_role: 'replica' };
+      const settings = { ...options.command.settings, ...OWN_SETTINGS };
       await client.ask(
         'SELECT pg_catalog.set_config(name, value, false) FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)',
         [JSON.stringify(settings)],
@@ -89,10 +92,12 @@ export class WorkSession implements ConflictVictim {
 
   /** As the client's role, for as long as `limits` let it. */
   async runAsClient<Row extends pg.QueryResultRow>(sql: string, limits: Limits = {}): Promise<Row[]> {
-    const { sessionRole, role } = this.#options.command;
+    const { sessionRole, role, settings } = this.#options.command;
+    const { search_path: path = OWN_SEARCH_PATH } = settings;
     const { lock = '0', statement = '0' } = limits;
     const become = `SET SESSION AUTHORIZATION ${quote(sessionRole)}; SET ROLE ${quote(role)}`;
-    await this.run(`${become}; SET lock_timeout = ${literal(lock)}; SET statement_timeout = ${literal(statement)}`);
+    const limit = `SET lock_timeout = ${literal(lock)}; SET statement_timeout = ${literal(statement)}`;
+    await this.run(`${become}; SELECT pg_catalog.set_config('search_path', ${literal(path)}, false); ${limit}`);
     try {
       this.#isClient = true;
       return await this.run<Row>(sql);

@@ -3,7 +3,7 @@ import pg from 'pg';
 import { DirectSocket } from '../runtime/direct-socket.ts';
 import { PgError } from '../runtime/errors.ts';
 import { asPgError } from './errors.ts';
-import { beginOwnSession, startupOptions } from './own-session.ts';
+import { beginOwnSession, startupOptions, type OwnSettings } from './own-session.ts';
 import { drained, tuneSocket, waitForSlowReader, type KeepaliveSettings } from '../runtime/sockets.ts';
 import { Backend, lengthAt, MalformedMessage } from '../wire/codes.ts';
 import { readDataRow, readError } from '../wire/backend-messages.ts';
@@ -22,7 +22,7 @@ export interface ConnectionOptions {
   /** Opens a walsender that is connected to the database. */
   readonly replication?: boolean;
   /** Run-time settings for the whole session. */
-  readonly settings?: Readonly<Record<string, string>>;
+  readonly settings?: OwnSettings;
   readonly connectTimeout?: number;
   /** For TCP: how a server is noticed that is gone without a word. */
   readonly keepalive?: KeepaliveSettings;

@@ -25,14 +25,8 @@ export class ControlClient extends pg.Client {
       database,
       application_name: applicationName,
       connectionTimeoutMillis: 10_000,
-      // A look-up must not wait for a lock on the catalog that somebody holds for long. The planner takes
-      // some for costly enough to be compiled, which takes longer than they do. Some have regular expressions.
-      options: startupOptions({
-        lock_timeout: '5s',
-        default_transaction_read_only: 'off',
-        jit: 'off',
-        standard_conforming_strings: 'on',
-      }),
+      // A catalog query must not wait for a lock that somebody holds for long.
+      options: startupOptions({ lock_timeout: '5s' }),
     });
     // If an idle connection breaks, the next query fails. A caller that needs to know sooner adds its own listener.
     this.on('error', () => undefined);

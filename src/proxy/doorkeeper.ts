@@ -1,5 +1,6 @@
 import { IdentityFile } from '../cluster/identity/identity.ts';
 import { clientConfig } from '../postgres/client-config.ts';
+import { OWN_SEARCH_PATH } from '../postgres/own-session.ts';
 import { encryptsSessions, type Config } from '../config/schema.ts';
 import type { Logger } from '../runtime/log.ts';
 import { adviseOnRules } from '../session/access/advice.ts';
@@ -68,14 +69,14 @@ async function connectToAsk({ postgres, keepalive }: Config): Promise<ServerConn
     keepalive,
     applicationName: 'pgmm access',
     settings: {
-      standard_conforming_strings: 'on',
+      search_path: undefined,
       client_min_messages: 'error',
       statement_timeout: '10s',
     },
   });
   // Not at the beginning: an event trigger on login would not find its tables, and its error would come in the place of
   // the advice to drop it.
-  await connection.query('SET search_path = pg_catalog');
+  await connection.query(`SET search_path = ${OWN_SEARCH_PATH}`);
   return connection;
 }
 

@@ -13,6 +13,7 @@ import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import type { ClusterNode } from '../cluster/node.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { clientConfig } from '../postgres/client-config.ts';
+import { startupOptions } from '../postgres/own-session.ts';
 import { namedDatabases } from '../config/databases.ts';
 import type { Config } from '../config/schema.ts';
 import { BaseBackup } from '../reclone/base-backup/base-backup.ts';
@@ -97,6 +98,7 @@ function libpqEnvironment({ postgres }: Config): LibpqEnvironment {
     PGUSER: postgres.user,
     PGSSLMODE: postgres.ssl,
     PGAPPNAME: READER,
+    PGOPTIONS: startupOptions(),
     ...(postgres.password !== undefined && { PGPASSWORD: postgres.password }),
     ...(postgres.sslCaFile !== undefined && { PGSSLROOTCERT: postgres.sslCaFile }),
   };

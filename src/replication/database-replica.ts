@@ -286,7 +286,6 @@ export class DatabaseReplica {
       ...server,
       database,
       applicationName: `${APPLICATION_NAME} ${purpose}`,
-      settings: { search_path: '', default_transaction_read_only: 'off' },
     });
     if (this.#closed) {
       connection.end();

@@ -33,6 +33,9 @@ FROM published p
 WHERE NOT EXISTS (SELECT FROM pg_partition_ancestors(p.oid) a WHERE a.relid <> p.oid AND a.relid IN (SELECT oid FROM published))
 GROUP BY 1, 2, 3`;
 
+/** The publisher's administrator decides under which role a subscriber reads. */
+const SETTINGS = { role: undefined };
+
 /** A walsender of the server that a subscription receives from. */
 export class Publisher {
   readonly connection: ServerConnection;
@@ -54,7 +57,7 @@ export class Publisher {
     if (port !== undefined) throw cannotConnect(definition, `invalid port number: "${port}"`);
     const failures = new Set<string>();
     for (const way of readConninfo(definition.conninfo, definition.name)) {
-      const connection = await connectForText({ ...way, replication: true, ...(keepalive && { keepalive }) }).catch(
+      const connection = await connectForText({ ...way, settings: SETTINGS, replication: true, ...(keepalive && { keepalive }) }).catch(
         (error: unknown) => void failures.add((error as Error).message),
       );
       if (connection !== undefined) return new Publisher(until(signal, connection), definition);

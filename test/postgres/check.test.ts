@@ -134,7 +134,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     const result = (await check(configFor(server, '', 'postgres', 'firing'))).get(title);
     expect(result).toMatchObject({
       status: 'failed',
-      found: expect.stringContaining('rule also of table t:') as string,
+      found: expect.stringContaining('rule also of table public.t:') as string,
     });
     // The statements of the cure, and the triggers of a deferrable key, which pgmm enables itself.
     await client.query(result?.cure?.split('\n').slice(1).join('\n') ?? '');
@@ -152,7 +152,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
       CREATE FUNCTION harmless() RETURNS boolean LANGUAGE sql AS 'SELECT notify FROM t';
       CREATE RULE tell AS ON UPDATE TO t DO ALSO NOTIFY t`);
     const result = (await check(configFor(server, '', 'postgres', 'notifying'))).get('NOTIFY in notifying');
-    expect([result?.status, result?.found.split(':')[0]]).toEqual(['warning', `"it's"(integer), rule tell of t`]);
+    expect([result?.status, result?.found.split(':')[0]]).toEqual(['warning', `public."it's"(integer), rule tell of public.t`]);
     const definitions: string[] = [];
     for (const line of result?.cure?.split('\n').slice(1) ?? [])
       definitions.push(

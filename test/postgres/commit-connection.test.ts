@@ -34,7 +34,7 @@ beforeAll(async () => {
     originLost: () => expect.unreachable(),
     helpers: () => helpers(),
   });
-  await control.ask('CREATE TABLE t (name text)');
+  await control.ask('CREATE TABLE public.t (name text)');
 });
 
 afterAll(async () => {
@@ -44,7 +44,7 @@ afterAll(async () => {
 });
 
 async function prepare(name: Gid): Promise<void> {
-  await control.ask(`BEGIN; INSERT INTO t VALUES ('${name}'); PREPARE TRANSACTION '${name}'`);
+  await control.ask(`BEGIN; INSERT INTO public.t VALUES ('${name}'); PREPARE TRANSACTION '${name}'`);
 }
 
 const entry = (index: number, names: readonly Gid[], time = 1000): DueCommit => ({
@@ -68,7 +68,7 @@ it('a group counts as committed with its last member only, whatever is left of i
   for (const name of members.slice(0, 2)) await prepare(name);
   // The last one is not there: as if the server had died before it.
   await expect(committer.commit([entry(7, members)], ...report)).rejects.toThrow(/"c"/);
-  expect((await control.ask('SELECT name FROM t ORDER BY name')).rows).toEqual([{ name: 'a' }, { name: 'b' }]);
+  expect((await control.ask('SELECT name FROM public.t ORDER BY name')).rows).toEqual([{ name: 'a' }, { name: 'b' }]);
   expect(done).toEqual([]);
   expect(single).toEqual(['a', 'b']);
   expect(await position()).toEqual({ position: null });
@@ -114,7 +114,7 @@ it('its members are committed by idle apply sessions, all at the time of the dec
     );
     expect(single.splice(0).sort()).toEqual(names.slice(0, 2));
     const { rows } = await control.ask(
-      `SELECT name, extract(epoch FROM pg_xact_commit_timestamp(xmin))::int * 1000 AS time FROM t WHERE name LIKE '%${index}' ORDER BY 1`,
+      `SELECT name, extract(epoch FROM pg_xact_commit_timestamp(xmin))::int * 1000 AS time FROM public.t WHERE name LIKE '%${index}' ORDER BY 1`,
     );
     expect(rows).toEqual(names.map((name) => ({ name, time })));
   }

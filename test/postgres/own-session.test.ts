@@ -55,8 +55,8 @@ it('both kinds of connection reject with a PgError', async () => {
   try {
     for (const error of await connectFailures('missing')) expect(error).toMatchObject({ sqlstate: '3D000' });
     await control.connect();
-    await control.ask('CREATE TABLE once (id int PRIMARY KEY)');
-    const insert = 'INSERT INTO once VALUES (1), (1)';
+    await control.ask('CREATE TABLE public.once (id int PRIMARY KEY)');
+    const insert = 'INSERT INTO public.once VALUES (1), (1)';
     const duplicate = { sqlstate: '23505', detail: 'Key (id)=(1) already exists.', fields: { t: 'once' } };
     await expect(control.ask(insert)).rejects.toMatchObject(duplicate);
     await expect(control.query(insert)).rejects.toMatchObject(duplicate);

@@ -4,6 +4,7 @@ import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
 import { Backend } from '../../src/wire/codes.ts';
 import { ServerConnection } from '../../src/postgres/connection.ts';
+import { PINNED_SETTINGS } from '../../src/postgres/own-session.ts';
 import { FrontendWriter } from '../../src/wire/frontend.ts';
 import { startCluster } from './cluster.ts';
 import type { ClusterOptions, TestCluster } from './cluster.ts';
@@ -15,6 +16,9 @@ type Row = Record<string, unknown>;
 
 /** Values are compared as the server wrote them, not as node-postgres reads them. */
 const AS_TEXT: pg.CustomTypesConfig = { getTypeParser: () => String };
+
+/** Gives a ServerConnection the settings of an application's connection. */
+const UNPINNED = Object.fromEntries(Object.keys(PINNED_SETTINGS).map((name) => [name, undefined]));
 
 /**
  * A cluster with a client on each node. What one of them has committed the next one sees (`remote_apply`), so
@@ -153,7 +157,7 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
       user: 'postgres',
       database: this.cluster.database,
       applicationName: 'copy',
-      settings: { synchronous_commit: 'remote_apply' },
+      settings: { ...UNPINNED, synchronous_commit: 'remote_apply' },
     });
   }
 

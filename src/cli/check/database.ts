@@ -1,7 +1,7 @@
-import pg from 'pg';
-import { clientConfig } from '../../postgres/client-config.ts';
+import type pg from 'pg';
 import { findFiringOnReplay, findLoginTriggers } from '../../catalog/firing.ts';
 import type { Config } from '../../config/schema.ts';
+import { connectToCheck } from './client.ts';
 import { connectionCure, hbaLine, quoteIdentifier } from './connection.ts';
 import { checkNotify } from './notify.ts';
 import { failed, ok, warning } from './result.ts';
@@ -34,10 +34,9 @@ export async function checkDatabase(client: pg.Client, config: Config, name: str
 /** Nothing where the database can't be connected to, as is said elsewhere. */
 async function checkTriggers(config: Config, name: string): Promise<CheckResult[]> {
   const title = `triggers of ${name}`;
-  const client = new pg.Client(clientConfig(config.postgres, name));
-  client.on('error', () => undefined);
+  let client: pg.Client;
   try {
-    await client.connect();
+    client = await connectToCheck(config, name);
   } catch {
     return [];
   }
@@ -56,15 +55,9 @@ async function checkTriggers(config: Config, name: string): Promise<CheckResult[
 /** pg_hba.conf treats a logical replication connection as one to its database. */
 async function checkReplication(config: Config, name: string): Promise<CheckResult> {
   const title = `replication from ${name}`;
-  // The driver knows the setting, its types don't.
-  const options: pg.ClientConfig & { replication: string } = {
-    ...clientConfig(config.postgres, name),
-    replication: 'database',
-  };
-  const client = new pg.Client(options);
-  client.on('error', () => undefined);
+  let client: pg.Client | undefined;
   try {
-    await client.connect();
+    client = await connectToCheck(config, name, true);
     await client.query('IDENTIFY_SYSTEM');
     return ok(title, 'possible');
   } catch (error) {
@@ -81,6 +74,6 @@ async function checkReplication(config: Config, name: string): Promise<CheckResu
             : connectionCure(error, config.postgres, name);
     return failed(title, message, cure);
   } finally {
-    await client.end().catch(() => undefined);
+    await client?.end().catch(() => undefined);
   }
 }

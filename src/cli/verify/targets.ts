@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { ClientConfig } from 'pg';
 import { clientConfig } from '../../postgres/client-config.ts';
+import { startupOptions } from '../../postgres/own-session.ts';
 import { loadConfig } from '../../config/load.ts';
 
 /** A PostgreSQL server to compare, as it can be connected to without going through a proxy. */
@@ -45,7 +46,7 @@ export function targetsOfPlayground(dir: string): Targets {
   const targets = nodes.map(({ id, uri, postgresPort }): Target => {
     const url = new URL(uri);
     url.port = String(postgresPort);
-    return { name: `node ${id}`, connection: (database) => ({ connectionString: withDatabase(url, database) }) };
+    return { name: `node ${id}`, connection: (database) => byUri(withDatabase(url, database)) };
   });
   return { targets, databases: [...new Set(nodes.map(({ uri }) => databaseOf(new URL(uri))))], isCluster: true };
 }
@@ -54,7 +55,7 @@ export function targetsOfPlayground(dir: string): Targets {
 export function targetsOfUris(uris: readonly string[]): Targets {
   const urls = uris.map((uri) => new URL(uri));
   const targets = urls.map((url, index): Target => {
-    return { name: `${index + 1} (${url.host})`, connection: () => ({ connectionString: url.href }) };
+    return { name: `${index + 1} (${url.host})`, connection: () => byUri(url.href) };
   });
   return { targets, databases: [databaseOf(urls[0])], isCluster: false };
 }
@@ -70,6 +71,8 @@ export function failureAt(target: Target, database: string, error: unknown): Err
     : message;
   return new Error(`${target.name}, database ${database}: ${reason}`, { cause: error });
 }
+
+const byUri = (connectionString: string): ClientConfig => ({ connectionString, options: startupOptions() });
 
 const databaseOf = (url: URL): string => decodeURIComponent(url.pathname.slice(1)) || url.username || 'postgres';
 

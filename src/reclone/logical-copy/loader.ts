@@ -112,7 +112,6 @@ export class CopyLoader {
         session_replication_role: 'replica',
         synchronous_commit: 'off',
         row_security: 'off',
-        default_transaction_read_only: 'off',
       },
     });
     this.#keep(connection);

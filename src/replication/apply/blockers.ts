@@ -93,6 +93,9 @@ export async function readAllWaits(client: ControlClient): Promise<Map<number, r
   return new Map(rows.map(({ pid, blockers }) => [pid, blockers]));
 }
 
+/** Errors and metrics name a table as the default search_path shows it. */
+const withoutPublic = (table: string): string => table.replace(/^public\./, '');
+
 interface Waits {
   readonly blockers: Map<number, readonly number[]>;
   /** Of the roots whose statements tell. */
@@ -112,7 +115,7 @@ async function readWaits(client: ControlClient, roots: readonly number[]): Promi
     });
     for (const row of rows) {
       blockers.set(row.pid, [...new Set(row.blockers)]);
-      if (row.shown !== null) wanted.set(row.pid, { quoted: row.quoted, shown: row.shown });
+      if (row.shown !== null) wanted.set(row.pid, { quoted: row.quoted, shown: withoutPublic(row.shown) });
     }
     next = [...new Set(rows.flatMap((row) => row.blockers))].filter((pid) => !asked.has(pid));
   }
@@ -138,7 +141,7 @@ async function readTables(client: ControlClient, pids: readonly number[]): Promi
     text: TABLES,
     values: [pids],
   });
-  return new Map(rows.map(({ pid, table }) => [pid, table]));
+  return new Map(rows.map(({ pid, table }) => [pid, withoutPublic(table)]));
 }
 
 function describe(
