@@ -20,6 +20,7 @@ import { LARGE_OBJECTS } from './sql/large-objects.ts';
 import { LAST_LOOK } from './sql/last-look.ts';
 import { LOCKED_TYPES } from './sql/locked-types.ts';
 import { MADE_TABLES } from './sql/made-tables.ts';
+import { MESSAGES } from './sql/messages.ts';
 import { MOVE_ALL } from './sql/move-all.ts';
 import { NAMES } from './sql/names.ts';
 import { NOTIFICATIONS } from './sql/notifications.ts';
@@ -73,6 +74,7 @@ export const PUBLICATION = 'pgmm';
 export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SCHEMA,
   SEAL,
+  MESSAGES,
   IDENTITY,
   SEQUENCES,
   SEQUENCE_BLOCKS,

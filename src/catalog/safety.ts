@@ -252,10 +252,12 @@ async function unsafeFunctions(
   calls: readonly CallRow[],
 ): Promise<Set<string>> {
   const unsafe = new Set(functions.filter(({ name }) => volatileNames.has(name)).map(({ oid }) => `function ${oid}`));
-  const builtins = calls.filter(({ kind, oid }) => kind !== 'relid' && kind !== 'opno' && oid < 16_384);
+  const called = calls.filter(({ kind }) => kind !== 'relid' && kind !== 'opno');
+  // By schema, because the proxy replaces some built-in functions.
   const { rows } = await client.query<{ oid: number; name: string }>(
-    'SELECT oid::int8::float8 AS oid, proname AS name FROM pg_catalog.pg_proc WHERE oid = ANY ($1::oid[])',
-    [[...new Set(builtins.map(({ oid }) => oid))]],
+    `SELECT oid::int8::float8 AS oid, proname AS name FROM pg_catalog.pg_proc
+     WHERE oid = ANY ($1::oid[]) AND pronamespace = 'pg_catalog'::pg_catalog.regnamespace`,
+    [[...new Set(called.map(({ oid }) => oid))]],
   );
   for (const { oid, name } of rows) if (isUnsafeBuiltin(name)) unsafe.add(`function ${oid}`);
   return unsafe;

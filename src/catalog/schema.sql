@@ -113,6 +113,97 @@ BEGIN
 END
 $function$;
 
+-- ==== MESSAGES: install
+CREATE OR REPLACE FUNCTION multimaster.emit_message(prefix text, content bytea) RETURNS pg_lsn
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  is_allowed boolean;
+BEGIN
+  CASE prefix COLLATE "C"
+    WHEN 'pgmm:gid' THEN is_allowed := pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0;
+    WHEN 'pgmm:ddl', 'pgmm:sequences', 'pgmm:end' THEN is_allowed := true;
+    WHEN 'pgmm:checked' THEN is_allowed := multimaster.is_origin();
+    WHEN 'pgmm:unchecked' THEN is_allowed := NOT multimaster.is_origin();
+    WHEN 'pgmm:may-skip' THEN
+      -- The session has only seen the name of the setting in a statement. That is no error.
+      is_allowed := EXISTS (
+        SELECT FROM pg_stat_get_activity(pg_backend_pid()) a, pg_roles r
+        WHERE pg_has_role(a.usesysid, r.oid, 'MEMBER') AND has_parameter_privilege(r.oid, 'session_replication_role', 'SET'));
+      IF NOT is_allowed THEN RETURN '0/0'; END IF;
+    ELSE is_allowed := false;
+  END CASE;
+  IF NOT is_allowed THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied to emit a message with prefix "%s"', prefix);
+  END IF;
+  RETURN pg_logical_emit_message(true, prefix, content);
+END
+$function$;
+
+DO $do$
+DECLARE
+  original record;
+  grantee record;
+BEGIN
+  FOR original IN 
+  SELECT p.oid, p.proname = 'pg_logical_emit_message' AS has_own_name, oidvectortypes(p.proargtypes) AS types,
+    pg_get_function_arguments(p.oid) AS parameters,
+    (SELECT string_agg('$' || n, ', ' ORDER BY n) FROM generate_series(1, p.pronargs) n) AS arguments
+  FROM pg_proc p WHERE p.oid IN (3577, 3578) LOOP
+    IF original.has_own_name THEN EXECUTE format('ALTER FUNCTION %s RENAME TO pg_logical_emit_message_here', original.oid::regprocedure); END IF;
+    EXECUTE format($create$
+      CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_emit_message_checked(%1$s) RETURNS pg_lsn
+      LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+      BEGIN
+        IF NOT has_function_privilege(coalesce(nullif(current_setting('role'), 'none')::name, session_user), 'pg_catalog.pg_logical_emit_message(%3$s)', 'EXECUTE') THEN
+          RAISE insufficient_privilege USING MESSAGE = 'permission denied for function pg_logical_emit_message';
+        END IF;
+        IF starts_with($2 COLLATE "C", 'pgmm:') THEN
+          -- An older proxy emits under its clients' roles. Its installation closes this function, which it does not know.
+          IF has_function_privilege('public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE') THEN
+            RAISE insufficient_privilege USING MESSAGE = 'permission denied to emit a message with prefix "' || $2 || '"',
+              DETAIL = 'Prefixes that begin with "pgmm:" are reserved for the proxy.';
+          END IF;
+        END IF;
+        RETURN pg_logical_emit_message_here(%2$s);
+      END
+      $function$;
+      GRANT EXECUTE ON FUNCTION pg_catalog.pg_logical_emit_message_checked(%3$s) TO PUBLIC;
+
+      CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_emit_message(%1$s) RETURNS pg_lsn
+      LANGUAGE plpgsql STRICT AS $function$
+      BEGIN
+        IF pg_catalog.has_function_privilege(%4$s::pg_catalog.oid, 'EXECUTE') THEN
+          RETURN pg_catalog.pg_logical_emit_message_here(%2$s);
+        END IF;
+        RETURN pg_catalog.pg_logical_emit_message_checked(%2$s);
+      END
+      $function$
+    $create$, original.parameters, original.arguments, original.types, original.oid);
+    IF original.has_own_name THEN
+      EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', format('pg_catalog.pg_logical_emit_message(%s)', original.types)::regprocedure);
+      FOR grantee IN 
+  SELECT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END AS name,
+    CASE WHEN a.is_grantable THEN 'WITH GRANT OPTION' END AS option
+  FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a
+  WHERE p.oid = original.oid AND a.grantee <> p.proowner LOOP
+        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s %s', format('pg_catalog.pg_logical_emit_message(%s)', original.types)::regprocedure, grantee.name, grantee.option);
+      END LOOP;
+    END IF;
+    FOR grantee IN 
+  SELECT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END AS name,
+    CASE WHEN a.is_grantable THEN 'WITH GRANT OPTION' END AS option
+  FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a
+  WHERE p.oid = original.oid AND a.grantee <> p.proowner LOOP
+      EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s CASCADE', original.oid::regprocedure, grantee.name);
+    END LOOP;
+    -- pg_dump writes the privileges of a built-in function only where they differ from its initial ones.
+    DELETE FROM pg_init_privs i WHERE i.classoid = 'pg_proc'::regclass AND i.objoid = original.oid;
+    INSERT INTO pg_init_privs (objoid, classoid, objsubid, privtype, initprivs)
+    SELECT p.oid, p.tableoid, 0, 'i', p.proacl FROM pg_proc p WHERE p.oid = original.oid;
+  END LOOP;
+END
+$do$;
+
 -- ==== IDENTITY: install
 CREATE OR REPLACE FUNCTION multimaster.set_identity(relation regclass, original "char", clause text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -1138,7 +1229,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_checksums() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM pg_logical_emit_message(true, 'pgmm:generated', convert_to(coalesce(nullif(current_setting('multimaster.checksums', true), ''), '{}')::jsonb::text, 'UTF8'));
   PERFORM set_config('multimaster.checksums', '', true);
@@ -3496,7 +3587,8 @@ BEGIN
   IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
   -- It counts for the rows before it.
   IF current_setting('multimaster.session_told', true) <> '' THEN
-    PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(current_setting('multimaster.session_told'), 'UTF8'));
+    PERFORM multimaster.tell_session(t.names, t.of_user, t.path)
+    FROM json_to_record(current_setting('multimaster.session_told')::json) t (names text[], of_user boolean, path name[]);
   END IF;
   PERFORM set_config('multimaster.late_sequences', multimaster.unclaimed_sequences(), false);
   RETURN NULL;
@@ -3729,7 +3821,7 @@ BEGIN
     RETURN 'temporary tables';
   END IF;
   -- What was written without the checks of foreign keys is not checked elsewhere either.
-  IF current_setting('session_replication_role') = 'replica' THEN PERFORM pg_logical_emit_message(true, 'pgmm:unchecked', ''); END IF;
+  IF current_setting('session_replication_role') = 'replica' THEN PERFORM multimaster.emit_message('pgmm:unchecked', ''); END IF;
   RETURN NULL;
 END
 $function$;
@@ -3904,7 +3996,8 @@ BEGIN
       IF NOT FOUND THEN RETURN NULL; END IF;
     END LOOP;
   END IF;
-  RETURN CASE WHEN pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', gid) IS NOT NULL THEN pg_catalog.concat(held, pg_catalog.current_setting('synchronous_commit')) END;
+  RETURN CASE WHEN NOT (pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0) THEN NULL
+    WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN pg_catalog.concat(held, pg_catalog.current_setting('synchronous_commit')) END;
 END
 $function$;
 
@@ -3926,7 +4019,8 @@ BEGIN
         AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high;
     IF NOT FOUND THEN RETURN NULL; END IF;
   END LOOP;
-  RETURN CASE WHEN pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', gid) IS NOT NULL THEN pg_catalog.current_setting('synchronous_commit') END;
+  RETURN CASE WHEN NOT (pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0) THEN NULL
+    WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN pg_catalog.current_setting('synchronous_commit') END;
 END
 $function$;
 
@@ -4200,7 +4294,7 @@ LANGUAGE sql STABLE STRICT PARALLEL RESTRICTED ROWS 10 AS $function$
 $function$;
 
 CREATE OR REPLACE FUNCTION pg_catalog.pg_notify(text, text) RETURNS void
-LANGUAGE plpgsql AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   channel text := coalesce($1, '');
   payload text := coalesce($2, '');
@@ -4675,7 +4769,7 @@ $do$;
 
 -- ==== SESSION_STATE: install
 CREATE OR REPLACE FUNCTION multimaster.tell_session(names text[], of_user boolean, path name[]) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
   IF names IS NULL THEN
@@ -4719,7 +4813,7 @@ WITH expression (content, is_generated) AS MATERIALIZED (
   SELECT p.prosrc, p.prosqlbody::pg_catalog.text FROM pg_catalog.pg_proc p
     JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language l ON l.oid = p.prolang
     WHERE p.oid >= 16384 AND n.nspname NOT IN ('multimaster', 'information_schema') AND l.lanname NOT IN ('c', 'internal')
-      AND (n.nspname, p.proname) <> ('pg_catalog', 'pg_notify')
+      AND NOT (n.nspname = 'pg_catalog' AND p.proname ~ '^pg_(notify$|logical_emit_message)')
       AND EXISTS (SELECT FROM dependent)
 ), tree (content) AS (
   SELECT content FROM dependent UNION ALL SELECT b.tree FROM body b WHERE b.tree IS NOT NULL
@@ -4738,18 +4832,22 @@ SELECT CASE WHEN EXISTS (SELECT FROM dependent) THEN
     OR EXISTS (SELECT FROM body b WHERE b.content ~* '\m(current_user|session_user|current_role|user)\M') AS of_user) d;
     IF names IS NULL THEN RETURN NULL; END IF;
   END IF;
-  PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(set_config('multimaster.session_told', json_build_object(
+  PERFORM set_config('multimaster.session_told', json_build_object('names', names, 'of_user', of_user, 'path', path)::text, true);
+  PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(json_build_object(
     'settings', (
       SELECT json_object_agg(s.name, current_setting(s.name, true))
-      FROM (SELECT unnest('{DateStyle,IntervalStyle,TimeZone,bytea_output,xmlbinary,lc_numeric,lc_time,default_text_search_config,transform_null_equals,application_name}'::text[]) UNION SELECT n FROM unnest(names) n WHERE n LIKE '%.%' AND n NOT LIKE 'multimaster.%') s (name)
+      FROM (
+        SELECT unnest('{DateStyle,IntervalStyle,TimeZone,bytea_output,xmlbinary,lc_numeric,lc_time,default_text_search_config,transform_null_equals,application_name}'::text[])
+        UNION SELECT n FROM unnest(names) given, lower(given COLLATE "C") n WHERE n LIKE '%.%' AND n NOT LIKE 'multimaster.%'
+      ) s (name)
       WHERE current_setting(s.name, true) IS NOT NULL
     ),
     'path', (SELECT coalesce(string_agg(quote_ident(p.schema), ', ' ORDER BY p.n), '') FROM unnest(path) WITH ORDINALITY p (schema, n)
       -- Searched first where it is not named, so that replay's own statements mean the same.
       WHERE p.schema <> 'pg_catalog' AND p.schema NOT LIKE 'pg\_temp%'),
-    'role', CASE WHEN of_user THEN current_user END,
+    'role', CASE WHEN of_user THEN coalesce(nullif(current_setting('role'), 'none')::name, session_user) END,
     'sessionRole', CASE WHEN of_user THEN session_user END
-  )::text, true), 'UTF8'));
+  )::text, 'UTF8'));
   RETURN NULL;
 END
 $function$;
@@ -4792,6 +4890,10 @@ WHERE relnamespace = 'multimaster'::regnamespace AND relkind = 'r' AND NOT relro
 -- ==== SCHEMA: grants
 GRANT USAGE ON SCHEMA multimaster TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.switch_triggers(text) TO PUBLIC;
+
+-- ==== MESSAGES: grants
+-- Every session calls this for schema statements and at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.emit_message(text, bytea) TO PUBLIC;
 
 -- ==== SEQUENCE_BLOCKS: grants
 -- Every session calls this at COMMIT.

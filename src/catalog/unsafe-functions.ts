@@ -10,8 +10,8 @@ const NAMES = [
   ...['txid_current', 'pg_current_xact_id', 'pg_export_snapshot'],
   // Settings of the session, such as the proxy's own.
   ...['set_config'],
-  // Notifications, messages, large objects by the fastpath's names.
-  ...['pg_notify', 'pg_logical_emit_message', 'loread', 'lowrite'],
+  // Notifications, and large objects by the fastpath's names.
+  ...['pg_notify', 'loread', 'lowrite'],
   // They run a query that is in a string, or behind a cursor, or one over a whole table, schema or database.
   ...['query_to_xml', 'query_to_xmlschema', 'query_to_xml_and_xmlschema', 'cursor_to_xml', 'cursor_to_xmlschema'],
   ...['ts_rewrite', 'ts_stat'],
@@ -41,6 +41,7 @@ const PREFIXES = [
   'lo_',
   'pg_advisory_',
   'pg_try_advisory_',
+  'pg_logical_emit_message',
   'pg_replication_origin_',
   'pg_stat_reset',
   'binary_upgrade_',

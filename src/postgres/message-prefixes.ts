@@ -1,5 +1,9 @@
 // The prefixes of the logical decoding messages that the proxy and its installed functions write into the WAL. They are
-// a stored format, and any role can emit a message under any of them.
+// a stored format. Only a superuser can emit a message under one of them (catalog/sql/messages.ts), but the WAL of an
+// older proxy can hold one of any role's.
+
+/** All prefixes begin with this. */
+export const RESERVED_PREFIX = 'pgmm:';
 
 /** Names the transaction that contains it. */
 export const GID_PREFIX = 'pgmm:gid';

@@ -83,6 +83,7 @@ describe.each(BOTH_VERSIONS)('what belongs to the proxy, on $name', ({ postgresB
     for (const options of [['--clean', '--if-exists', '--create'], ['--schema-only'], ['--inserts']]) {
       const { stdout } = await promisify(execFile)(join(bin!, 'pg_dump'), [...options, '--dbname', server.uri()]);
       expect(stdout).toContain('dumped');
+      expect(stdout).not.toContain('pg_logical_emit_message');
       expect(stdout.split('\n').filter((line) => /multimaster|pgmm|TRIGGER/.test(line))).toEqual([]);
     }
   });

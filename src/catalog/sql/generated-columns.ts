@@ -67,7 +67,7 @@ END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_checksums() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM pg_logical_emit_message(true, '${GENERATED_PREFIX}', convert_to(${SUMS}::text, 'UTF8'));
   PERFORM set_config('multimaster.checksums', '', true);

@@ -81,7 +81,8 @@ BEGIN
   IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
   -- It counts for the rows before it.
   IF current_setting('${SESSION_TOLD}', true) <> '' THEN
-    PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(current_setting('${SESSION_TOLD}'), 'UTF8'));
+    PERFORM multimaster.tell_session(t.names, t.of_user, t.path)
+    FROM json_to_record(current_setting('${SESSION_TOLD}')::json) t (names text[], of_user boolean, path name[]);
   END IF;
   PERFORM set_config('${LATE_SEQUENCES}', multimaster.unclaimed_sequences(), false);
   RETURN NULL;

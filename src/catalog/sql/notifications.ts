@@ -49,7 +49,7 @@ LANGUAGE sql STABLE STRICT PARALLEL RESTRICTED ROWS 10 AS $function$
 $function$;
 
 CREATE OR REPLACE FUNCTION pg_catalog.pg_notify(text, text) RETURNS void
-LANGUAGE plpgsql AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   channel text := coalesce($1, '');
   payload text := coalesce($2, '');

@@ -1,10 +1,11 @@
 import type { CatalogModule } from '../module.ts';
 import { callsUserFunction } from './generated-columns.ts';
+import { OUTER_ROLE } from './messages.ts';
 
 /** What an expression of the catalog calls by number: current_setting(text) and current_setting(text, boolean). */
 const CURRENT_SETTING = ':funcid (2077|3294) ';
 
-/** Of the transaction: what was last told of its session. */
+/** The arguments of the transaction's last call of multimaster.tell_session(), as JSON. A client can write it. */
 export const SESSION_TOLD = 'multimaster.session_told';
 
 /** Above this, object ids are not PostgreSQL's own. */
@@ -74,7 +75,7 @@ WITH expression (content, is_generated) AS MATERIALIZED (
   SELECT p.prosrc, p.prosqlbody::pg_catalog.text FROM pg_catalog.pg_proc p
     JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language l ON l.oid = p.prolang
     WHERE p.oid >= ${FIRST_OF_USERS} AND n.nspname NOT IN ('multimaster', 'information_schema') AND l.lanname NOT IN ('c', 'internal')
-      AND (n.nspname, p.proname) <> ('pg_catalog', 'pg_notify')
+      AND NOT (n.nspname = 'pg_catalog' AND p.proname ~ '^pg_(notify$|logical_emit_message)')
       AND EXISTS (SELECT FROM dependent)
 ), tree (content) AS (
   SELECT content FROM dependent UNION ALL SELECT b.tree FROM body b WHERE b.tree IS NOT NULL
@@ -104,12 +105,13 @@ const VALUE_SETTINGS = [
 /**
  * Leaves in the transaction's WAL what its session is like, for the rows before it: by that the other nodes compute
  * what is computed with a row. `names` and `of_user`: see above; null where nobody has looked since the schema changed.
- * `path`: the schemas that are searched, as this function has a search_path of its own.
+ * `path`: the schemas that are searched, as this function has a search_path of its own. A client can pass any
+ * arguments, so the function reads the roles and the values of settings itself.
  */
 export const SESSION_STATE: CatalogModule = {
   install: `
 CREATE OR REPLACE FUNCTION multimaster.tell_session(names text[], of_user boolean, path name[]) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
   IF names IS NULL THEN
@@ -121,18 +123,22 @@ BEGIN
     SELECT d.names, d.of_user INTO names, of_user FROM (${sessionDependence()}) d;
     IF names IS NULL THEN RETURN NULL; END IF;
   END IF;
-  PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(set_config('${SESSION_TOLD}', json_build_object(
+  PERFORM set_config('${SESSION_TOLD}', json_build_object('names', names, 'of_user', of_user, 'path', path)::text, true);
+  PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(json_build_object(
     'settings', (
       SELECT json_object_agg(s.name, current_setting(s.name, true))
-      FROM (SELECT unnest('{${VALUE_SETTINGS.join(',')}}'::text[]) UNION SELECT n FROM unnest(names) n WHERE n LIKE '%.%' AND n NOT LIKE 'multimaster.%') s (name)
+      FROM (
+        SELECT unnest('{${VALUE_SETTINGS.join(',')}}'::text[])
+        UNION SELECT n FROM unnest(names) given, lower(given COLLATE "C") n WHERE n LIKE '%.%' AND n NOT LIKE 'multimaster.%'
+      ) s (name)
       WHERE current_setting(s.name, true) IS NOT NULL
     ),
     'path', (SELECT coalesce(string_agg(quote_ident(p.schema), ', ' ORDER BY p.n), '') FROM unnest(path) WITH ORDINALITY p (schema, n)
       -- Searched first where it is not named, so that replay's own statements mean the same.
       WHERE p.schema <> 'pg_catalog' AND p.schema NOT LIKE 'pg\\_temp%'),
-    'role', CASE WHEN of_user THEN current_user END,
+    'role', CASE WHEN of_user THEN ${OUTER_ROLE} END,
     'sessionRole', CASE WHEN of_user THEN session_user END
-  )::text, true), 'UTF8'));
+  )::text, 'UTF8'));
   RETURN NULL;
 END
 $function$;

@@ -1,6 +1,7 @@
 import type { CatalogModule } from '../module.ts';
 import { changedCatalogs } from './catalog-writes.ts';
 import { USES_POSTGRES_FDW } from './held.ts';
+import { MAY_NAME_TRANSACTION } from './messages.ts';
 import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
 import { MAY_HAVE_LONG_ROWS, REFUSE_LONG_ROWS } from './row-size.ts';
 import { REFUSE_ENTERED_SCHEMA } from './temporary-tables.ts';
@@ -35,7 +36,8 @@ const LEVEL = `pg_catalog.current_setting('synchronous_commit')`;
 
 /** Writes the transaction's name into its WAL. As an expression, since PERFORM would start a query. */
 const named = (answer: string): string =>
-  `CASE WHEN pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', gid) IS NOT NULL THEN ${answer} END`;
+  `CASE WHEN NOT (${MAY_NAME_TRANSACTION}) THEN NULL
+    WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN ${answer} END`;
 
 /**
  * What every transaction is asked before it is prepared, in one short call: an empty text when it wrote nothing but

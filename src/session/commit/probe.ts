@@ -152,7 +152,7 @@ export function sendFullProbe(
     `multimaster.unseen_change(${sharedRows ?? 'NULL'})`,
     sessionExpression(context),
     lastLookExpression(context),
-    `pg_catalog.pg_logical_emit_message(true, 'pgmm:gid', ${literal(context.transactionName())})::pg_catalog.text`,
+    `multimaster.emit_message('pgmm:gid', ${literal(context.transactionName())})::pg_catalog.text`,
   ].join(', ');
   const cursor = savepoints ? `WHEN ${HAS_HOLDABLE_CURSOR} THEN ${literal(HOLDABLE_CURSOR)} ` : '';
   const columns = [

@@ -106,7 +106,7 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   );
   // Hexadecimal: independent of client_encoding and of standard_conforming_strings.
   const content = Buffer.from(message).toString('hex');
-  const announcement = `pg_catalog.pg_logical_emit_message(true, 'pgmm:ddl', pg_catalog.decode('${content}', 'hex'))`;
+  const announcement = `multimaster.emit_message('pgmm:ddl', pg_catalog.decode('${content}', 'hex'))`;
   const letThrough = `pg_catalog.set_config('multimaster.ddl', ${literal(token)}, true)`;
   const names = Buffer.from([ddl.role, ddl.sessionRole, ddl.statement].join(' ')).toString('hex');
   const noteRoles = `multimaster.note_roles(pg_catalog.convert_from(pg_catalog.decode('${names}', 'hex'), 'UTF8'))`;
@@ -140,7 +140,7 @@ const asServerReads = ({ bytes, encoding }: ClientText): string =>
  */
 const WITH_TRIGGERS = `CASE WHEN pg_catalog.current_setting('session_replication_role') = 'replica' THEN multimaster.switch_triggers('origin') END`;
 /** Another backend commits: what this one has counted of a dropped table or index would keep its statistics alive. */
-const END_SQL = `SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), pg_catalog.set_config('multimaster.ddl', '', true), pg_catalog.pg_logical_emit_message(true, 'pgmm:end', ''), CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' THEN multimaster.switch_triggers('replica') END`;
+const END_SQL = `SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next_flush(), pg_catalog.set_config('multimaster.ddl', '', true), multimaster.emit_message('pgmm:end', ''), CASE WHEN pg_catalog.current_setting('multimaster.triggers_off', true) <> '' THEN multimaster.switch_triggers('replica') END`;
 
 /** No event trigger tells of what it makes. */
 const EXPLAIN = /^explain\b/i;

@@ -1,3 +1,4 @@
+import { RESERVED_PREFIX } from '../../postgres/message-prefixes.ts';
 import { Message } from '../../replication/pgoutput/messages.ts';
 import { Backend, Frontend } from '../../wire/codes.ts';
 import { MessageFilter } from '../../wire/message-filter.ts';
@@ -18,7 +19,7 @@ const FIRST_COLUMN = 7;
 const XLOG_DATA = 0x77;
 const OWN_SCHEMA = Buffer.from('multimaster\0');
 const OWN_SCHEMA_COLUMN = Buffer.from('\0\0\0\x0bmultimaster');
-const OWN_PREFIX = Buffer.from('pgmm:');
+const OWN_PREFIX = Buffer.from(RESERVED_PREFIX);
 
 const has = (bytes: Buffer, at: number, part: Buffer): boolean => bytes.subarray(at, at + part.length).equals(part);
 

@@ -67,7 +67,7 @@ function* sendClaims(context: Context, style: Style, claims: string): Procedure<
   const hex = Buffer.from(content).toString('hex');
   const told = context.inject(
     style,
-    `SELECT pg_catalog.pg_logical_emit_message(true, 'pgmm:sequences', pg_catalog.decode('${hex}', 'hex'))`,
+    `SELECT multimaster.emit_message('pgmm:sequences', pg_catalog.decode('${hex}', 'hex'))`,
   );
   yield* answered(told);
   return told.failed;

@@ -13,7 +13,7 @@ const TELL_FOR_CHECKSUMS = `CASE WHEN pg_catalog.current_setting('multimaster.ch
   OPERATOR(pg_catalog.<>) '' THEN ${tellSession()} END`;
 
 /** The other nodes let rows without a parent pass. */
-const TELL_SKIPPED = `CASE WHEN pg_catalog.pg_logical_emit_message(true, 'pgmm:may-skip', '') IS NULL THEN '' END`;
+const TELL_SKIPPED = `CASE WHEN multimaster.emit_message('pgmm:may-skip', '') IS NULL THEN '' END`;
 
 /** For the close look at COMMIT: a list of expressions whose values are null. */
 export function sessionExpression(context: Context): string {
@@ -38,7 +38,7 @@ function settingsExpression({ classifier }: Context): string | undefined {
 const CHANGES_SETTINGS = /(?:^|[;\n]|\*\/)\s*(?:set|reset|discard)\b|set_config/i;
 
 /** Tells the other nodes whether anybody has checked the foreign keys of the rows since it was told last. */
-const TELL_CHECKS = `pg_catalog.pg_logical_emit_message(true, CASE WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
+const TELL_CHECKS = `multimaster.emit_message(CASE WHEN pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
   THEN 'pgmm:unchecked' ELSE 'pgmm:checked' END, '')::pg_catalog.text`;
 
 /** Records that a text may skip foreign key checks. It is sent at COMMIT, as a query now would take a snapshot. */

@@ -1,0 +1,158 @@
+import {
+  CHECKED_PREFIX,
+  DDL_PREFIX,
+  END_PREFIX,
+  GID_PREFIX,
+  MAY_SKIP_PREFIX,
+  RESERVED_PREFIX,
+  SEQUENCES_PREFIX,
+  UNCHECKED_PREFIX,
+} from '../../postgres/message-prefixes.ts';
+import type { CatalogModule } from '../module.ts';
+
+/** The role that the session has logged in as or has set, whichever function is running. */
+export const OUTER_ROLE = `coalesce(nullif(current_setting('role'), 'none')::name, session_user)`;
+
+/**
+ * The last name in a transaction counts. Only deferred triggers can run a client's code after the session has emitted
+ * the true one.
+ */
+export const MAY_NAME_TRANSACTION = 'pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0';
+
+const EMIT = 'pg_logical_emit_message';
+
+/** PostgreSQL's two functions, for text and for bytea. They have a fourth parameter from version 17 on. */
+const ORIGINALS = `
+  SELECT p.oid, p.proname = '${EMIT}' AS has_own_name, oidvectortypes(p.proargtypes) AS types,
+    pg_get_function_arguments(p.oid) AS parameters,
+    (SELECT string_agg('$' || n, ', ' ORDER BY n) FROM generate_series(1, p.pronargs) n) AS arguments
+  FROM pg_proc p WHERE p.oid IN (3577, 3578)`;
+
+/** The roles other than the owner that may execute a function. */
+const grantees = (oid: string): string => `
+  SELECT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END AS name,
+    CASE WHEN a.is_grantable THEN 'WITH GRANT OPTION' END AS option
+  FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a
+  WHERE p.oid = ${oid} AND a.grantee <> p.proowner`;
+
+const WRAPPER = `format('pg_catalog.${EMIT}(%s)', original.types)::regprocedure`;
+const ORIGINAL = 'original.oid::regprocedure';
+const INITIAL_PRIVILEGES = `pg_init_privs i WHERE i.classoid = 'pg_proc'::regclass AND i.objoid = original.oid`;
+
+const copyGrants = (from: string, to: string): string => `
+      EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', ${to});
+      FOR grantee IN ${grantees(from)} LOOP
+        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s %s', ${to}, grantee.name, grantee.option);
+      END LOOP;`;
+
+/**
+ * The other nodes act on the proxy's logical messages with a superuser's rights, so only a superuser may emit one.
+ *
+ * PostgreSQL's function gets the suffix `_here` and is closed. A wrapper takes its name and its privileges. The wrapper
+ * calls it directly for a superuser, which includes the proxy's SECURITY DEFINER functions, and for all other roles
+ * through a function with the suffix `_checked`, which refuses the reserved prefixes. Both are in pg_catalog, because a
+ * user's view may keep them when schema multimaster is gone.
+ *
+ * A session emits its messages under the client's role, through `multimaster.emit_message`. A client can call that too,
+ * so it emits only what is true, signed or without effect.
+ */
+export const MESSAGES: CatalogModule = {
+  install: `
+CREATE OR REPLACE FUNCTION multimaster.emit_message(prefix text, content bytea) RETURNS pg_lsn
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  is_allowed boolean;
+BEGIN
+  CASE prefix COLLATE "C"
+    WHEN '${GID_PREFIX}' THEN is_allowed := ${MAY_NAME_TRANSACTION};
+    WHEN '${DDL_PREFIX}', '${SEQUENCES_PREFIX}', '${END_PREFIX}' THEN is_allowed := true;
+    WHEN '${CHECKED_PREFIX}' THEN is_allowed := multimaster.is_origin();
+    WHEN '${UNCHECKED_PREFIX}' THEN is_allowed := NOT multimaster.is_origin();
+    WHEN '${MAY_SKIP_PREFIX}' THEN
+      -- The session has only seen the name of the setting in a statement. That is no error.
+      is_allowed := EXISTS (
+        SELECT FROM pg_stat_get_activity(pg_backend_pid()) a, pg_roles r
+        WHERE pg_has_role(a.usesysid, r.oid, 'MEMBER') AND has_parameter_privilege(r.oid, 'session_replication_role', 'SET'));
+      IF NOT is_allowed THEN RETURN '0/0'; END IF;
+    ELSE is_allowed := false;
+  END CASE;
+  IF NOT is_allowed THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied to emit a message with prefix "%s"', prefix);
+  END IF;
+  RETURN ${EMIT}(true, prefix, content);
+END
+$function$;
+
+DO $do$
+DECLARE
+  original record;
+  grantee record;
+BEGIN
+  FOR original IN ${ORIGINALS} LOOP
+    IF original.has_own_name THEN EXECUTE format('ALTER FUNCTION %s RENAME TO ${EMIT}_here', ${ORIGINAL}); END IF;
+    EXECUTE format($create$
+      CREATE OR REPLACE FUNCTION pg_catalog.${EMIT}_checked(%1$s) RETURNS pg_lsn
+      LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+      BEGIN
+        IF NOT has_function_privilege(${OUTER_ROLE}, 'pg_catalog.${EMIT}(%3$s)', 'EXECUTE') THEN
+          RAISE insufficient_privilege USING MESSAGE = 'permission denied for function ${EMIT}';
+        END IF;
+        IF starts_with($2 COLLATE "C", '${RESERVED_PREFIX}') THEN
+          -- An older proxy emits under its clients' roles. Its installation closes this function, which it does not know.
+          IF has_function_privilege('public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE') THEN
+            RAISE insufficient_privilege USING MESSAGE = 'permission denied to emit a message with prefix "' || $2 || '"',
+              DETAIL = 'Prefixes that begin with "${RESERVED_PREFIX}" are reserved for the proxy.';
+          END IF;
+        END IF;
+        RETURN ${EMIT}_here(%2$s);
+      END
+      $function$;
+      GRANT EXECUTE ON FUNCTION pg_catalog.${EMIT}_checked(%3$s) TO PUBLIC;
+
+      CREATE OR REPLACE FUNCTION pg_catalog.${EMIT}(%1$s) RETURNS pg_lsn
+      LANGUAGE plpgsql STRICT AS $function$
+      BEGIN
+        IF pg_catalog.has_function_privilege(%4$s::pg_catalog.oid, 'EXECUTE') THEN
+          RETURN pg_catalog.${EMIT}_here(%2$s);
+        END IF;
+        RETURN pg_catalog.${EMIT}_checked(%2$s);
+      END
+      $function$
+    $create$, original.parameters, original.arguments, original.types, original.oid);
+    IF original.has_own_name THEN${copyGrants('original.oid', WRAPPER)}
+    END IF;
+    FOR grantee IN ${grantees('original.oid')} LOOP
+      EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s CASCADE', ${ORIGINAL}, grantee.name);
+    END LOOP;
+    -- pg_dump writes the privileges of a built-in function only where they differ from its initial ones.
+    DELETE FROM ${INITIAL_PRIVILEGES};
+    INSERT INTO pg_init_privs (objoid, classoid, objsubid, privtype, initprivs)
+    SELECT p.oid, p.tableoid, 0, 'i', p.proacl FROM pg_proc p WHERE p.oid = original.oid;
+  END LOOP;
+END
+$do$;
+`,
+  grants: `
+-- Every session calls this for schema statements and at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.emit_message(text, bytea) TO PUBLIC;
+`,
+  uninstall: `
+DO $do$
+DECLARE
+  original record;
+  grantee record;
+BEGIN
+  FOR original IN ${ORIGINALS} LOOP
+    CONTINUE WHEN original.has_own_name;
+    BEGIN${copyGrants(WRAPPER, ORIGINAL)}
+      EXECUTE format('DROP FUNCTION pg_catalog.${EMIT}(%1$s), pg_catalog.${EMIT}_checked(%1$s)', original.types);
+      EXECUTE format('ALTER FUNCTION %s RENAME TO ${EMIT}', ${ORIGINAL});
+      DELETE FROM ${INITIAL_PRIVILEGES};
+    EXCEPTION WHEN dependent_objects_still_exist THEN
+      RAISE WARNING '${EMIT}() stays as a function of this program, since other objects need it';
+    END;
+  END LOOP;
+END
+$do$;
+`,
+};
