@@ -2,7 +2,7 @@ import type pg from 'pg';
 import { SHOW_WORK_SQL } from '../catalog/sql/jobs.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { asPgError } from '../postgres/errors.ts';
-import { NO_TIMEOUTS, OWN_SEARCH_PATH } from '../postgres/own-session.ts';
+import { NO_TIMEOUTS, PINNED_SETTINGS } from '../postgres/own-session.ts';
 import { PgError } from '../runtime/errors.ts';
 import { literal, quote } from '../runtime/sql-text.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
@@ -24,10 +24,22 @@ export interface Limits {
   readonly statement?: string;
 }
 
-/** These override the client's settings. The client's search_path applies only to statements under its role. */
-const OWN_SETTINGS = { ...NO_TIMEOUTS, search_path: OWN_SEARCH_PATH, session_replication_role: 'replica' };
+const SET_ALL =
+  'SELECT pg_catalog.set_config(name, value, false) FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)';
 
-const BE_ONESELF = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET search_path; RESET SESSION AUTHORIZATION';
+const BE_ONESELF = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET SESSION AUTHORIZATION';
+
+/**
+ * Divides the client's settings. Those that the proxy's own statements depend on, such as search_path, apply only to
+ * statements under the client's role. Its timeouts are passed with each statement.
+ */
+function divide(settings: JobCommand['settings']): Record<'ofSession' | 'ofClient', JobCommand['settings']> {
+  const entries = Object.entries(settings).filter(([name]) => !(name in NO_TIMEOUTS));
+  return {
+    ofSession: Object.fromEntries(entries.filter(([name]) => !(name in PINNED_SETTINGS))),
+    ofClient: Object.fromEntries(entries.filter(([name]) => name in PINNED_SETTINGS)),
+  };
+}
 
 /**
  * The connection that a job's statement runs on: as the client's role and with the settings that the client had, but
@@ -60,11 +72,8 @@ export class WorkSession implements ConflictVictim {
     const client = options.connect();
     try {
       await client.connect();
-      const settings = { ...options.command.settings, ...OWN_SETTINGS };
-      await client.ask(
-        'SELECT pg_catalog.set_config(name, value, false) FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)',
-        [JSON.stringify(settings)],
-      );
+      const { ofSession } = divide(options.command.settings);
+      await client.ask(SET_ALL, [JSON.stringify({ ...ofSession, session_replication_role: 'replica' })]);
       if (options.command.job.shared === undefined) await client.ask(SHOW_WORK_SQL);
       const { rows } = await client.ask<{ pid: number }>('SELECT pg_catalog.pg_backend_pid() AS pid');
       const session = new WorkSession(client, rows[0].pid, options);
@@ -93,18 +102,19 @@ export class WorkSession implements ConflictVictim {
   /** As the client's role, for as long as `limits` let it. */
   async runAsClient<Row extends pg.QueryResultRow>(sql: string, limits: Limits = {}): Promise<Row[]> {
     const { sessionRole, role, settings } = this.#options.command;
-    const { search_path: path = OWN_SEARCH_PATH } = settings;
+    const { ofClient } = divide(settings);
     const { lock = '0', statement = '0' } = limits;
     const become = `SET SESSION AUTHORIZATION ${quote(sessionRole)}; SET ROLE ${quote(role)}`;
-    const limit = `SET lock_timeout = ${literal(lock)}; SET statement_timeout = ${literal(statement)}`;
-    await this.run(`${become}; SELECT pg_catalog.set_config('search_path', ${literal(path)}, false); ${limit}`);
+    const resets = Object.keys(ofClient).map((name) => `RESET ${name}`);
     try {
+      await this.run(SET_ALL, [JSON.stringify(ofClient)]);
+      await this.run(`${become}; SET lock_timeout = ${literal(lock)}; SET statement_timeout = ${literal(statement)}`);
       this.#isClient = true;
       return await this.run<Row>(sql);
     } finally {
       this.#isClient = false;
       // Where the connection is lost, the next question says so.
-      await this.run(BE_ONESELF).catch(() => undefined);
+      await this.run([BE_ONESELF, ...resets].join('; ')).catch(() => undefined);
     }
   }
 
