@@ -2,14 +2,14 @@ import { performance } from 'node:perf_hooks';
 import { parseGid } from '../commit/gid.ts';
 import { decodeCommand, decodeSnapshot, encodeCommand } from '../commit/log-codec.ts';
 import { PROTOCOL_VERSION } from '../commit/core/protocol-version.ts';
-import type { LogCommand } from '../commit/core/types.ts';
+import type { ErrorReport, LogCommand } from '../commit/core/types.ts';
 import type { Message } from '../consensus/core/messages.ts';
 import type { Founders, Memory } from '../consensus/core/standing.ts';
 import type { Entry, Snapshot } from '../consensus/core/entries.ts';
 import type { Leadership } from '../consensus/core/types.ts';
 import { HybridClock } from '../runtime/hybrid-clock.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
-import type { LogIndex, NodeId } from '../runtime/ids.ts';
+import type { Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { BeatPace } from './beat-pace.ts';
 import type { ClientCommits } from './clients/client-commits.ts';
@@ -18,6 +18,7 @@ import { NodeCore } from './core/node-core.ts';
 import type { NodeEffect, NodeEvent, NodeSettings } from './core/types.ts';
 import { nodeNames, type Beat, type BulkMessage, type PeerMessage } from './messages.ts';
 import type { Donor } from './donor.ts';
+import { withoutHiddenData } from './error-reports.ts';
 import { roleIn, type LocalData } from './local-data.ts';
 import type { Outcomes } from './clients/outcomes.ts';
 import type { LocalNode, PeerSender } from './ports.ts';
@@ -276,6 +277,8 @@ export class ClusterNode implements LocalNode {
       case 'vote':
         faultPoint('coordinator.vote.received');
         this.#options.commits?.voted(message.gid, from, message.error === undefined);
+        if (message.error === undefined) break;
+        message = { ...message, error: this.#refused(from, message.gid, message.error) };
         break;
       case 'propose':
         faultPoint('leader.proposal.received');
@@ -293,6 +296,12 @@ export class ClusterNode implements LocalNode {
       default:
     }
     this.step({ type: 'message', from, message });
+  }
+
+  /** Logs a peer's error unless it is a conflict, and returns the part of it that a client may see. */
+  #refused(peer: NodeId, gid: Gid, error: ErrorReport): ErrorReport {
+    if (error.sqlstate !== '40001') this.#options.log.info({ peer, gid, error }, 'a peer could not replay a transaction');
+    return withoutHiddenData(error);
   }
 
   /** The last heartbeat of a peer. */

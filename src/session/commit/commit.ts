@@ -21,6 +21,7 @@ import { readProbe, sendFullProbe } from './probe.ts';
 import type { Probe, ProbeResult, Written } from './probe.ts';
 import { failureOf, abortWith, takeAbort } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
+import { checkDetail, showsRow } from './violation.ts';
 
 /**
  * Ends the open transaction: by COMMIT if it wrote nothing, else by PREPARE TRANSACTION and the coordinator's decision.
@@ -85,6 +86,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
     context.link.keepReadOnly();
     if (hasStepsAfterCommit(context)) yield* afterCommit(context, style, gid, outcome.index, listening);
   } else if (outcome.error.sqlstate === '40001') context.noteLoss();
+  else if (showsRow(outcome.error)) outcome = { ...outcome, error: yield* checkDetail(context, style, outcome.error) };
   context.forgetTransaction();
   context.hooks.count(outcome.type);
   return outcome.type === 'committed' ? undefined : errorResponse(outcome.error);
