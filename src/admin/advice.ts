@@ -13,6 +13,7 @@ export function advise(status: ClusterStatus): string[] {
     ...adviseOthers(status),
     ...adviseInDoubt(status),
     ...adviseBypasses(status),
+    ...adviseUpgrade(status),
   ];
 }
 
@@ -94,6 +95,11 @@ function adviseBypasses({ bypasses }: ClusterStatus): string[] {
   return [
     'Somebody wrote to this PostgreSQL past the proxy, so its data differ from the other nodes\'. "pgmm verify --config FILE" shows where.',
   ];
+}
+
+function adviseUpgrade({ insecurePeers = [] }: ClusterStatus): string[] {
+  if (insecurePeers.length === 0) return [];
+  return [`Upgrade pgmm on ${named(insecurePeers)}. Through an older proxy, any role can gain a superuser's privileges.`];
 }
 
 function named(ids: readonly number[]): string {

@@ -41,6 +41,11 @@ export interface ClusterStatus {
   readonly voiceless: string | null;
   /** Other voters that say so of theirs. */
   readonly voicelessPeers: readonly number[];
+  /**
+   * Nodes with data whose older proxy lets a role gain privileges in ways that this one prevents. Not said by witnesses
+   * and earlier versions.
+   */
+  readonly insecurePeers?: readonly number[];
   readonly inDoubt: readonly InDoubt[];
   /**
    * That clients of this node have lost since `startedAt`, by table, most first. Not said by witnesses and earlier

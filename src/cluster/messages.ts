@@ -179,7 +179,15 @@ export interface Beat {
   readonly nodes?: string;
   /** Those of `nodes` whose votes the sender counts. Not said by versions that can't remove a node. */
   readonly voters?: string;
+  /** The sender's SECURITY_LEVEL. Not sent by versions before the first level. */
+  readonly security?: number;
 }
+
+/**
+ * Increases with each release that closes ways for a role to gain privileges through its node (docs/security.md). It
+ * serves only to report older proxies, so unlike the protocol version it does not prevent a downgrade.
+ */
+export const SECURITY_LEVEL = 1;
 
 /** The same text for the same nodes, in whatever order. */
 export const nodeNames = (nodes: readonly NodeId[]): string => [...nodes].sort((a, b) => a - b).join(' ');

@@ -16,7 +16,7 @@ import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
 import { NodeCore } from './core/node-core.ts';
 import type { NodeEffect, NodeEvent, NodeSettings } from './core/types.ts';
-import { nodeNames, type Beat, type BulkMessage, type PeerMessage } from './messages.ts';
+import { nodeNames, SECURITY_LEVEL, type Beat, type BulkMessage, type PeerMessage } from './messages.ts';
 import type { Donor } from './donor.ts';
 import { withoutHiddenData } from './error-reports.ts';
 import { roleIn, type LocalData } from './local-data.ts';
@@ -132,6 +132,7 @@ export class ClusterNode implements LocalNode {
       votes: core.voiceless === undefined,
       decided: raft.decided,
       version: PROTOCOL_VERSION,
+      security: SECURITY_LEVEL,
       nodes: nodeNames(this.#options.settings.voters),
       voters: nodeNames(this.#options.countedVoters?.() ?? this.#options.settings.voters),
     };
@@ -302,6 +303,12 @@ export class ClusterNode implements LocalNode {
   #refused(peer: NodeId, gid: Gid, error: ErrorReport): ErrorReport {
     if (error.sqlstate !== '40001') this.#options.log.info({ peer, gid, error }, 'a peer could not replay a transaction');
     return withoutHiddenData(error);
+  }
+
+  /** True if the peer's last heartbeat came from an older proxy, with security gaps that this one has closed. */
+  isInsecure(node: NodeId): boolean {
+    const beat = this.#heard.get(node);
+    return beat !== undefined && (beat.security ?? 0) < SECURITY_LEVEL;
   }
 
   /** The last heartbeat of a peer. */

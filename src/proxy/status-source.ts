@@ -114,6 +114,7 @@ export class NodeStatusSource implements StatusSource {
       referee: this.#parts.referee?.status ?? null,
       voiceless: node.core.voiceless ?? null,
       voicelessPeers: node.voiceless,
+      insecurePeers: dataNodes(config).flatMap(({ id }) => (node.isInsecure(id) ? [id] : [])),
       inDoubt: this.#parts.commits.inDoubt(),
       conflicts: this.#parts.conflicts.list,
       jobs: this.#parts.jobs.status,

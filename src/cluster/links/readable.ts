@@ -213,6 +213,7 @@ const MESSAGES: Kinds<PeerMessage, 't'> = {
     version: optional(whole),
     nodes: optional(text),
     voters: optional(text),
+    security: optional(whole),
   }),
   announce: record<Peer<'announce'>>({
     gid: text,

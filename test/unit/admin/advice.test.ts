@@ -49,6 +49,10 @@ describe('advice', () => {
     expect(advice[0]).toContain('Start pgmm on nodes 2, 3');
   });
 
+  it('names the nodes whose older proxies have security gaps', () => {
+    expect(advise({ ...HEALTHY, insecurePeers: [2, 3] })).toEqual([expect.stringContaining('Upgrade pgmm on nodes 2, 3.')]);
+  });
+
   it('asks for all nodes when a decision log is new', () => {
     const advice = advise({ ...HEALTHY, ...REFUSES, leader: null, voicelessPeers: [2] });
     expect(advice).toHaveLength(1);

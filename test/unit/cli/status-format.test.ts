@@ -49,3 +49,8 @@ it('does not call the PostgreSQL down that a witness does not have', () => {
   const none = { ...STATUS, postgres: { state: 'down', version: null, address: 'none' } } as const;
   expect(formatStatus(none)).toContain('  PostgreSQL     none');
 });
+
+it('names a node whose older proxy has security gaps', () => {
+  const added = formatStatus({ ...STATUS, insecurePeers: [2] }).filter((line) => !formatStatus(STATUS).includes(line));
+  expect(added).toEqual(['  security       node 2 runs an older proxy with known gaps: upgrade it']);
+});
