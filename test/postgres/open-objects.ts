@@ -36,8 +36,6 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'owners_changed()',
     'refuse_catalog_writes()',
     'shared_rows()',
-    'tell_checksums()',
-    'tell_session(text[],boolean,name[])',
     'unseen_change(bigint)',
   ),
   ...group(
@@ -113,6 +111,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'switch_triggers(text)': 'It returns to "replica" only in a transaction that was in that mode, as a seal proves.',
   'take_origin(text,pg_lsn,double precision,text)': "It needs the committer's seal for this very transaction.",
   'take_subscription_everywhere(name)': "It acts only if the session's role has the privileges of a superuser owner.",
+  'tell_session(text[],boolean,name[])': "It sends the caller's true roles, and the true values of its settings.",
   'tell_shared_objects(text,text)': "It accepts only a sealed argument, and sends the caller's own changes.",
 };
 
@@ -126,7 +125,7 @@ export const KNOWN_GAPS: Readonly<Record<string, string>> = {
     'tell_new_tables()',
   ),
   ...group(
-    'It calls refuse_long_rows(), and writes a transaction name that the caller chooses into the WAL.',
+    "It calls refuse_long_rows(). A transaction name that the caller chooses is superseded by the session's.",
     'probe(text,boolean,oid[])',
     'written(text,boolean)',
   ),
@@ -137,8 +136,10 @@ export const KNOWN_GAPS: Readonly<Record<string, string>> = {
   ),
   'copy_procedure(oid,text,text)': 'It creates a temporary procedure without TEMPORARY or USAGE on plpgsql.',
   'create_cursor_table(integer,oid[],integer[])': 'It creates a temporary table without TEMPORARY or USAGE on types.',
+  'emit_message(text,bytea)': 'Only the other nodes check a signature, so with none of them a member a false one commits.',
   'end_temporary_tables()': "It truncates the caller's temporary tables as a superuser, which can fire their triggers.",
   'release_origin(xid8)': "A user's function that runs during replay can detach that session from its origin.",
   'settle_new_tables()': 'A direct call keeps a table that EXPLAIN ANALYZE has created from the other nodes.',
   'show_own_triggers(regclass)': "A direct call lets a table's owner disable the proxy's triggers on it.",
+  'tell_checksums()': 'It sends checksums of generated columns from a setting that the caller can change.',
 };
