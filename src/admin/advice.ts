@@ -99,7 +99,9 @@ function adviseBypasses({ bypasses }: ClusterStatus): string[] {
 
 function adviseUpgrade({ insecurePeers = [] }: ClusterStatus): string[] {
   if (insecurePeers.length === 0) return [];
-  return [`Upgrade pgmm on ${named(insecurePeers)}. Through an older proxy, any role can gain a superuser's privileges.`];
+  return [
+    `Upgrade pgmm on ${named(insecurePeers)}. Through an older proxy, any role can gain a superuser's privileges.`,
+  ];
 }
 
 function named(ids: readonly number[]): string {

@@ -128,7 +128,8 @@ BEGIN
       -- The session has only seen the name of the setting in a statement. That is no error.
       is_allowed := EXISTS (
         SELECT FROM pg_stat_get_activity(pg_backend_pid()) a, pg_roles r
-        WHERE pg_has_role(a.usesysid, r.oid, 'MEMBER') AND has_parameter_privilege(r.oid, 'session_replication_role', 'SET'));
+        WHERE pg_has_role(a.usesysid, r.oid, 'MEMBER')
+          AND has_parameter_privilege(r.oid, 'session_replication_role', 'SET'));
       IF NOT is_allowed THEN RETURN '0/0'; END IF;
     ELSE is_allowed := false;
   END CASE;
@@ -158,9 +159,12 @@ BEGIN
           RAISE insufficient_privilege USING MESSAGE = 'permission denied for function pg_logical_emit_message';
         END IF;
         IF starts_with($2 COLLATE "C", 'pgmm:') THEN
-          -- An older proxy emits under its clients' roles. Its installation closes this function, which it does not know.
-          IF has_function_privilege('public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE') THEN
-            RAISE insufficient_privilege USING MESSAGE = 'permission denied to emit a message with prefix "' || $2 || '"',
+          -- An older proxy emits under its clients' roles. Its installation closes the function that it does not know.
+          IF has_function_privilege(
+            'public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE'
+          ) THEN
+            RAISE insufficient_privilege USING
+              MESSAGE = 'permission denied to emit a message with prefix "' || $2 || '"',
               DETAIL = 'Prefixes that begin with "pgmm:" are reserved for the proxy.';
           END IF;
         END IF;
@@ -3588,7 +3592,8 @@ BEGIN
   -- It counts for the rows before it.
   IF current_setting('multimaster.session_told', true) <> '' THEN
     PERFORM multimaster.tell_session(t.names, t.of_user, t.path)
-    FROM json_to_record(current_setting('multimaster.session_told')::json) t (names text[], of_user boolean, path name[]);
+    FROM json_to_record(current_setting('multimaster.session_told')::json)
+      t (names text[], of_user boolean, path name[]);
   END IF;
   PERFORM set_config('multimaster.late_sequences', multimaster.unclaimed_sequences(), false);
   RETURN NULL;
@@ -3821,7 +3826,9 @@ BEGIN
     RETURN 'temporary tables';
   END IF;
   -- What was written without the checks of foreign keys is not checked elsewhere either.
-  IF current_setting('session_replication_role') = 'replica' THEN PERFORM multimaster.emit_message('pgmm:unchecked', ''); END IF;
+  IF current_setting('session_replication_role') = 'replica' THEN
+    PERFORM multimaster.emit_message('pgmm:unchecked', '');
+  END IF;
   RETURN NULL;
 END
 $function$;
@@ -4832,13 +4839,15 @@ SELECT CASE WHEN EXISTS (SELECT FROM dependent) THEN
     OR EXISTS (SELECT FROM body b WHERE b.content ~* '\m(current_user|session_user|current_role|user)\M') AS of_user) d;
     IF names IS NULL THEN RETURN NULL; END IF;
   END IF;
-  PERFORM set_config('multimaster.session_told', json_build_object('names', names, 'of_user', of_user, 'path', path)::text, true);
+  PERFORM set_config('multimaster.session_told',
+    json_build_object('names', names, 'of_user', of_user, 'path', path)::text, true);
   PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(json_build_object(
     'settings', (
       SELECT json_object_agg(s.name, current_setting(s.name, true))
       FROM (
         SELECT unnest('{DateStyle,IntervalStyle,TimeZone,bytea_output,xmlbinary,lc_numeric,lc_time,default_text_search_config,transform_null_equals,application_name}'::text[])
-        UNION SELECT n FROM unnest(names) given, lower(given COLLATE "C") n WHERE n LIKE '%.%' AND n NOT LIKE 'multimaster.%'
+        UNION SELECT n FROM unnest(names) given, lower(given COLLATE "C") n
+        WHERE n LIKE '%.%' AND n NOT LIKE 'multimaster.%'
       ) s (name)
       WHERE current_setting(s.name, true) IS NOT NULL
     ),

@@ -24,7 +24,8 @@ export function withoutHiddenData(report: ErrorReport): ErrorReport {
 }
 
 function keepsDetail({ sqlstate, detail = '', fields = {} }: ErrorReport): boolean {
-  if (sqlstate.startsWith('23')) return 's' in fields && 't' in fields && !detail.includes(' is still referenced from ');
+  if (sqlstate.startsWith('23'))
+    return 's' in fields && 't' in fields && !detail.includes(' is still referenced from ');
   // PostgreSQL names a routine in each of its errors, and the proxy in none.
   if (!('R' in fields)) return true;
   const isOfOwnFunction = 'W' in fields && fields['W'].startsWith('PL/pgSQL function multimaster.');

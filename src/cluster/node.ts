@@ -301,7 +301,8 @@ export class ClusterNode implements LocalNode {
 
   /** Logs a peer's error unless it is a conflict, and returns the part of it that a client may see. */
   #refused(peer: NodeId, gid: Gid, error: ErrorReport): ErrorReport {
-    if (error.sqlstate !== '40001') this.#options.log.info({ peer, gid, error }, 'a peer could not replay a transaction');
+    if (error.sqlstate !== '40001')
+      this.#options.log.info({ peer, gid, error }, 'a peer could not replay a transaction');
     return withoutHiddenData(error);
   }
 

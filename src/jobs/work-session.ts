@@ -24,8 +24,8 @@ export interface Limits {
   readonly statement?: string;
 }
 
-const SET_ALL =
-  'SELECT pg_catalog.set_config(name, value, false) FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)';
+const SET_ALL = `SELECT pg_catalog.set_config(name, value, false)
+FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)`;
 
 const BE_ONESELF = 'SET statement_timeout = 0; SET lock_timeout = 0; RESET SESSION AUTHORIZATION';
 

@@ -57,9 +57,12 @@ export class Publisher {
     if (port !== undefined) throw cannotConnect(definition, `invalid port number: "${port}"`);
     const failures = new Set<string>();
     for (const way of readConninfo(definition.conninfo, definition.name)) {
-      const connection = await connectForText({ ...way, settings: SETTINGS, replication: true, ...(keepalive && { keepalive }) }).catch(
-        (error: unknown) => void failures.add((error as Error).message),
-      );
+      const connection = await connectForText({
+        ...way,
+        settings: SETTINGS,
+        replication: true,
+        ...(keepalive && { keepalive }),
+      }).catch((error: unknown) => void failures.add((error as Error).message));
       if (connection !== undefined) return new Publisher(until(signal, connection), definition);
     }
     throw cannotConnect(definition, [...failures].join('; '));

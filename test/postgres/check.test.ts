@@ -152,7 +152,10 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
       CREATE FUNCTION harmless() RETURNS boolean LANGUAGE sql AS 'SELECT notify FROM t';
       CREATE RULE tell AS ON UPDATE TO t DO ALSO NOTIFY t`);
     const result = (await check(configFor(server, '', 'postgres', 'notifying'))).get('NOTIFY in notifying');
-    expect([result?.status, result?.found.split(':')[0]]).toEqual(['warning', `public."it's"(integer), rule tell of public.t`]);
+    expect([result?.status, result?.found.split(':')[0]]).toEqual([
+      'warning',
+      `public."it's"(integer), rule tell of public.t`,
+    ]);
     const definitions: string[] = [];
     for (const line of result?.cure?.split('\n').slice(1) ?? [])
       definitions.push(

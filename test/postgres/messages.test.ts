@@ -18,7 +18,8 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
     admin = await server.connect();
     await admin.query(`CREATE ROLE app LOGIN; CREATE ROLE other LOGIN; GRANT CREATE ON SCHEMA public TO app;
       CREATE TABLE t (id int PRIMARY KEY); ALTER TABLE t OWNER TO app;
-      CREATE FUNCTION rename() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE current_setting(''app.late''); RETURN NULL; END';
+      CREATE FUNCTION rename() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN EXECUTE current_setting(''app.late''); RETURN NULL; END';
       CREATE TABLE late (id int PRIMARY KEY); ALTER TABLE late OWNER TO app;
       CREATE CONSTRAINT TRIGGER rename AFTER INSERT ON late INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION rename()`);
     await installCatalog(admin, OPTIONS);
@@ -37,7 +38,10 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
       'messages', NULL, NULL, 'proto_version', '1', 'publication_names', 'pgmm', 'messages', 'true')`);
     return rows
       .filter(({ data }) => data.toString('latin1', 0, 1) === 'M')
-      .map(({ data }) => [data.toString('utf8', 10, data.indexOf(0, 10)), data.toString('utf8', data.indexOf(0, 10) + 5)]);
+      .map(({ data }) => [
+        data.toString('utf8', 10, data.indexOf(0, 10)),
+        data.toString('utf8', data.indexOf(0, 10) + 5),
+      ]);
   }
 
   /** Changes the schema on this server alone. */
@@ -45,20 +49,25 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
     admin.query(`BEGIN; SET LOCAL session_replication_role = replica; ${sql}; COMMIT`);
 
   it("are emitted under an application's prefix", async () => {
-    await app.query(`SELECT pg_logical_emit_message(true, 'outbox', 'a'), pg_logical_emit_message(true, 'pgmm', 'b'::bytea)`);
+    await app.query(
+      `SELECT pg_logical_emit_message(true, 'outbox', 'a'), pg_logical_emit_message(true, 'pgmm', 'b'::bytea)`,
+    );
     if (server.major >= 17) await app.query(`SELECT pg_logical_emit_message(false, 'outbox', 'c', flush => true)`);
     else await app.query(`SELECT pg_logical_emit_message(false, 'outbox', 'c'), pg_current_xact_id()`);
     expect((await emitted()).map(String)).toEqual(['outbox,a', 'pgmm,b', 'outbox,c']);
   });
 
-  it.each(['', '_checked', '_here'])("are refused under the proxy's prefixes by pg_logical_emit_message%s", async (suffix) => {
-    for (const prefix of Object.values(prefixes))
-      for (const type of ['text', 'bytea'])
-        for (const isTransactional of [true, false]) {
-          const sql = `SELECT pg_logical_emit_message${suffix}(${isTransactional}, '${prefix}', ''::${type})`;
-          await expect(app.query(sql), sql).rejects.toMatchObject(DENIED);
-        }
-  });
+  it.each(['', '_checked', '_here'])(
+    "are refused under the proxy's prefixes by pg_logical_emit_message%s",
+    async (suffix) => {
+      for (const prefix of Object.values(prefixes))
+        for (const type of ['text', 'bytea'])
+          for (const isTransactional of [true, false]) {
+            const sql = `SELECT pg_logical_emit_message${suffix}(${isTransactional}, '${prefix}', ''::${type})`;
+            await expect(app.query(sql), sql).rejects.toMatchObject(DENIED);
+          }
+    },
+  );
 
   it("are refused by the session's function unless they are signed, true or without effect", async () => {
     const accepted: string[] = [];
@@ -139,7 +148,9 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
 
   it('are still emitted by a view that outlives the installation', async () => {
     await installCatalog(admin, OPTIONS);
-    await locally(`CREATE VIEW emits AS SELECT pg_logical_emit_message(true, 'outbox', 'a'); GRANT SELECT ON emits TO app`);
+    await locally(
+      `CREATE VIEW emits AS SELECT pg_logical_emit_message(true, 'outbox', 'a'); GRANT SELECT ON emits TO app`,
+    );
     await uninstallCatalog(admin);
     expect((await app.query('SELECT * FROM emits')).rows).toHaveLength(1);
   });

@@ -5,24 +5,32 @@ import { NEWER_PINNED_SETTINGS, PINNED_SETTINGS } from '../../src/postgres/own-s
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 
 /** Settings that the owner of a database can set and that the proxy's own connections do not pin, by the reason. */
-const HARMLESS: Readonly<Record<string, RegExp>> = {
-  'chooses among plans with the same result':
-    /^(enable_|geqo|jit_|cpu_|min_parallel_|parallel_)|_(page_cost|collapse_limit)$|^(constraint_exclusion|cursor_tuple_fraction|default_statistics_target|plan_cache_mode|recursive_worktable_factor|effective_cache_size|force_parallel_mode|debug_parallel_query|optimize_bounded_sort|synchronize_seqscans)$/,
-  'limits resources':
-    /work_mem$|^max_parallel_|_io_concurrency$|^(hash_mem_multiplier|temp_buffers|temp_tablespaces|backend_flush_after|io_combine_limit|file_copy_method|gin_pending_list_limit|commit_siblings|wal_skip_threshold|default_toast_compression)$/,
-  'tunes VACUUM': /^vacuum_/,
-  'changes only what is logged':
-    /^(debug_print_|trace_)|^(debug_pretty_print|log_parameter_max_length_on_error|escape_string_warning|md5_password_warnings)$/,
-  'is a parameter of the startup packet': /^(application_name|client_encoding)$/,
-  'is pinned for a walsender': /^wal_sender_timeout$/,
-  'is never off, and any other value flushes': /^synchronous_commit$/,
-  'is reset by every transaction': /^transaction_(deferrable|isolation|read_only)$/,
-  'does not apply to a superuser': /^(row_security|createrole_self_grant)$/,
-  "is read only by users' expressions and schema statements, which bring their own":
-    /^(default_text_search_config|lc_numeric|lc_time|timezone_abbreviations|password_encryption|scram_iterations|icu_validation_level|composite_type_mismatch|check_function_bodies)$/,
-  'changes only when a large transaction is decoded': /^(debug_logical_replication_streaming|logical_replication_mode)$/,
-  'has only one value': /^(default_with_oids|ssl_renegotiation_limit)$/,
+const HARMLESS: Readonly<Record<string, string>> = {
+  'chooses among plans with the same result': `enable_* geqo* jit_* cpu_* min_parallel_* parallel_* *_page_cost
+    *_collapse_limit constraint_exclusion cursor_tuple_fraction default_statistics_target plan_cache_mode
+    recursive_worktable_factor effective_cache_size force_parallel_mode debug_parallel_query optimize_bounded_sort
+    synchronize_seqscans`,
+  'limits resources': `*work_mem max_parallel_* *_io_concurrency hash_mem_multiplier temp_buffers temp_tablespaces
+    backend_flush_after io_combine_limit file_copy_method gin_pending_list_limit commit_siblings wal_skip_threshold
+    default_toast_compression`,
+  'tunes VACUUM': 'vacuum_*',
+  'changes only what is logged': `debug_print_* trace_* debug_pretty_print log_parameter_max_length_on_error
+    escape_string_warning md5_password_warnings`,
+  'is a parameter of the startup packet': 'application_name client_encoding',
+  'is pinned for a walsender': 'wal_sender_timeout',
+  'is never off, and any other value flushes': 'synchronous_commit',
+  'is reset by every transaction': 'transaction_deferrable transaction_isolation transaction_read_only',
+  'does not apply to a superuser': 'row_security createrole_self_grant',
+  "is read only by users' expressions and schema statements, which bring their own": `default_text_search_config
+    lc_numeric lc_time timezone_abbreviations password_encryption scram_iterations icu_validation_level
+    composite_type_mismatch check_function_bodies`,
+  'changes only when a large transaction is decoded': 'debug_logical_replication_streaming logical_replication_mode',
+  'has only one value': 'default_with_oids ssl_renegotiation_limit',
 };
+
+const HARMLESS_NAME = new RegExp(
+  `^(${Object.values(HARMLESS).join(' ').replaceAll('*', '.*').split(/\s+/).join('|')})$`,
+);
 
 /** A value other than the pinned one for every pinned setting. */
 const OTHER: Readonly<Record<keyof typeof PINNED_SETTINGS | keyof typeof NEWER_PINNED_SETTINGS, string>> = {
@@ -79,9 +87,8 @@ describe.each(BOTH_VERSIONS)("the proxy's own connections on $name", ({ postgres
       `SELECT name FROM pg_settings WHERE context = 'user' AND name NOT LIKE '%.%' ORDER BY name`,
     );
     const isPinned = (name: string): boolean => name in PINNED_SETTINGS || name in NEWER_PINNED_SETTINGS;
-    const isHarmless = (name: string): boolean => Object.values(HARMLESS).some((names) => names.test(name));
     expect(rows.length).toBeGreaterThan(100);
-    expect(rows.map(({ name }) => name).filter((name) => !isPinned(name) && !isHarmless(name))).toEqual([]);
+    expect(rows.map(({ name }) => name).filter((name) => !isPinned(name) && !HARMLESS_NAME.test(name))).toEqual([]);
   });
 
   it('have the same settings whatever the owner of the database has set', async () => {
@@ -95,7 +102,7 @@ describe.each(BOTH_VERSIONS)("the proxy's own connections on $name", ({ postgres
     const names = rows.map(({ name }) => name as keyof typeof OTHER);
     const { host, port } = server;
     const options = { host, port, user: 'postgres', database: 'kept', applicationName: 'pgmm test' };
-    const show = `SELECT current_user, pg_catalog.current_setting('synchronous_commit') IN ('off') AS is_lazy,
+    const show = `SELECT current_user, pg_catalog.current_setting('synchronous_commit') = 'off' AS is_lazy,
       ${names.map((name) => `pg_catalog.current_setting('${name}') AS ${name}`).join(', ')}`;
     const settings = async (): Promise<unknown[]> => {
       const control = new ControlClient(options);

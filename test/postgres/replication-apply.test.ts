@@ -111,7 +111,9 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
 
     it('locks the parent when the key is new, and only then', async () => {
       const locked = async () => {
-        const { rows } = await pair.control.ask<{ n: number }>('SELECT count(*)::int AS n FROM public.p WHERE xmax <> 0');
+        const { rows } = await pair.control.ask<{ n: number }>(
+          'SELECT count(*)::int AS n FROM public.p WHERE xmax <> 0',
+        );
         return rows[0]?.n;
       };
       await pair.b.query('DELETE FROM c; DELETE FROM p; INSERT INTO p VALUES (1), (2), (3)');

@@ -53,7 +53,10 @@ describe('an ordinary role that owns its database', () => {
 
   it("emits its own logical messages, and none of the proxy's", async () => {
     const emit = (prefix: string, content = '', isTransactional = true) =>
-      refusal('INSERT INTO t (v) VALUES (1)', `SELECT pg_logical_emit_message(${isTransactional}, '${prefix}', '${content}')`);
+      refusal(
+        'INSERT INTO t (v) VALUES (1)',
+        `SELECT pg_logical_emit_message(${isTransactional}, '${prefix}', '${content}')`,
+      );
     expect(await emit('pgmm:session', '{"settings":{},"path":"","role":"other"}')).toMatchObject(DENIED);
     expect(await emit('pgmm:unchecked')).toMatchObject(DENIED);
     expect(await emit('pgmm:rows', '["public","t"]')).toMatchObject(DENIED);
@@ -66,11 +69,13 @@ describe('an ordinary role that owns its database', () => {
   it("uses every feature for which the session emits a message under the client's role", async () => {
     await app.query(`
       CREATE FUNCTION twice(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 2 * $1';
-      CREATE TABLE mine (id serial PRIMARY KEY, who name CHECK (who = current_user), n int GENERATED ALWAYS AS (twice(id)) STORED);
+      CREATE TABLE mine (id serial PRIMARY KEY, who name CHECK (who = current_user),
+        n int GENERATED ALWAYS AS (twice(id)) STORED);
       CREATE FUNCTION copy_late() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
         INSERT INTO mine (who) VALUES (current_user); PERFORM pg_notify('copied', ''); RETURN NULL; END $$;
       CREATE TABLE late (id int PRIMARY KEY);
-      CREATE CONSTRAINT TRIGGER copy_late AFTER INSERT ON late INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION copy_late()`);
+      CREATE CONSTRAINT TRIGGER copy_late AFTER INSERT ON late INITIALLY DEFERRED
+        FOR EACH ROW EXECUTE FUNCTION copy_late()`);
     const statements = [
       `SELECT setval('mine_id_seq', 100000)`,
       'INSERT INTO mine (who) VALUES (current_user)',
@@ -111,12 +116,18 @@ describe('an ordinary role that owns its database', () => {
     await onlyOnPeer(`INSERT INTO booked VALUES ('other', '[4711,4799)');
       INSERT INTO dropbox DEFAULT VALUES; INSERT INTO t VALUES (4711)`);
     const hidden = { detail: undefined, where: undefined };
-    expect(await refusal(`INSERT INTO booked VALUES (current_user, '[1,9000)')`)).toMatchObject({ code: '23P01', ...hidden });
+    expect(await refusal(`INSERT INTO booked VALUES (current_user, '[1,9000)')`)).toMatchObject({
+      code: '23P01',
+      ...hidden,
+    });
     expect(await refusal('INSERT INTO dropbox DEFAULT VALUES')).toMatchObject({ code: '23505', ...hidden });
     const shown = { code: '23505', constraint: 't_pkey', detail: 'Key (id)=(4711) already exists.' };
     expect(await refusal('INSERT INTO t VALUES (4711)')).toMatchObject(shown);
     await expect(app.query('INSERT INTO t VALUES ($1)', [4711])).rejects.toMatchObject(shown);
-    await expect(app.query('INSERT INTO dropbox VALUES ($1)', [4711])).rejects.toMatchObject({ code: '23505', ...hidden });
+    await expect(app.query('INSERT INTO dropbox VALUES ($1)', [4711])).rejects.toMatchObject({
+      code: '23505',
+      ...hidden,
+    });
     await waitFor('the DETAIL is in the log', () => c.cluster.log(1, 'proxy').includes('[4711,4799)'));
     await onlyOnPeer('DELETE FROM booked; DELETE FROM dropbox; DELETE FROM t WHERE id = 4711');
   });
@@ -128,7 +139,9 @@ describe('an ordinary role that owns its database', () => {
     ].map(
       ([name, type]) => `
       CREATE FUNCTION witness(a oid, b ${type}) RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN
-        IF current_user <> 'app' AND current_setting('multimaster.proxy', true) IS NULL THEN RAISE LOG 'operator ran as %', current_user; END IF;
+        IF current_user <> 'app' AND current_setting('multimaster.proxy', true) IS NULL THEN
+          RAISE LOG 'operator ran as %', current_user;
+        END IF;
         RETURN a OPERATOR(pg_catalog.${name}) b::oid; END $$;
       CREATE OPERATOR ${name} (LEFTARG = oid, RIGHTARG = ${type}, FUNCTION = witness)`,
     );

@@ -82,7 +82,8 @@ BEGIN
   -- It counts for the rows before it.
   IF current_setting('${SESSION_TOLD}', true) <> '' THEN
     PERFORM multimaster.tell_session(t.names, t.of_user, t.path)
-    FROM json_to_record(current_setting('${SESSION_TOLD}')::json) t (names text[], of_user boolean, path name[]);
+    FROM json_to_record(current_setting('${SESSION_TOLD}')::json)
+      t (names text[], of_user boolean, path name[]);
   END IF;
   PERFORM set_config('${LATE_SEQUENCES}', multimaster.unclaimed_sequences(), false);
   RETURN NULL;

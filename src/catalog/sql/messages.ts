@@ -72,7 +72,8 @@ BEGIN
       -- The session has only seen the name of the setting in a statement. That is no error.
       is_allowed := EXISTS (
         SELECT FROM pg_stat_get_activity(pg_backend_pid()) a, pg_roles r
-        WHERE pg_has_role(a.usesysid, r.oid, 'MEMBER') AND has_parameter_privilege(r.oid, 'session_replication_role', 'SET'));
+        WHERE pg_has_role(a.usesysid, r.oid, 'MEMBER')
+          AND has_parameter_privilege(r.oid, 'session_replication_role', 'SET'));
       IF NOT is_allowed THEN RETURN '0/0'; END IF;
     ELSE is_allowed := false;
   END CASE;
@@ -98,9 +99,12 @@ BEGIN
           RAISE insufficient_privilege USING MESSAGE = 'permission denied for function ${EMIT}';
         END IF;
         IF starts_with($2 COLLATE "C", '${RESERVED_PREFIX}') THEN
-          -- An older proxy emits under its clients' roles. Its installation closes this function, which it does not know.
-          IF has_function_privilege('public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE') THEN
-            RAISE insufficient_privilege USING MESSAGE = 'permission denied to emit a message with prefix "' || $2 || '"',
+          -- An older proxy emits under its clients' roles. Its installation closes the function that it does not know.
+          IF has_function_privilege(
+            'public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE'
+          ) THEN
+            RAISE insufficient_privilege USING
+              MESSAGE = 'permission denied to emit a message with prefix "' || $2 || '"',
               DETAIL = 'Prefixes that begin with "${RESERVED_PREFIX}" are reserved for the proxy.';
           END IF;
         END IF;

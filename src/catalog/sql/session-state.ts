@@ -123,13 +123,15 @@ BEGIN
     SELECT d.names, d.of_user INTO names, of_user FROM (${sessionDependence()}) d;
     IF names IS NULL THEN RETURN NULL; END IF;
   END IF;
-  PERFORM set_config('${SESSION_TOLD}', json_build_object('names', names, 'of_user', of_user, 'path', path)::text, true);
+  PERFORM set_config('${SESSION_TOLD}',
+    json_build_object('names', names, 'of_user', of_user, 'path', path)::text, true);
   PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(json_build_object(
     'settings', (
       SELECT json_object_agg(s.name, current_setting(s.name, true))
       FROM (
         SELECT unnest('{${VALUE_SETTINGS.join(',')}}'::text[])
-        UNION SELECT n FROM unnest(names) given, lower(given COLLATE "C") n WHERE n LIKE '%.%' AND n NOT LIKE 'multimaster.%'
+        UNION SELECT n FROM unnest(names) given, lower(given COLLATE "C") n
+        WHERE n LIKE '%.%' AND n NOT LIKE 'multimaster.%'
       ) s (name)
       WHERE current_setting(s.name, true) IS NOT NULL
     ),

@@ -108,7 +108,9 @@ BEGIN
     RETURN 'temporary tables';
   END IF;
   -- What was written without the checks of foreign keys is not checked elsewhere either.
-  IF current_setting('session_replication_role') = 'replica' THEN PERFORM multimaster.emit_message('pgmm:unchecked', ''); END IF;
+  IF current_setting('session_replication_role') = 'replica' THEN
+    PERFORM multimaster.emit_message('pgmm:unchecked', '');
+  END IF;
   RETURN NULL;
 END
 $function$;

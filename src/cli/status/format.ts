@@ -12,7 +12,9 @@ export function formatStatus(status: ClusterStatus): string[] {
     ...describeVotes(status).map((line) => `  votes          ${line}`),
     ...(status.witnesses ?? []).map(describeWitness),
     ...describeLinks(status.links ?? []).map((line) => `  links          ${line}`),
-    ...(status.insecurePeers ?? []).map((id) => `  security       node ${id} runs an older proxy with known gaps: upgrade it`),
+    ...(status.insecurePeers ?? []).map(
+      (id) => `  security       node ${id} runs an older proxy with known gaps: upgrade it`,
+    ),
     ...(status.referee === null ? [] : [`  referee        ${describeReferee(status.referee)}`]),
     ...(bypasses.last === null ? [] : [`  bypassed       ${describeBypasses(bypasses.count, bypasses.last)}`]),
     ...bypasses.unseen.map((one) => `  bypassed       ${describeUnseen(one)}`),

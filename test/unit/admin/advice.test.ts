@@ -50,7 +50,9 @@ describe('advice', () => {
   });
 
   it('names the nodes whose older proxies have security gaps', () => {
-    expect(advise({ ...HEALTHY, insecurePeers: [2, 3] })).toEqual([expect.stringContaining('Upgrade pgmm on nodes 2, 3.')]);
+    expect(advise({ ...HEALTHY, insecurePeers: [2, 3] })).toEqual([
+      expect.stringContaining('Upgrade pgmm on nodes 2, 3.'),
+    ]);
   });
 
   it('asks for all nodes when a decision log is new', () => {

@@ -7,7 +7,10 @@ const OWN = 'PL/pgSQL function multimaster.compare_checksums(bytea) line 7 at RA
 it("removes the CONTEXT and the internal query of a peer's error", () => {
   const fields = { ...TABLE, n: 't_pkey', R: '_bt_check_unique' };
   const report = { sqlstate: '23505', message: 'duplicate key', hint: 'a hint' };
-  const shown = withoutHiddenData({ ...report, fields: { ...fields, W: 'COPY t, line 1: "secret"', q: 'SELECT secret' } });
+  const shown = withoutHiddenData({
+    ...report,
+    fields: { ...fields, W: 'COPY t, line 1: "secret"', q: 'SELECT secret' },
+  });
   expect(shown).toEqual({ ...report, fields });
 });
 

@@ -9,7 +9,8 @@ export const HELD_SQL = `SELECT ${heldExpression()}`;
 /** The same as an expression. */
 export function heldExpression(): string {
   return `(SELECT pg_catalog.string_agg(${LOCK_TEXT}, ',') FROM pg_catalog.pg_locks l
-    WHERE l.locktype OPERATOR(pg_catalog.=) 'advisory' AND l.granted AND l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid())`;
+    WHERE l.locktype OPERATOR(pg_catalog.=) 'advisory' AND l.granted
+      AND l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid())`;
 }
 
 /** Reads such texts, with commas between them ("pg_locks": the halves of a bigint key, or two keys). */
