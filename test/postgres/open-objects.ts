@@ -136,8 +136,7 @@ export const KNOWN_GAPS: Readonly<Record<string, string>> = {
   ),
   'copy_procedure(oid,text,text)': 'It creates a temporary procedure without TEMPORARY or USAGE on plpgsql.',
   'create_cursor_table(integer,oid[],integer[])': 'It creates a temporary table without TEMPORARY or USAGE on types.',
-  'emit_message(text,bytea)':
-    'Only peers check signatures, so a false one commits while no peer is a member.',
+  'emit_message(text,bytea)': 'Only peers check signatures, so a false one commits while no peer is a member.',
   'end_temporary_tables()': "It truncates the caller's temporary tables as a superuser, which can fire their triggers.",
   'release_origin(xid8)': "A user's function that runs during replay can detach that session from its origin.",
   'settle_new_tables()': 'A direct call keeps a table that EXPLAIN ANALYZE has created from the other nodes.',
