@@ -1,4 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { STATEMENT_SETTINGS } from '../../src/catalog/statement-settings.ts';
+import { WorkSession, type WorkSessionOptions } from '../../src/jobs/work-session.ts';
 import { ServerConnection } from '../../src/postgres/connection.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
 import { NEWER_PINNED_SETTINGS, PINNED_SETTINGS } from '../../src/postgres/own-session.ts';
@@ -119,5 +121,28 @@ describe.each(BOTH_VERSIONS)("the proxy's own connections on $name", ({ postgres
     await admin.query('SET ROLE keeper; ALTER DATABASE kept SET synchronous_commit = off');
     for (const name of names) await admin.query(`ALTER DATABASE kept SET ${name} = '${OTHER[name]}'`);
     expect(await settings()).toEqual(before);
+  });
+
+  it("apply the settings of a job's client only under the client's role", async () => {
+    await (await server.connect()).query('CREATE ROLE builder');
+    const names = STATEMENT_SETTINGS.filter((name) => name in PINNED_SETTINGS) as (keyof typeof PINNED_SETTINGS)[];
+    const settings = Object.fromEntries(names.map((name) => [name, OTHER[name]]));
+    settings['default_table_access_method'] = 'heap';
+    const { host, port } = server;
+    const session = await WorkSession.open({
+      connect: () => new ControlClient({ host, port, user: 'postgres', database: 'postgres', applicationName: 'job' }),
+      registry: { add: () => undefined, remove: () => undefined },
+      command: { job: { action: 'create-index' }, role: 'builder', sessionRole: 'builder', settings },
+      notice: () => undefined,
+    } as unknown as WorkSessionOptions);
+    const show = `SELECT current_user, ${names.map((name) => `current_setting('${name}') AS ${name}`).join(', ')}`;
+    const before = await session.run(show);
+    expect(before).toMatchObject([{ current_user: 'postgres', search_path: 'pg_catalog, pg_temp' }]);
+    expect(await session.runAsClient(show)).toMatchObject([
+      { current_user: 'builder', search_path: 'public, pg_catalog', standard_conforming_strings: 'off' },
+    ]);
+    await expect(session.runAsClient('SELECT 1 / 0')).rejects.toMatchObject({ sqlstate: '22012' });
+    expect(await session.run(show)).toEqual(before);
+    await session.close();
   });
 });
