@@ -9,6 +9,7 @@ import { joinCommand } from '../../src/cli/join.ts';
 import { reloadCommand } from '../../src/cli/reload.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { freePort } from '../support/free-ports.ts';
+import { pace } from '../support/pace.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -64,7 +65,10 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
   /** Any error fails the test: the cluster goes on as if nothing happened. */
   async function write(node: number): Promise<void> {
     const client = await connect(cluster.node(node).uri);
-    while (!writers.isOver) await client.query('INSERT INTO t VALUES ($1)', [`${node}-${writers.done[node]++}`]);
+    while (!writers.isOver) {
+      await client.query('INSERT INTO t VALUES ($1)', [`${node}-${writers.done[node]++}`]);
+      await pace();
+    }
     await client.end();
   }
 

@@ -7,6 +7,7 @@ import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
+import { pace } from '../support/pace.ts';
 import { isReady } from '../support/ready.ts';
 import { withoutDecoding } from '../support/stopped-backends.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -50,6 +51,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
           () => written++,
           () => refused++,
         );
+        await pace();
       }
     })();
   });
