@@ -30,5 +30,6 @@ export function runShare(first: number, last: number): void {
     'fault: proxy crash',
     'fault: postgres crash',
   ];
-  for (const what of usual) expect.soft(summary.counts.get(what), what).toBeGreaterThan(runs / 2);
+  // The limit must hold for any seeds, so it is far below the mean: it detects an event that has become rare.
+  for (const what of usual) expect.soft(summary.counts.get(what), what).toBeGreaterThan(runs / 10);
 }
