@@ -37,6 +37,7 @@ import { REPLAYED_LARGE_OBJECTS } from './sql/replayed-large-objects.ts';
 import { REWRITE } from './sql/rewrite.ts';
 import { ROW_SIZE } from './sql/row-size.ts';
 import { ROWS } from './sql/rows.ts';
+import { RUN_AS } from './sql/run-as.ts';
 import { SCHEMA } from './sql/schema.ts';
 import { SEAL } from './sql/seal.ts';
 import { SECOND_RUN } from './sql/second-run.ts';
@@ -52,6 +53,7 @@ import { EVENT_TRIGGERS } from './sql/triggers.ts';
 import { TWO_PHASE } from './sql/two-phase.ts';
 import { UNREADABLE_TYPES } from './sql/unreadable-types.ts';
 import { UNSEEN_CHANGES } from './sql/unseen-changes.ts';
+import { USER_CODE } from './sql/user-code.ts';
 import { USER_EVENT_TRIGGERS } from './sql/user-event-triggers.ts';
 import { WAIVED_CHECKS } from './sql/waived-checks.ts';
 import { WRITING_FUNCTIONS } from './sql/writing-functions.ts';
@@ -83,6 +85,8 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   // During an upgrade the event triggers of the earlier installation fire. A function that an ENABLE ALWAYS trigger
   // calls must therefore come before that trigger's own function.
   CATALOG_WRITES,
+  RUN_AS,
+  USER_CODE,
   GENERATED_COLUMNS,
   OWN_TRIGGERS,
   RENAMED_ROLES,
@@ -182,6 +186,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     if (login !== undefined) throw new CatalogError(`${login.why}: ${login.cure}`);
     await refuseFiringOnReplay(client);
     if (installed?.fingerprint !== FINGERPRINT) await client.query(RELEASE_SQL + INSTALL_SQL);
+    await client.query('SAVEPOINT test; SELECT multimaster.check_run_as(); ROLLBACK TO test; RELEASE test');
     await noteInstallation(client, options);
     await client.query(noteOwnRole(options.hasPassword === true));
     for (const trigger of EVENT_TRIGGERS) await ensureTrigger(client, trigger);

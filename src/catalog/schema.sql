@@ -1189,6 +1189,327 @@ BEGIN
 END
 $function$;
 
+-- ==== RUN_AS: install
+CREATE OR REPLACE FUNCTION multimaster.run_as_is_sealed(role name) RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN coalesce(current_setting('multimaster.run_as', true) = multimaster.seal_of(concat_ws(' ', 'run_as', role, pg_backend_pid(), extract(epoch FROM now()))), false);
+END
+$function$;
+
+-- The work arrives in one cursor and the results leave in another, because the operation restores all settings.
+CREATE OR REPLACE FUNCTION multimaster.run_as_inside() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  work refcursor := 'pgmm work';
+  results refcursor := 'pgmm results';
+  statements text[];
+  question text;
+  path text;
+  statement text;
+  affected bigint;
+  counts bigint[] := '{}';
+  answer text;
+BEGIN
+  -- CREATE INDEX, VACUUM and REINDEX evaluate the expression too.
+  IF NOT multimaster.run_as_is_sealed(current_user) THEN RETURN; END IF;
+  FETCH work INTO statements, question, path;
+  CLOSE work;
+  path := set_config('multimaster.run_as', '', true) || set_config('search_path', path, true);
+  FOREACH statement IN ARRAY statements LOOP
+    EXECUTE statement;
+    GET DIAGNOSTICS affected = ROW_COUNT;
+    counts := pg_catalog.array_append(counts, affected);
+  END LOOP;
+  IF question IS NOT NULL THEN EXECUTE question INTO answer; END IF;
+  -- This fails if the role's code has opened a cursor of that name, which the caller would then run.
+  OPEN results FOR SELECT counts, answer;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.run_as_key(key integer) RETURNS integer
+LANGUAGE plpgsql IMMUTABLE AS $function$
+BEGIN
+  PERFORM multimaster.run_as_inside();
+  RETURN key;
+END
+$function$;
+
+-- Returns false if the table is empty, as it is after a crash.
+CREATE OR REPLACE FUNCTION multimaster.run_as_enter(role name, index oid) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  nothing text;
+BEGIN
+  IF NOT multimaster.run_as_is_sealed(role) THEN
+    RAISE EXCEPTION 'permission denied for function run_as_enter' USING ERRCODE = 'insufficient_privilege';
+  END IF;
+  nothing := brin_desummarize_range(index, 0);
+  RETURN brin_summarize_range(index, 0) = 1;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.drop_role_table(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  UPDATE pg_class c SET relkind = 'r', relowner = (SELECT r.oid FROM pg_roles r WHERE r.rolname = current_user)
+  WHERE c.oid = relation;
+  PERFORM multimaster.explain_locks('{pg_class}');
+  PERFORM multimaster.execute_quietly(format('DROP TABLE %s', relation));
+END
+$function$;
+
+-- Default privileges apply to the proxy's relations too.
+CREATE OR REPLACE FUNCTION multimaster.revoke_all(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.execute_quietly(format('REVOKE ALL ON %s FROM %s', relation,
+    string_agg(DISTINCT CASE x.grantee WHEN 0 THEN 'PUBLIC' ELSE x.grantee::regrole::text END, ', ')))
+  FROM pg_class c, aclexplode(c.relacl) x WHERE c.oid = relation AND x.grantee <> c.relowner HAVING count(*) > 0;
+END
+$function$;
+
+-- Returns the index. The name is random, because a prepared transaction may have created one for the same slot.
+CREATE OR REPLACE FUNCTION multimaster.create_role_table(role oid, slot text) RETURNS oid
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET default_tablespace = '' AS $function$
+DECLARE
+  name text := format('role %s %s %s', coalesce(slot, 'once'), role, left(gen_random_uuid()::text, 8));
+  relation text := format('multimaster.%I', name);
+BEGIN
+  PERFORM multimaster.drop_role_table(gone.oid) FROM (
+    SELECT c.oid FROM pg_class c
+    WHERE c.relname > ('role ' || slot || ' ')::name AND c.relname < ('role ' || slot || ' ~')::name
+      AND c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 't'
+      AND NOT EXISTS (SELECT FROM pg_roles r WHERE r.oid = c.relowner)
+    FOR UPDATE OF c SKIP LOCKED) gone;
+  PERFORM multimaster.execute_quietly(format(
+    'CREATE UNLOGGED TABLE %1$s (key integer) USING heap WITH (autovacuum_enabled = off); INSERT INTO %1$s VALUES (1); '
+    'CREATE INDEX %2$I ON %1$s USING brin (multimaster.run_as_key(key))', relation, name || ' index'));
+  PERFORM multimaster.revoke_all(relation::regclass);
+  UPDATE pg_class c SET relkind = 't', relowner = role WHERE c.oid = relation::regclass;
+  PERFORM multimaster.explain_locks('{pg_class}');
+  RETURN format('multimaster.%I', name || ' index')::regclass;
+END
+$function$;
+
+-- Returns the index of the slot's role table, which it creates if necessary.
+CREATE OR REPLACE FUNCTION multimaster.run_as_index(role oid, slot text) RETURNS oid
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+DECLARE
+  prefix text := 'role ' || slot || ' ' || role::text || ' ';
+  index oid;
+BEGIN
+  SELECT (SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c.oid) INTO index
+  FROM pg_class c
+    WHERE c.relname > (prefix)::name AND c.relname < (prefix || '~')::name
+      AND c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 't' LIMIT 1;
+  RETURN coalesce(index, multimaster.create_role_table(role, slot));
+END
+$function$;
+
+-- Runs the statements and then the question as the role. Returns the number of rows of each statement, and the first
+-- value of the question. The role can falsify both. If session_role is given, which PostgreSQL does not allow inside a
+-- SECURITY DEFINER function, it is the session user meanwhile. A superuser needs no role table.
+CREATE OR REPLACE FUNCTION multimaster.run_as(role name, statements text[], question text DEFAULT NULL,
+  slot text DEFAULT NULL, session_role name DEFAULT NULL, path text DEFAULT 'pg_catalog, pg_temp',
+  OUT counts bigint[], OUT answer text)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner oid := quote_ident(role)::regrole;
+  work refcursor := 'pgmm work';
+  results refcursor := 'pgmm results';
+  index oid;
+  has_run boolean := false;
+  is_superuser boolean := (SELECT r.rolsuper FROM pg_authid r WHERE r.oid = owner);
+  nothing text;
+BEGIN
+  IF NOT is_superuser THEN index := multimaster.run_as_index(owner, slot); END IF;
+  OPEN work FOR SELECT statements, question, path;
+  nothing := set_config('multimaster.run_as',
+    multimaster.seal_of(concat_ws(' ', 'run_as', CASE WHEN is_superuser AND session_role IS NULL THEN current_user ELSE role END, pg_backend_pid(), extract(epoch FROM now()))), true);
+  IF session_role IS NOT NULL THEN nothing := set_config('session_authorization', session_role, true); END IF;
+  IF session_role <> role THEN nothing := set_config('role', role, true); END IF;
+  IF is_superuser THEN
+    PERFORM multimaster.run_as_inside();
+    has_run := true;
+  ELSE
+    has_run := multimaster.run_as_enter(role, index);
+  END IF;
+  IF session_role IS NOT NULL THEN
+    nothing := set_config('session_authorization', NULL, true) || set_config('role', 'none', true);
+  END IF;
+  nothing := set_config('multimaster.run_as', '', true);
+  IF has_run THEN
+    FETCH results INTO counts, answer;
+    CLOSE results;
+  ELSE
+    CLOSE work;
+  END IF;
+  IF index IS NOT NULL AND (slot IS NULL OR NOT has_run) THEN
+    PERFORM multimaster.drop_role_table(i.indrelid) FROM pg_index i WHERE i.indexrelid = index;
+  END IF;
+  IF NOT has_run THEN
+    SELECT * INTO counts, answer FROM multimaster.run_as(role, statements, question, slot, session_role, path);
+  END IF;
+END
+$function$;
+
+-- Returns the first value of a query that runs as the role, and rolls back whatever the role's code has done.
+CREATE OR REPLACE FUNCTION multimaster.ask_as(role name, question text, slot text DEFAULT NULL) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  session_role name := CASE WHEN slot IS NOT NULL THEN role END;
+  is_answered boolean := false;
+  answer text;
+BEGIN
+  -- A slot's role table must outlast the rollback.
+  IF slot IS NOT NULL THEN PERFORM multimaster.run_as(role, '{}', slot => slot); END IF;
+  BEGIN
+    answer := (multimaster.run_as(role, '{}', question, slot, session_role)).answer;
+    is_answered := true;
+    RAISE SQLSTATE 'PGMM3';
+  EXCEPTION WHEN SQLSTATE 'PGMM3' THEN
+    IF NOT is_answered THEN RAISE; END IF;
+  END;
+  RETURN answer;
+END
+$function$;
+
+-- Fails unless this server restricts the code that run_as() runs. Any role that is not a superuser will do.
+CREATE OR REPLACE FUNCTION multimaster.check_run_as() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  refused text := 'DO $do$ BEGIN %1$s; RAISE %1$L; EXCEPTION WHEN insufficient_privilege THEN END $do$';
+  role text;
+BEGIN
+  role := (multimaster.run_as('pg_monitor', ARRAY[
+    format(refused, 'SET LOCAL ROLE pg_monitor'),
+    format(refused, 'PREPARE pgmm AS SELECT'),
+    'SET multimaster.left_behind = on'], 'SELECT current_user')).answer;
+  IF role IS DISTINCT FROM 'pg_monitor' OR current_setting('multimaster.left_behind', true) = 'on' THEN
+    RAISE EXCEPTION 'the role or the settings were not isolated';
+  END IF;
+EXCEPTION WHEN raise_exception THEN
+  RAISE EXCEPTION 'this PostgreSQL server does not restrict functions that run in brin_summarize_range()'
+    USING ERRCODE = 'feature_not_supported', DETAIL = format('The failed test is: %s.', SQLERRM),
+      HINT = 'Install the latest minor release of PostgreSQL.';
+END
+$function$;
+
+-- ==== USER_CODE: install
+-- Only immutable C functions that everybody may call are harmless: query_to_xml() is built in, and runs any query.
+CREATE OR REPLACE FUNCTION multimaster.is_user_expression(tree text) RETURNS boolean
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN tree ~ '[{]SQLVALUEFUNCTION '
+    OR EXISTS (
+      SELECT FROM regexp_matches(tree, ':(?:op)?funcid ([0-9]+)', 'g') m
+      WHERE (
+        SELECT p.provolatile <> 'i' OR NOT has_function_privilege('public', p.oid, 'EXECUTE')
+          OR p.oid >= 16384 AND (l.lanname NOT IN ('c', 'internal') OR NOT r.rolsuper)
+        FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang JOIN pg_authid r ON r.oid = p.proowner
+        WHERE p.oid = m[1]::oid))
+    OR EXISTS (
+      SELECT FROM regexp_matches(tree, ':(?:consttype|resulttype|row_typeid|array_typeid) ([0-9]{5,})', 'g') m
+      WHERE multimaster.is_user_type(m[1]::oid));
+END
+$function$;
+
+-- An owner can add a constraint, an attribute or a cast to a type without locking the tables that use it. The
+-- statements of replay use no cast of an enum.
+CREATE OR REPLACE FUNCTION multimaster.is_user_type(type oid) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  t pg_type;
+BEGIN
+  IF type < 16384 THEN RETURN false; END IF;
+  SELECT * INTO t FROM pg_type x WHERE x.oid = type;
+  IF t.typtype = 'e' THEN RETURN false; END IF;
+  RETURN NOT (SELECT r.rolsuper FROM pg_authid r WHERE r.oid = t.typowner)
+    OR t.typtype IN ('r', 'm')
+    OR multimaster.is_user_type(t.typbasetype) OR multimaster.is_user_type(t.typelem)
+    OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = t.typrelid AND multimaster.is_user_type(a.atttypid))
+    OR EXISTS (SELECT FROM pg_constraint k WHERE k.contypid = type AND multimaster.is_user_expression(k.conbin::text));
+END
+$function$;
+
+-- "columns" are those that an INSERT names; null if the statement inserts nothing.
+CREATE OR REPLACE FUNCTION multimaster.has_user_code(relation regclass, columns name[] DEFAULT NULL) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+BEGIN
+  RETURN (SELECT c.relkind NOT IN ('r', 'm') FROM pg_class c WHERE c.oid = relation)
+    OR EXISTS (
+      SELECT FROM pg_attribute a WHERE a.attrelid = relation
+        AND CASE WHEN a.atttypid >= 16384 THEN multimaster.is_user_type(a.atttypid) END)
+    OR EXISTS (
+      SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R')
+        AND NOT (t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc))
+    OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R'))
+    OR EXISTS (SELECT FROM (
+    SELECT k.conbin::text FROM pg_constraint k WHERE k.conrelid = relation
+    UNION ALL SELECT unnest(ARRAY[i.indexprs::text, i.indpred::text]) FROM pg_index i WHERE i.indrelid = relation
+    UNION ALL SELECT s.stxexprs::text FROM pg_statistic_ext s WHERE s.stxrelid = relation
+    UNION ALL SELECT p.partexprs::text FROM pg_partitioned_table p
+      WHERE p.partrelid IN (SELECT pg_partition_ancestors(relation))
+    UNION ALL SELECT d.adbin::text FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
+      WHERE d.adrelid = relation AND (a.attgenerated <> '' OR a.attname <> ALL (columns)) OFFSET 0
+    ) e (tree) WHERE multimaster.is_user_expression(e.tree));
+END
+$function$;
+
+-- Returns the role that must run statements about the relation, or null if the proxy may.
+CREATE OR REPLACE FUNCTION multimaster.role_for(relation regclass, columns name[] DEFAULT NULL) RETURNS name
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner name := (
+    SELECT r.rolname FROM pg_class c JOIN pg_authid r ON r.oid = c.relowner WHERE c.oid = relation AND NOT r.rolsuper);
+BEGIN
+  IF owner IS NULL THEN RETURN NULL; END IF;
+  RETURN CASE WHEN multimaster.has_user_code(relation, columns) THEN owner END;
+END
+$function$;
+
+-- Fails if the role is no longer safe for the relation: its owner is, and the proxy (null) may be. It is declared
+-- IMMUTABLE so that a prepared statement calls it only when it is planned, which it is after each change of the relation.
+CREATE OR REPLACE FUNCTION multimaster.check_role(relation regclass, columns name[], role name) RETURNS boolean
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF multimaster.is_role_for(relation, columns, role) THEN RETURN true; END IF;
+  RAISE EXCEPTION 'table % was changed during the replay', relation USING ERRCODE = 'PGMM4';
+END
+$function$;
+
+-- It is volatile in order to take a new snapshot, after the lock.
+CREATE OR REPLACE FUNCTION multimaster.is_role_for(relation regclass, columns name[], role name) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN coalesce(multimaster.role_for(relation, columns) = role, multimaster.role_for(relation, columns) IS NULL);
+END
+$function$;
+
+-- For the event trigger of CREATE INDEX and CREATE STATISTICS, whose locks do not conflict with ROW SHARE. A
+-- concurrent build, which no longer has the lock of a new index, is left to its job.
+CREATE OR REPLACE FUNCTION multimaster.exclude_lockers() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  relation regclass;
+BEGIN
+  FOR relation IN
+    SELECT i.indrelid FROM pg_event_trigger_ddl_commands() c JOIN pg_index i ON i.indexrelid = c.objid
+    WHERE c.classid = 'pg_class'::regclass AND CASE
+      WHEN multimaster.is_user_expression(concat(i.indexprs, i.indpred)) THEN EXISTS (
+        SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = c.objid AND l.mode = 'AccessExclusiveLock')
+      END
+    UNION SELECT s.stxrelid FROM pg_event_trigger_ddl_commands() c JOIN pg_statistic_ext s ON s.oid = c.objid
+    WHERE c.classid = 'pg_statistic_ext'::regclass AND multimaster.is_user_expression(s.stxexprs::text)
+  LOOP
+    CONTINUE WHEN (SELECT c.relkind NOT IN ('r', 'p') FROM pg_class c WHERE c.oid = relation);
+    CONTINUE WHEN multimaster.role_for(relation) IS NULL;
+    EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);
+  END LOOP;
+END
+$function$;
+
 -- ==== GENERATED_COLUMNS: install
 CREATE OR REPLACE FUNCTION multimaster.has_doubtful_column(relation regclass) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -1923,6 +2244,7 @@ BEGIN
     names := multimaster.names_made();
     IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', convert_to(names::text, 'UTF8')); END IF;
   END IF;
+  IF tg_tag IN ('CREATE INDEX', 'CREATE STATISTICS') THEN PERFORM multimaster.exclude_lockers(); END IF;
   IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
     PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
   END IF;
@@ -4868,7 +5190,7 @@ DECLARE
 BEGIN
   FOR own IN
     SELECT p.oid FROM pg_proc p WHERE p.pronamespace = 'multimaster'::regnamespace AND p.prokind = 'f'
-      AND p.proconfig IS NOT NULL AND p.proname !~ '^refresh_'
+      AND p.proconfig IS NOT NULL AND p.proname !~ '^(refresh_|run_as)'
   LOOP
     EXECUTE format('ALTER FUNCTION %s SET jit = off SET standard_conforming_strings = on SET quote_all_identifiers = off SET plpgsql.extra_errors = none', own);
   END LOOP;
@@ -4917,6 +5239,13 @@ GRANT EXECUTE ON FUNCTION multimaster.ready_for_bounds(regclass, text) TO PUBLIC
 GRANT EXECUTE ON FUNCTION multimaster.explain_locks(regclass[]) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.note_catalog_locks() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.refuse_catalog_writes() TO PUBLIC;
+
+-- ==== RUN_AS: grants
+-- run_as() calls these after it has changed the role.
+GRANT EXECUTE ON FUNCTION multimaster.run_as_is_sealed(name) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.run_as_inside() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.run_as_key(integer) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.run_as_enter(name, oid) TO PUBLIC;
 
 -- ==== GENERATED_COLUMNS: grants
 -- Every session calls this at COMMIT.

@@ -64,6 +64,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'fetch_all(text)',
     'keep_cursor(refcursor,boolean,integer,oid[],integer[])',
   ),
+  ...group('The index of a role table calls it, as that role.', 'run_as_inside()', 'run_as_key(integer)'),
   'await_job(text,boolean)': 'The session calls it to wait for a job.',
   'move_all(text,text,text,text[],boolean)': 'The session calls it for ALTER TABLE ALL IN TABLESPACE.',
 };
@@ -108,6 +109,8 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'ready_to_hold()': 'It changes settings that any role may change, and writes and deletes a row that nobody reads.',
   'ready_to_park(text,integer,boolean)': "It checks and marks only the caller's transaction.",
   'refuse_mixed(oid)': 'It changes nothing, and reads only catalogs that every role can read.',
+  'run_as_enter(name,oid)': 'It needs a seal that is set only while no code of a user runs.',
+  'run_as_is_sealed(name)': 'It only says whether that seal is set.',
   'switch_triggers(text)': 'It returns to "replica" only in a transaction that was in that mode, as a seal proves.',
   'take_origin(text,pg_lsn,double precision,text)': "It needs the committer's seal for this very transaction.",
   'take_subscription_everywhere(name)': "It acts only if the session's role has the privileges of a superuser owner.",

@@ -358,6 +358,7 @@ BEGIN
     names := multimaster.names_made();
     IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', convert_to(names::text, 'UTF8')); END IF;
   END IF;
+  IF tg_tag IN ('CREATE INDEX', 'CREATE STATISTICS') THEN PERFORM multimaster.exclude_lockers(); END IF;
   IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
     PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
   END IF;

@@ -19,7 +19,7 @@ const SET_CLAUSES = Object.entries(PINNED)
 /**
  * Pins the settings on every function that has a SET clause. A function without one must stay so, because it reads the
  * client's settings or runs the client's text; it must not have a backslash in a quoted string. The functions that
- * refresh a materialized view run the user's query.
+ * refresh a materialized view, and those of run-as.ts, run the user's statements.
  */
 export const PINNED_SETTINGS: CatalogModule = {
   install: `
@@ -29,7 +29,7 @@ DECLARE
 BEGIN
   FOR own IN
     SELECT p.oid FROM pg_proc p WHERE p.pronamespace = 'multimaster'::regnamespace AND p.prokind = 'f'
-      AND p.proconfig IS NOT NULL AND p.proname !~ '^refresh_'
+      AND p.proconfig IS NOT NULL AND p.proname !~ '^(refresh_|run_as)'
   LOOP
     EXECUTE format('ALTER FUNCTION %s ${SET_CLAUSES}', own);
   END LOOP;
