@@ -116,6 +116,8 @@ export class Context implements ContextParts {
   readonly fail: (error: PgError) => void;
   /** The transaction in progress has lost a conflict and has not been rolled back yet; `told`: the client knows. */
   aborted: { readonly error: PgError; told: boolean } | undefined;
+  /** The error of the session's own statement, until the client hears of it. It replaces the 25P02 that it causes. */
+  ownFailure: Buffer | undefined;
   /** It is being rolled back: whoever it was in the way of may say so once more. */
   isGivingWay = false;
   /** It has been rolled back, and the server stands in another block in its place. */
@@ -331,6 +333,7 @@ export class Context implements ContextParts {
   }
 
   sendReady(): void {
+    this.ownFailure = undefined;
     this.client.push(readyForQuery(this.link.status));
   }
 

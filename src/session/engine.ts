@@ -23,6 +23,7 @@ import type { ConflictVictim } from '../ports/conflicts.ts';
 import type { DdlAnnouncer } from '../ports/schema.ts';
 import type { CancelKey } from './backend/backend-socket.ts';
 import type { Backend } from './backend/backend.ts';
+import { takeOwnFailure } from './commit/rollback.ts';
 import { Batch } from './query/batch.ts';
 import { loseConflict, rearm } from './query/fail.ts';
 import { leaveDuplicates, noteDuplicate } from './features/sequences.ts';
@@ -383,6 +384,7 @@ export class Engine implements ConflictVictim {
   #onSegmentDone(segment: Segment): void {
     if (this.#context.transaction.stands) this.#answeredAt = performance.now();
     if (segment === this.#context.gate) this.#context.leaveGate();
+    if (segment.ofClient || segment.status !== 'E') this.#context.ownFailure = undefined;
     if (segment instanceof PassSegment && segment.retry) this.#retry = segment;
   }
 
@@ -401,6 +403,9 @@ export class Engine implements ConflictVictim {
       return 'drop';
     }
     const { aborted, doomed } = context;
+    const cause = sqlstate === '25P02' && segment.ofClient ? takeOwnFailure(context) : undefined;
+    if (cause !== undefined) return cause;
+    if (!segment.ofClient && sqlstate !== '25P02' && doomed === undefined) context.ownFailure = Buffer.from(message);
     if (aborted !== undefined && (sqlstate === '57014' || segment === this.#padded)) {
       if (segment instanceof ClientSegment && segment.repeatable) {
         segment.withheld = true;

@@ -52,6 +52,37 @@ describe('a client whose transaction is in the way of another node', () => {
     });
   }
 
+  describe("when one of the session's own statements fails", () => {
+    beforeAll(() => admin.query('CREATE ROLE app; GRANT ALL ON t TO app; GRANT CREATE ON SCHEMA public TO app'));
+
+    /** Connects as a role that may not call the function. */
+    async function without(name: string): Promise<pg.Client> {
+      await admin.query(`REVOKE EXECUTE ON FUNCTION ${name} FROM PUBLIC`);
+      onTestFinished(async () => void (await admin.query(`GRANT EXECUTE ON FUNCTION ${name} TO PUBLIC`)));
+      const client = await proxy.connect();
+      onTestFinished(() => client.end());
+      await client.query('SET ROLE app');
+      return client;
+    }
+
+    it.each([
+      ['alone', 'CREATE TABLE made ()'],
+      ['before another statement', 'CREATE TABLE made (); SELECT 1'],
+      ['in a block', 'BEGIN; CREATE TABLE made ()'],
+      ['in the extended protocol', extended('CREATE TABLE made ()')],
+    ])('gets that error for the schema statement that it follows, %s', async (_how, query) => {
+      const client = await without('pg_stat_force_next_flush');
+      await expect(client.query(query)).rejects.toMatchObject({ code: '42501' });
+    });
+
+    it('gets that error for the statement that it precedes, and 25P02 only afterwards', async () => {
+      const client = await without('pg_current_xact_id_if_assigned');
+      await client.query('BEGIN; UPDATE t SET b = 1');
+      await expect(client.query('RESET ALL')).rejects.toMatchObject({ code: '42501' });
+      await expect(client.query('SELECT 1')).rejects.toMatchObject({ code: '25P02' });
+    });
+  });
+
   it('finds the error at its next statement, then a failed transaction', async () => {
     const { client, lose } = await connect();
     await client.query('BEGIN');

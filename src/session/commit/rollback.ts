@@ -43,3 +43,10 @@ export function takeAbort(context: Context): Buffer | undefined {
 export function failureOf(context: Context, failed: Buffer): Buffer {
   return takeAbort(context) ?? failed;
 }
+
+/** Returns the error to send in place of 25P02, if a statement of the session's own has failed the transaction. */
+export function takeOwnFailure(context: Context): Buffer | undefined {
+  const { ownFailure } = context;
+  context.ownFailure = undefined;
+  return ownFailure && failureOf(context, ownFailure);
+}

@@ -148,13 +148,16 @@ const SETTLE_SQL = 'SELECT multimaster.settle_new_tables()';
 
 /**
  * After it: not every schema statement fires an event trigger, and the next one must be announced anew. And the other
- * nodes must know which changes of rows are the statement's own.
+ * nodes must know which changes of rows are the statement's own. Returns the error, if any: the transaction has then
+ * failed, so the client must get it in place of the statement's completion.
  */
-export function* endDdl(context: Context, style: Style): Procedure {
-  if (context.link.status !== 'T') return;
+export function* endDdl(context: Context, style: Style): Procedure<Buffer | undefined> {
+  if (context.link.status !== 'T') return undefined;
   if (context.backend.temporary.isChanged) return yield* leaveAfterSequence(context, style);
-  if (context.explainsDdl) yield* answered(context.injectFixed(style, SETTLE_SQL));
+  const settled = context.explainsDdl ? context.injectFixed(style, SETTLE_SQL) : undefined;
   const ended = context.injectFixed(style, END_SQL);
   yield* answered(ended);
   context.transaction.sharedRows = ended.rows.at(0)?.at(0) ?? undefined;
+  const failed = settled?.failed ?? ended.failed;
+  return failed && failureOf(context, failed);
 }

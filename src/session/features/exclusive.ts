@@ -68,11 +68,7 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { n
   context.willRun(statement.locks);
   const error = yield* begin(context, statement);
   if (context.aborted !== undefined) return yield* lose(context);
-  if (error !== undefined) {
-    yield* rollBack(context, 'simple');
-    context.client.push(error);
-    return { done: true };
-  }
+  if (error !== undefined) return yield* fail(context, error);
   const segment = context.clientSegment({
     offset: statement.offset,
     repeatable: true,
@@ -83,7 +79,8 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { n
   context.link.add(segment, ...queryParts(statement.text));
   yield* answered(segment);
   told.notices += segment.notices;
-  if (segment.failed === undefined && statement.isDdl) yield* endDdl(context, 'simple');
+  const late = segment.failed === undefined && statement.isDdl ? yield* endDdl(context, 'simple') : undefined;
+  if (late !== undefined) return yield* fail(context, late);
   // The commit sees to a loss that did not hit the statement itself.
   if (segment.failed === undefined) return yield* commit(context, segment);
   if (segment.withheld) return yield* lose(context);
@@ -108,6 +105,14 @@ function* commit(context: Context, segment: ClientSegment): Procedure<Attempt> {
   if (error !== undefined && readSqlState(error) === '40001') return { done: false, lost: error };
   if (error === undefined) segment.release();
   else context.client.push(error);
+  return { done: true };
+}
+
+/** One of the session's own statements has failed. */
+function* fail(context: Context, error: Buffer): Procedure<Attempt> {
+  if (context.aborted !== undefined) return yield* lose(context);
+  yield* rollBack(context, 'simple');
+  context.client.push(error);
   return { done: true };
 }
 

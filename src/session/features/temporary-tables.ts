@@ -60,7 +60,9 @@ export function* enterForSequence(context: Context, style: Style, text: ClientTe
 }
 
 /** After it. */
-export function* leaveAfterSequence(context: Context, style: Style): Procedure {
-  if (context.backend.temporary.isEntered)
-    yield* answered(context.injectFixed(style, 'SELECT multimaster.leave_temporary_schema()'));
+export function* leaveAfterSequence(context: Context, style: Style): Procedure<Buffer | undefined> {
+  if (!context.backend.temporary.isEntered) return undefined;
+  const left = context.injectFixed(style, 'SELECT multimaster.leave_temporary_schema()');
+  yield* answered(left);
+  return left.failed && failureOf(context, left.failed);
 }

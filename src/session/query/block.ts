@@ -187,7 +187,10 @@ export class Block {
     if (error !== undefined) return yield* this.#fail(error);
     forward();
     yield* protocol.cut();
-    yield* endDdl(context, protocol.style);
+    const late = yield* endDdl(context, protocol.style);
+    if (late === undefined) return;
+    protocol.discard();
+    protocol.fail(late);
   }
 
   /** A statement that takes no transaction, and stands in none. `offset`: characters of the Query before it. */

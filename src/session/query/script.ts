@@ -26,7 +26,7 @@ import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import { examineCall, runCall } from '../features/call.ts';
 import { commitTransaction } from '../commit/commit.ts';
 import { sendProbe } from '../commit/probe.ts';
-import { rollBack } from '../commit/rollback.ts';
+import { rollBack, takeOwnFailure } from '../commit/rollback.ts';
 import { exclusive } from '../features/exclusive.ts';
 import { failTransaction } from './fail.ts';
 import { attendReads } from '../features/reads.ts';
@@ -338,7 +338,8 @@ export class Script {
   *#setReadOnly(kind: Extract<StatementKind, { type: 'set-read-only' }>): Procedure {
     const { link } = this.#context;
     if (link.status === 'E') {
-      this.#fail(IN_FAILED_TRANSACTION);
+      this.#context.client.push(takeOwnFailure(this.#context) ?? errorResponse(IN_FAILED_TRANSACTION));
+      this.#failed = true;
       return;
     }
     if (this.#parts.length > 1) this.#ensureBlock();
