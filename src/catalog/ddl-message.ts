@@ -1,6 +1,7 @@
-import { plainLiteral as literal, quote as identifier } from '../runtime/sql-text.ts';
+import { plainLiteral as literal } from '../runtime/sql-text.ts';
 import { readyForBounds } from '../sql/sequence-bounds.ts';
 import { signed, verified } from './signature.ts';
+import { SLOT } from './sql/replay-as.ts';
 import { NEWER_SETTINGS, SEQUENCES } from './statement-settings.ts';
 
 /** What a peer must know to run a DDL statement as its origin did. */
@@ -65,7 +66,7 @@ export function statedOrdinal(content: Buffer): number | undefined {
  */
 export function replayStatements(ddl: DdlStatement): string[] {
   if (ddl.own === true) return [ddl.statement];
-  const { [SEQUENCES]: sequences = '', ...others } = ddl.settings;
+  const { [SEQUENCES]: sequences = '', search_path: path = 'pg_catalog, pg_temp', ...others } = ddl.settings;
   // The origin has checked the bodies of functions, which may name tables that only its session has: replay leaves that
   // off.
   const settings = Object.entries({ ...NEWER_SETTINGS, ...others }).filter(
@@ -74,15 +75,14 @@ export function replayStatements(ddl: DdlStatement): string[] {
   const names = settings.map(([name]) => name).join(',');
   const values = settings.map((setting) => `(${setting.map(literal).join(', ')})`).join(', ');
   const exists = 'pg_catalog.current_setting(v.name, true) IS NOT NULL';
+  const statements = [...readyForBounds(ddl.statement).map((call) => `SELECT ${call}`), ddl.statement];
   return [
     `SELECT pg_catalog.set_config('${SEQUENCES}', ${literal(sequences)}, true)`,
     // One that this server does not have yet changes nothing here.
     `SELECT pg_catalog.set_config(v.name, v.setting, true) FROM (VALUES ${values}) v (name, setting) WHERE ${exists}`,
-    `SET LOCAL SESSION AUTHORIZATION ${identifier(ddl.sessionRole)}`,
-    `SET LOCAL ROLE ${identifier(ddl.role)}`,
-    ...readyForBounds(ddl.statement).map((call) => `SELECT ${call}`),
-    ddl.statement,
-    'SET LOCAL SESSION AUTHORIZATION DEFAULT',
+    `SELECT FROM multimaster.run_as(${literal(ddl.role)}, ARRAY[${statements.map(literal).join(', ')}],
+      slot => pg_catalog.current_setting('${SLOT}'), session_role => ${literal(ddl.sessionRole)}, path => ${literal(path)})`,
+    'SELECT pg_catalog.pg_advisory_unlock_all()',
     // NULL stands for what the session began with.
     `SELECT pg_catalog.set_config(v.name, NULL, true) FROM pg_catalog.unnest(${literal(`{${names}}`)}::pg_catalog.text[]) v (name) WHERE ${exists}`,
     `SELECT pg_catalog.set_config('${SEQUENCES}', '', true)`,

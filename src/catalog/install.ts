@@ -33,6 +33,7 @@ import { OWNERS } from './sql/owners.ts';
 import { PINNED_SETTINGS } from './sql/pinned-settings.ts';
 import { REFRESH } from './sql/refresh.ts';
 import { RENAMED_ROLES } from './sql/renamed-roles.ts';
+import { REPLAY_AS } from './sql/replay-as.ts';
 import { REPLAYED_LARGE_OBJECTS } from './sql/replayed-large-objects.ts';
 import { REWRITE } from './sql/rewrite.ts';
 import { ROW_SIZE } from './sql/row-size.ts';
@@ -97,6 +98,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   IMPORTED_TABLES,
   SUBSCRIPTIONS,
   WAIVED_CHECKS,
+  REPLAY_AS,
   SECOND_RUN,
   WRITING_FUNCTIONS,
   AS_OWNER,

@@ -1397,6 +1397,25 @@ END
 $function$;
 
 -- ==== USER_CODE: install
+CREATE TABLE IF NOT EXISTS multimaster.schema_names ();
+CREATE TABLE IF NOT EXISTS multimaster.type_names ();
+
+-- Resolves pg_database_owner.
+CREATE OR REPLACE FUNCTION multimaster.true_owner(owner oid) RETURNS oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF owner <> 'pg_database_owner'::regrole THEN RETURN owner; END IF;
+  RETURN (SELECT d.datdba FROM pg_database d WHERE d.datname = current_database());
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.is_superuser(role oid) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN EXISTS (SELECT FROM pg_authid r WHERE r.oid = role AND r.rolsuper);
+END
+$function$;
+
 -- Only immutable C functions that everybody may call are harmless: query_to_xml() is built in, and runs any query.
 CREATE OR REPLACE FUNCTION multimaster.is_user_expression(tree text) RETURNS boolean
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
@@ -1404,11 +1423,11 @@ BEGIN
   RETURN tree ~ '[{]SQLVALUEFUNCTION '
     OR EXISTS (
       SELECT FROM regexp_matches(tree, ':(?:op)?funcid ([0-9]+)', 'g') m
-      WHERE (
+      WHERE coalesce((
         SELECT p.provolatile <> 'i' OR NOT has_function_privilege('public', p.oid, 'EXECUTE')
           OR p.oid >= 16384 AND (l.lanname NOT IN ('c', 'internal') OR NOT r.rolsuper)
         FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang JOIN pg_authid r ON r.oid = p.proowner
-        WHERE p.oid = m[1]::oid))
+        WHERE p.oid = m[1]::oid), true))
     OR EXISTS (
       SELECT FROM regexp_matches(tree, ':(?:consttype|resulttype|row_typeid|array_typeid) ([0-9]{5,})', 'g') m
       WHERE multimaster.is_user_type(m[1]::oid));
@@ -1425,7 +1444,7 @@ BEGIN
   IF type < 16384 THEN RETURN false; END IF;
   SELECT * INTO t FROM pg_type x WHERE x.oid = type;
   IF t.typtype = 'e' THEN RETURN false; END IF;
-  RETURN NOT (SELECT r.rolsuper FROM pg_authid r WHERE r.oid = t.typowner)
+  RETURN NOT multimaster.is_superuser(t.typowner)
     OR t.typtype IN ('r', 'm')
     OR multimaster.is_user_type(t.typbasetype) OR multimaster.is_user_type(t.typelem)
     OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = t.typrelid AND multimaster.is_user_type(a.atttypid))
@@ -1469,31 +1488,65 @@ BEGIN
 END
 $function$;
 
--- Fails if the role is no longer safe for the relation: its owner is, and the proxy (null) may be. It is declared
--- IMMUTABLE so that a prepared statement calls it only when it is planned, which it is after each change of the relation.
-CREATE OR REPLACE FUNCTION multimaster.check_role(relation regclass, columns name[], role name) RETURNS boolean
+CREATE OR REPLACE FUNCTION multimaster.type_names_of(relation regclass) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (SELECT coalesce(string_agg(a.atttypid::regtype::text, ',' ORDER BY a.attnum), '') FROM pg_attribute a
+    WHERE a.attrelid = relation AND a.atttypid >= 16384);
+END
+$function$;
+
+-- Fails if the role is no longer safe for the relation (its owner is, and the proxy, given as null, may be), or if its
+-- types have other names. It is declared IMMUTABLE so that a prepared statement calls it only when it is planned, which
+-- it is after each change of a schema's name, of the relation or of "watched".
+CREATE OR REPLACE FUNCTION multimaster.check_role(relation regclass, columns name[], role name, types text DEFAULT NULL,
+  watched regclass DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF multimaster.is_role_for(relation, columns, role) THEN RETURN true; END IF;
-  RAISE EXCEPTION 'table % was changed during the replay', relation USING ERRCODE = 'PGMM4';
+  IF multimaster.is_role_for(relation, columns, role, types) THEN RETURN true; END IF;
+  RAISE EXCEPTION 'table % was changed during the replay', relation USING ERRCODE = '40MM1';
 END
 $function$;
 
 -- It is volatile in order to take a new snapshot, after the lock.
-CREATE OR REPLACE FUNCTION multimaster.is_role_for(relation regclass, columns name[], role name) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+CREATE OR REPLACE FUNCTION multimaster.is_role_for(relation regclass, columns name[], role name, types text)
+RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  needed name := multimaster.role_for(relation, columns);
 BEGIN
-  RETURN coalesce(multimaster.role_for(relation, columns) = role, multimaster.role_for(relation, columns) IS NULL);
+  RETURN coalesce(needed = role, needed IS NULL) AND coalesce(multimaster.type_names_of(relation) = types, true);
 END
 $function$;
 
--- For the event trigger of CREATE INDEX and CREATE STATISTICS, whose locks do not conflict with ROW SHARE. A
--- concurrent build, which no longer has the lock of a new index, is left to its job.
-CREATE OR REPLACE FUNCTION multimaster.exclude_lockers() RETURNS void
+-- For the event trigger: takes the locks that conflict with those of replay. A concurrent index build, which no longer
+-- has the lock of a new index, is left to its job.
+CREATE OR REPLACE FUNCTION multimaster.exclude_lockers(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   relation regclass;
 BEGIN
+  IF tag !~ '^CREATE' THEN
+    relation := (
+      SELECT CASE c.object_type WHEN 'type' THEN 'multimaster.type_names' ELSE 'multimaster.schema_names' END
+      FROM pg_event_trigger_ddl_commands() c WHERE NOT multimaster.is_superuser(multimaster.true_owner(CASE c.object_type
+        WHEN 'schema' THEN (SELECT n.nspowner FROM pg_namespace n WHERE n.oid = c.objid)
+        WHEN 'extension' THEN (SELECT e.extowner FROM pg_extension e WHERE e.oid = c.objid)
+        WHEN 'type' THEN (SELECT t.typowner FROM pg_type t WHERE t.oid = c.objid) END))
+        -- A new label leaves the row of the type alone.
+        AND (c.object_type IN ('schema', 'extension') OR c.object_type = 'type' AND EXISTS (
+          SELECT FROM pg_type t, LATERAL (SELECT pg_current_xact_id()::text::bigint) x (own)
+          WHERE t.oid = c.objid AND t.typtype = 'e' AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (t.xmin::text::bigint - own) & 4294967295) d (later))))
+      LIMIT 1);
+    IF relation IS NULL THEN RETURN; END IF;
+    EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);
+    -- This invalidates the plans that call check_role().
+    UPDATE pg_class c SET relname = c.relname WHERE c.oid = relation;
+    PERFORM multimaster.explain_locks('{pg_class}');
+    RETURN;
+  END IF;
   FOR relation IN
     SELECT i.indrelid FROM pg_event_trigger_ddl_commands() c JOIN pg_index i ON i.indexrelid = c.objid
     WHERE c.classid = 'pg_class'::regclass AND CASE
@@ -1503,8 +1556,8 @@ BEGIN
     UNION SELECT s.stxrelid FROM pg_event_trigger_ddl_commands() c JOIN pg_statistic_ext s ON s.oid = c.objid
     WHERE c.classid = 'pg_statistic_ext'::regclass AND multimaster.is_user_expression(s.stxexprs::text)
   LOOP
-    CONTINUE WHEN (SELECT c.relkind NOT IN ('r', 'p') FROM pg_class c WHERE c.oid = relation);
-    CONTINUE WHEN multimaster.role_for(relation) IS NULL;
+    CONTINUE WHEN (
+      SELECT c.relkind NOT IN ('r', 'p') OR multimaster.is_superuser(c.relowner) FROM pg_class c WHERE c.oid = relation);
     EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);
   END LOOP;
 END
@@ -2227,6 +2280,10 @@ DECLARE
   touched record;
   names jsonb;
 BEGIN
+  -- This comes first, because any role can change the next setting.
+  IF tg_tag IN ('CREATE INDEX', 'CREATE STATISTICS', 'ALTER SCHEMA', 'ALTER TYPE', 'ALTER EXTENSION') THEN
+    PERFORM multimaster.exclude_lockers(tg_tag);
+  END IF;
   IF current_setting('multimaster.quiet', true) = 'on' THEN
     IF NOT multimaster.is_origin() THEN RETURN; END IF;
     -- Any role can set it, so with triggers on it counts for temporary objects only.
@@ -2244,7 +2301,6 @@ BEGIN
     names := multimaster.names_made();
     IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', convert_to(names::text, 'UTF8')); END IF;
   END IF;
-  IF tg_tag IN ('CREATE INDEX', 'CREATE STATISTICS') THEN PERFORM multimaster.exclude_lockers(); END IF;
   IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
     PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
   END IF;
@@ -2494,6 +2550,84 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.restore_domain_checks() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   UPDATE pg_constraint k SET contype = 'c' WHERE k.contypid >= 16384 AND k.contype = 't'
+$function$;
+
+-- ==== REPLAY_AS: install
+-- Keeps the schemas in which only the role, or one with all its privileges, can create objects.
+CREATE OR REPLACE FUNCTION multimaster.trusted_path(role name, path text) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+BEGIN
+  RETURN (
+    SELECT string_agg(p.name[1], ', ' ORDER BY p.position)
+    FROM regexp_matches(path, '"(?:[^"]|"")*"|[^ ,]+', 'g') WITH ORDINALITY p (name, position)
+    WHERE (
+      SELECT bool_and(c.creator <> 0 AND pg_has_role(multimaster.true_owner(c.creator), role, 'USAGE'))
+      FROM pg_namespace n, LATERAL (
+        SELECT n.nspowner UNION ALL SELECT x.grantee FROM aclexplode(n.nspacl) x WHERE x.privilege_type = 'CREATE'
+      ) c (creator)
+      WHERE n.oid = to_regnamespace(p.name[1])));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.may_write(role name, relation regclass, privileges text[]) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM pg_class c, pg_authid r WHERE c.oid = relation AND r.rolname = role
+      AND (r.rolsuper OR r.rolbypassrls OR NOT c.relrowsecurity OR c.relowner = r.oid AND NOT c.relforcerowsecurity)
+      AND has_schema_privilege(r.oid, c.relnamespace, 'USAGE')
+      AND (SELECT bool_and(has_table_privilege(r.oid, c.oid, p)) FROM unnest(privileges) p));
+END
+$function$;
+
+-- Runs statements about an owner's tables, and returns their numbers of rows.
+--
+-- "path" is the search path of the client, whose role is "writer". The owner uses a schema of it only if that cannot
+-- give the writer the owner's rights. If "relation" is given, a superuser owns it, so its code is safe for the writer.
+-- The writer then runs the statements if it has the privileges; if not, it wrote through a function or view.
+CREATE OR REPLACE FUNCTION multimaster.replay_as(owner name, statements text[], path text, writer name,
+  session_role name, relation regclass, privileges text[]) RETURNS bigint[]
+LANGUAGE plpgsql AS $function$
+DECLARE
+  result record;
+  nothing text;
+BEGIN
+  IF relation IS NOT NULL AND multimaster.may_write(writer, relation, privileges) THEN
+    owner := writer;
+  ELSE
+    session_role := owner;
+    IF path IS NOT NULL AND NOT coalesce(pg_has_role(to_regrole(quote_ident(writer)), owner, 'USAGE'), false) THEN
+      path := multimaster.trusted_path(owner, path);
+    END IF;
+  END IF;
+  result := multimaster.run_as(owner, statements, $$SELECT pg_catalog.current_setting('multimaster.checksums', true)$$,
+    current_setting('multimaster.slot'), session_role, concat(coalesce(nullif(path, ''), 'pg_catalog'), ', pg_temp'));
+  -- The operation has restored the settings, but not the advisory locks.
+  nothing := concat(set_config('multimaster.checksums', coalesce(result.answer, ''), true), pg_advisory_unlock_all());
+  RETURN result.counts;
+END
+$function$;
+
+-- Lets an owner reach all rows of its table, although it has revoked its own privileges or forced row security.
+CREATE OR REPLACE FUNCTION multimaster.create_owner_view(view text, relation regclass, owner name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.execute_quietly(format('CREATE VIEW %s AS SELECT t.ctid, t.tableoid, t.* FROM %s %s t', view,
+    (SELECT CASE WHEN c.relkind <> 'p' THEN 'ONLY' END FROM pg_class c WHERE c.oid = relation), relation));
+  PERFORM multimaster.execute_quietly(format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO %I', view, owner));
+END
+$function$;
+
+-- A security-restricted operation cannot defer the check of a key, so this disables it until fix_deferrable(). The
+-- origin has checked the key against every transaction but those of other nodes, and the lock conflicts with those.
+CREATE OR REPLACE FUNCTION multimaster.waive_keys(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
+  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE TRIGGER %I', relation, t.tgname))
+  FROM pg_trigger t
+  WHERE t.tgrelid = relation AND t.tgenabled = 'A' AND t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc;
+END
 $function$;
 
 -- ==== SECOND_RUN: install
@@ -5176,6 +5310,7 @@ SELECT CASE WHEN EXISTS (SELECT FROM dependent) THEN
     'path', (SELECT coalesce(string_agg(quote_ident(p.schema), ', ' ORDER BY p.n), '') FROM unnest(path) WITH ORDINALITY p (schema, n)
       -- Searched first where it is not named, so that replay's own statements mean the same.
       WHERE p.schema <> 'pg_catalog' AND p.schema NOT LIKE 'pg\_temp%'),
+    'writer', coalesce(nullif(current_setting('role'), 'none')::name, session_user),
     'role', CASE WHEN of_user THEN coalesce(nullif(current_setting('role'), 'none')::name, session_user) END,
     'sessionRole', CASE WHEN of_user THEN session_user END
   )::text, 'UTF8'));

@@ -1,6 +1,8 @@
+import { createHash } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
+import { SLOT } from '../catalog/sql/replay-as.ts';
 import { tableName } from '../replication/apply/statements.ts';
-import { copyIn, copyOut } from '../reclone/logical-copy/copy-stream.ts';
+import { copyOut } from '../reclone/logical-copy/copy-stream.ts';
 import { Message, readLsn, readRelation, readRelationId, readTruncate } from '../replication/pgoutput/messages.ts';
 import type { Relation } from '../replication/pgoutput/messages.ts';
 import { PgError } from '../runtime/errors.ts';
@@ -26,6 +28,8 @@ export interface ApplyRunOptions {
 /** The part of the progress that concerns all tables. */
 const ALL = '';
 
+const slotOf = (name: string): string => createHash('sha256').update(name).digest('hex').slice(0, 8);
+
 /**
  * One connection's work for a subscription: copies the tables that are new to it, then applies changes until something
  * fails. How far it has come is committed with the rows, so whichever node goes on brings each of them exactly once.
@@ -48,6 +52,7 @@ export class ApplyRun {
 
   async run(): Promise<never> {
     const { definition, session, publisher, signal } = this.#options;
+    await session.connection.query(`SET ${SLOT} = 'subscription${slotOf(definition.name)}'`);
     const progress = await session.connection.query(
       `SELECT part, position FROM multimaster.subscription_progress WHERE key = ${plainLiteral(definition.key ?? '')}`,
     );
@@ -69,15 +74,10 @@ export class ApplyRun {
     }
   }
 
-  async #copy({ name, columns, query }: PublishedTable, part: string, position: Lsn): Promise<void> {
+  async #copy({ name, relation, query }: PublishedTable, part: string, position: Lsn): Promise<void> {
     const { session, publisher, log } = this.#options;
     await session.begin();
-    const copy = copyIn(
-      session.connection,
-      `COPY ${name} ${columns.length > 0 ? `(${columns.join()})` : ''} FROM STDIN`,
-    );
-    for await (const bytes of copyOut(publisher.connection, `COPY (${query}) TO STDOUT`)) await copy.write(bytes);
-    const rows = await copy.finish();
+    const rows = await this.#rows.copy(relation, copyOut(publisher.connection, `COPY (${query}) TO STDOUT`));
     await this.#commit(part, position);
     log.info({ table: name, rows }, 'a subscription has copied a table');
   }

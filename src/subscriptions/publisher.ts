@@ -4,13 +4,14 @@ import { parseLsn, type Lsn } from '../runtime/ids.ts';
 import type { KeepaliveSettings } from '../runtime/sockets.ts';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
 import type { ServerConnection } from '../postgres/connection.ts';
+import type { Relation } from '../replication/pgoutput/messages.ts';
 import { invalidPort, readConninfo } from './conninfo.ts';
 import { cannotConnect, requireSuperuser, type Definition } from './definition.ts';
 
 export interface PublishedTable {
   /** Quoted, with its schema. */
   readonly name: string;
-  readonly columns: readonly string[];
+  readonly relation: Relation;
   /** Reads the rows and columns that are published. */
   readonly query: string;
 }
@@ -72,9 +73,11 @@ export class Publisher {
     const publications = this.#definition.publications.map(plainLiteral).join(', ');
     const rows = await this.connection.query(tablesSql(publications, this.connection.serverVersion));
     return (rows as string[][]).map(([schema, table, kind, filter, names]) => {
-      const [name, columns] = [tableName({ schema, name: table }), (JSON.parse(names) as string[]).map(quote)];
-      const query = `SELECT ${columns.join(', ')} FROM ${kind === 'p' ? '' : 'ONLY'} ${name} WHERE ${filter}`;
-      return { name, columns, query };
+      const columns = (JSON.parse(names) as string[]).map((name) => ({ name, key: false, typeOid: 0 }));
+      const relation: Relation = { id: 0, schema, name: table, identity: 'n', columns };
+      const name = tableName(relation);
+      const list = columns.map((column) => quote(column.name)).join(', ');
+      return { name, relation, query: `SELECT ${list} FROM ${kind === 'p' ? '' : 'ONLY'} ${name} WHERE ${filter}` };
     });
   }
 

@@ -1,10 +1,17 @@
+import { copyIn } from '../reclone/logical-copy/copy-stream.ts';
 import { BulkChanges } from '../replication/apply/bulk/bulk-changes.ts';
 import { StatementPipeline } from '../replication/apply/pipeline.ts';
+import type { TableSink } from '../replication/apply/role-batch.ts';
+import { RolePipeline } from '../replication/apply/role-pipeline.ts';
 import { TableStatements } from '../replication/apply/statements.ts';
+import { needsOwner } from '../replication/apply/table-access.ts';
 import { loadTableInfo } from '../replication/apply/table-info.ts';
+import { truncate } from '../replication/apply/truncate.ts';
 import type { Relation } from '../replication/pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../replication/pgoutput/tuples.ts';
 import type { ServerConnection } from '../postgres/connection.ts';
+import { PgError } from '../runtime/errors.ts';
+import { quote } from '../runtime/sql-text.ts';
 
 const STATEMENT_CACHE = 200;
 
@@ -13,19 +20,19 @@ export class SubscribedRows {
   /** Rows to update or delete that were not here. PostgreSQL's own subscriptions pass over them too. */
   missing = 0;
   readonly #connection: ServerConnection;
-  readonly #pipeline: StatementPipeline;
+  readonly #pipeline: RolePipeline;
   readonly #inserts: BulkChanges;
   readonly #tables = new WeakMap<Relation, TableStatements>();
   #lookups = 0;
 
   constructor(connection: ServerConnection) {
     this.#connection = connection;
-    this.#pipeline = new StatementPipeline(connection, STATEMENT_CACHE);
+    this.#pipeline = new RolePipeline(new StatementPipeline(connection, STATEMENT_CACHE));
     this.#inserts = new BulkChanges(
       {
         one: (table, change) => this.#send(table, change),
-        many: (_table, statement) => this.#pipeline.prepared(statement),
-        copy: (table, data) => this.#pipeline.copy(table.copySql, data),
+        many: (table, statement) => this.#sinkFor(table).prepared(statement),
+        copy: (table, data) => this.#sinkFor(table).copy(table, data),
       },
       'none',
     );
@@ -34,17 +41,45 @@ export class SubscribedRows {
   async change(relation: Relation, message: Buffer): Promise<void> {
     const table = await this.#table(relation);
     if (!this.#inserts.add(table, message)) this.#send(table, readRowChange(message));
+    await this.#room();
+  }
+
+  async #room(): Promise<void> {
     await this.#pipeline.room();
     if (this.#pipeline.error !== undefined) throw this.#pipeline.error;
   }
 
+  /** Inserts the output of COPY TO, which comes in chunks of whole rows. Returns the number of rows. */
+  async copy(relation: Relation, chunks: AsyncIterable<Buffer>): Promise<number> {
+    const table = await this.#table(relation);
+    if (needsOwner(table.info.access)) return await this.#copyAsOwner(table, chunks);
+    this.#sinkFor(table);
+    await this.settle();
+    const columns = relation.columns.map(({ name }) => quote(name)).join();
+    const copy = copyIn(this.#connection, `COPY ${table.name} ${columns === '' ? '' : `(${columns})`} FROM STDIN`);
+    for await (const chunk of chunks) await copy.write(chunk);
+    return await copy.finish();
+  }
+
+  async #copyAsOwner(table: TableStatements, chunks: AsyncIterable<Buffer>): Promise<number> {
+    const generated = table.relation.columns.find((_, at) => !table.writtenColumns.includes(at));
+    if (generated !== undefined) throw new PgError('42P10', `column "${generated.name}" is a generated column`);
+    let rows = 0;
+    for await (const chunk of chunks) {
+      for (let at = chunk.indexOf('\n'); at >= 0; at = chunk.indexOf('\n', at + 1)) rows += 1;
+      this.#sinkFor(table).copy(table, chunk);
+      await this.#room();
+    }
+    return rows;
+  }
+
   /** Never with CASCADE: the publisher names all that it has emptied, and other tables are not its business. */
-  async truncate(relations: readonly Relation[], restartsIdentity: boolean): Promise<void> {
-    const names: string[] = [];
-    for (const relation of relations) names.push((await this.#table(relation)).only);
+  async truncate(relations: readonly Relation[], restartIdentity: boolean): Promise<void> {
+    const tables: TableStatements[] = [];
+    for (const relation of relations) tables.push(await this.#table(relation));
     await this.settle();
     await this.#connection.query(`SET CONSTRAINTS ALL IMMEDIATE;
-      TRUNCATE ${names.join(', ')} ${restartsIdentity ? 'RESTART IDENTITY' : ''}; SET CONSTRAINTS ALL DEFERRED`);
+      ${truncate(tables, { restartIdentity, cascade: false, ignoresReferences: false })}; SET CONSTRAINTS ALL DEFERRED`);
   }
 
   /** Waits until all is written. Statements are prepared anew afterwards, as the types of columns may change. */
@@ -52,6 +87,7 @@ export class SubscribedRows {
     this.#inserts.flush();
     this.#pipeline.forget();
     const error = await this.#pipeline.settle();
+    this.#pipeline.begin();
     if (error !== undefined) throw error;
   }
 
@@ -59,14 +95,22 @@ export class SubscribedRows {
     const known = this.#tables.get(relation);
     if (known !== undefined) return known;
     await this.settle();
-    const info = await loadTableInfo(this.#connection, relation.schema, relation.name);
+    const info = await loadTableInfo(
+      this.#connection,
+      relation,
+      relation.columns.map(({ name }) => name),
+    );
     const table = new TableStatements(relation, { ...info, foreignKeys: [] }, String(++this.#lookups));
     this.#tables.set(relation, table);
     return table;
   }
 
+  #sinkFor({ info }: TableStatements): TableSink {
+    return this.#pipeline.forTable(info.access, 'ROW EXCLUSIVE');
+  }
+
   #send(table: TableStatements, change: RowChange): void {
-    this.#pipeline.prepared(table.build(change, true), (rows) => {
+    this.#sinkFor(table).prepared(table.build(change, true), (rows) => {
       if (rows === 0) this.missing += 1;
     });
   }

@@ -1,4 +1,5 @@
 import type pg from 'pg';
+import { createCatalog } from '../../src/catalog/install.ts';
 import { formatGid } from '../../src/commit/gid.ts';
 import { ApplySession } from '../../src/replication/apply/apply-session.ts';
 import { runsScript } from '../../src/replication/apply/extension-scripts.ts';
@@ -80,6 +81,7 @@ export class ReplicationPair {
     }
     this.a = await this.origin.connect({ database });
     this.b = await this.target.connect({ database });
+    await createCatalog(this.b);
     this.control = new ControlClient(this.connection(this.target));
     this.control.on('error', () => undefined);
     await this.control.connect();

@@ -341,6 +341,10 @@ DECLARE
   touched record;
   names jsonb;
 BEGIN
+  -- This comes first, because any role can change the next setting.
+  IF tg_tag IN ('CREATE INDEX', 'CREATE STATISTICS', 'ALTER SCHEMA', 'ALTER TYPE', 'ALTER EXTENSION') THEN
+    PERFORM multimaster.exclude_lockers(tg_tag);
+  END IF;
   IF current_setting('multimaster.quiet', true) = 'on' THEN
     IF NOT multimaster.is_origin() THEN RETURN; END IF;
     -- Any role can set it, so with triggers on it counts for temporary objects only.
@@ -358,7 +362,6 @@ BEGIN
     names := multimaster.names_made();
     IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', convert_to(names::text, 'UTF8')); END IF;
   END IF;
-  IF tg_tag IN ('CREATE INDEX', 'CREATE STATISTICS') THEN PERFORM multimaster.exclude_lockers(); END IF;
   IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
     PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
   END IF;

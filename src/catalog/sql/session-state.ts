@@ -138,6 +138,7 @@ BEGIN
     'path', (SELECT coalesce(string_agg(quote_ident(p.schema), ', ' ORDER BY p.n), '') FROM unnest(path) WITH ORDINALITY p (schema, n)
       -- Searched first where it is not named, so that replay's own statements mean the same.
       WHERE p.schema <> 'pg_catalog' AND p.schema NOT LIKE 'pg\\_temp%'),
+    'writer', ${OUTER_ROLE},
     'role', CASE WHEN of_user THEN ${OUTER_ROLE} END,
     'sessionRole', CASE WHEN of_user THEN session_user END
   )::text, 'UTF8'));

@@ -1,7 +1,12 @@
 import type { CatalogModule } from '../module.ts';
+import { madeByOwn } from './own-rows.ts';
 
-/** Of the error by which `check_role` reports that a table has changed since the proxy chose a role for it. */
-export const ROLE_CHANGED = 'PGMM4';
+/** The error of class Transaction Rollback by which `check_role` reports that a table has changed. */
+export const ROLE_CHANGED = '40MM1';
+
+/** Empty tables. A lock on them keeps ordinary roles from giving the name of a schema, or of a type, to another one. */
+export const SCHEMA_NAMES = 'multimaster.schema_names';
+export const TYPE_NAMES = 'multimaster.type_names';
 
 const FIRST_USER_OID = 16384;
 
@@ -20,10 +25,32 @@ const EXPRESSIONS = `
  * have written, and the proxy then uses its own role, which is faster.
  *
  * The answer is valid only while the relation is locked. ROW SHARE suffices for queries, because `exclude_lockers`
- * raises the lock of the statements that add an expression under a weaker one. Writes need ROW EXCLUSIVE.
+ * raises the lock of the statements that add an expression under a weaker one. Writes need ROW EXCLUSIVE. A
+ * statement also needs its names to keep their meaning, and PostgreSQL renames schemas and types without a lock.
+ *
+ * An event trigger may have an old snapshot, so an object that it cannot see counts as a user's.
  */
 export const USER_CODE: CatalogModule = {
   install: `
+CREATE TABLE IF NOT EXISTS ${SCHEMA_NAMES} ();
+CREATE TABLE IF NOT EXISTS ${TYPE_NAMES} ();
+
+-- Resolves pg_database_owner.
+CREATE OR REPLACE FUNCTION multimaster.true_owner(owner oid) RETURNS oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF owner <> 'pg_database_owner'::regrole THEN RETURN owner; END IF;
+  RETURN (SELECT d.datdba FROM pg_database d WHERE d.datname = current_database());
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.is_superuser(role oid) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN EXISTS (SELECT FROM pg_authid r WHERE r.oid = role AND r.rolsuper);
+END
+$function$;
+
 -- Only immutable C functions that everybody may call are harmless: query_to_xml() is built in, and runs any query.
 CREATE OR REPLACE FUNCTION multimaster.is_user_expression(tree text) RETURNS boolean
 LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
@@ -31,11 +58,11 @@ BEGIN
   RETURN tree ~ '[{]SQLVALUEFUNCTION '
     OR EXISTS (
       SELECT FROM regexp_matches(tree, ':(?:op)?funcid ([0-9]+)', 'g') m
-      WHERE (
+      WHERE coalesce((
         SELECT p.provolatile <> 'i' OR NOT has_function_privilege('public', p.oid, 'EXECUTE')
           OR p.oid >= ${FIRST_USER_OID} AND (l.lanname NOT IN ('c', 'internal') OR NOT r.rolsuper)
         FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang JOIN pg_authid r ON r.oid = p.proowner
-        WHERE p.oid = m[1]::oid))
+        WHERE p.oid = m[1]::oid), true))
     OR EXISTS (
       SELECT FROM regexp_matches(tree, ':(?:consttype|resulttype|row_typeid|array_typeid) ([0-9]{5,})', 'g') m
       WHERE multimaster.is_user_type(m[1]::oid));
@@ -52,7 +79,7 @@ BEGIN
   IF type < ${FIRST_USER_OID} THEN RETURN false; END IF;
   SELECT * INTO t FROM pg_type x WHERE x.oid = type;
   IF t.typtype = 'e' THEN RETURN false; END IF;
-  RETURN NOT (SELECT r.rolsuper FROM pg_authid r WHERE r.oid = t.typowner)
+  RETURN NOT multimaster.is_superuser(t.typowner)
     OR t.typtype IN ('r', 'm')
     OR multimaster.is_user_type(t.typbasetype) OR multimaster.is_user_type(t.typelem)
     OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = t.typrelid AND multimaster.is_user_type(a.atttypid))
@@ -89,31 +116,62 @@ BEGIN
 END
 $function$;
 
--- Fails if the role is no longer safe for the relation: its owner is, and the proxy (null) may be. It is declared
--- IMMUTABLE so that a prepared statement calls it only when it is planned, which it is after each change of the relation.
-CREATE OR REPLACE FUNCTION multimaster.check_role(relation regclass, columns name[], role name) RETURNS boolean
+CREATE OR REPLACE FUNCTION multimaster.type_names_of(relation regclass) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (SELECT coalesce(string_agg(a.atttypid::regtype::text, ',' ORDER BY a.attnum), '') FROM pg_attribute a
+    WHERE a.attrelid = relation AND a.atttypid >= ${FIRST_USER_OID});
+END
+$function$;
+
+-- Fails if the role is no longer safe for the relation (its owner is, and the proxy, given as null, may be), or if its
+-- types have other names. It is declared IMMUTABLE so that a prepared statement calls it only when it is planned, which
+-- it is after each change of a schema's name, of the relation or of "watched".
+CREATE OR REPLACE FUNCTION multimaster.check_role(relation regclass, columns name[], role name, types text DEFAULT NULL,
+  watched regclass DEFAULT NULL) RETURNS boolean
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF multimaster.is_role_for(relation, columns, role) THEN RETURN true; END IF;
+  IF multimaster.is_role_for(relation, columns, role, types) THEN RETURN true; END IF;
   RAISE EXCEPTION 'table % was changed during the replay', relation USING ERRCODE = '${ROLE_CHANGED}';
 END
 $function$;
 
 -- It is volatile in order to take a new snapshot, after the lock.
-CREATE OR REPLACE FUNCTION multimaster.is_role_for(relation regclass, columns name[], role name) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+CREATE OR REPLACE FUNCTION multimaster.is_role_for(relation regclass, columns name[], role name, types text)
+RETURNS boolean LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  needed name := multimaster.role_for(relation, columns);
 BEGIN
-  RETURN coalesce(multimaster.role_for(relation, columns) = role, multimaster.role_for(relation, columns) IS NULL);
+  RETURN coalesce(needed = role, needed IS NULL) AND coalesce(multimaster.type_names_of(relation) = types, true);
 END
 $function$;
 
--- For the event trigger of CREATE INDEX and CREATE STATISTICS, whose locks do not conflict with ROW SHARE. A
--- concurrent build, which no longer has the lock of a new index, is left to its job.
-CREATE OR REPLACE FUNCTION multimaster.exclude_lockers() RETURNS void
+-- For the event trigger: takes the locks that conflict with those of replay. A concurrent index build, which no longer
+-- has the lock of a new index, is left to its job.
+CREATE OR REPLACE FUNCTION multimaster.exclude_lockers(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   relation regclass;
 BEGIN
+  IF tag !~ '^CREATE' THEN
+    relation := (
+      SELECT CASE c.object_type WHEN 'type' THEN '${TYPE_NAMES}' ELSE '${SCHEMA_NAMES}' END
+      FROM pg_event_trigger_ddl_commands() c WHERE NOT multimaster.is_superuser(multimaster.true_owner(CASE c.object_type
+        WHEN 'schema' THEN (SELECT n.nspowner FROM pg_namespace n WHERE n.oid = c.objid)
+        WHEN 'extension' THEN (SELECT e.extowner FROM pg_extension e WHERE e.oid = c.objid)
+        WHEN 'type' THEN (SELECT t.typowner FROM pg_type t WHERE t.oid = c.objid) END))
+        -- A new label leaves the row of the type alone.
+        AND (c.object_type IN ('schema', 'extension') OR c.object_type = 'type' AND EXISTS (
+          SELECT FROM pg_type t, LATERAL (SELECT pg_current_xact_id()::text::bigint) x (own)
+          WHERE t.oid = c.objid AND t.typtype = 'e' AND ${madeByOwn('t.xmin')}))
+      LIMIT 1);
+    IF relation IS NULL THEN RETURN; END IF;
+    EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);
+    -- This invalidates the plans that call check_role().
+    UPDATE pg_class c SET relname = c.relname WHERE c.oid = relation;
+    PERFORM multimaster.explain_locks('{pg_class}');
+    RETURN;
+  END IF;
   FOR relation IN
     SELECT i.indrelid FROM pg_event_trigger_ddl_commands() c JOIN pg_index i ON i.indexrelid = c.objid
     WHERE c.classid = 'pg_class'::regclass AND CASE
@@ -123,8 +181,8 @@ BEGIN
     UNION SELECT s.stxrelid FROM pg_event_trigger_ddl_commands() c JOIN pg_statistic_ext s ON s.oid = c.objid
     WHERE c.classid = 'pg_statistic_ext'::regclass AND multimaster.is_user_expression(s.stxexprs::text)
   LOOP
-    CONTINUE WHEN (SELECT c.relkind NOT IN ('r', 'p') FROM pg_class c WHERE c.oid = relation);
-    CONTINUE WHEN multimaster.role_for(relation) IS NULL;
+    CONTINUE WHEN (
+      SELECT c.relkind NOT IN ('r', 'p') OR multimaster.is_superuser(c.relowner) FROM pg_class c WHERE c.oid = relation);
     EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);
   END LOOP;
 END

@@ -1,3 +1,5 @@
+import { SLOT } from '../../catalog/sql/replay-as.ts';
+import { ROLE_CHANGED } from '../../catalog/sql/user-code.ts';
 import { namesText } from '../../commit/gid.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
@@ -11,6 +13,7 @@ import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
 import { bufferOf, pieces, type RemoteSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
 import { RecordReader } from './record-reader.ts';
+import { RolePipeline } from './role-pipeline.ts';
 import { ReplayRole } from './role.ts';
 import { scanForSessions, sessionsOf } from './session-messages.ts';
 import type { SignedStatements } from './signed-statements.ts';
@@ -89,7 +92,7 @@ const BULK_SIZE = 4096;
 export class ApplySession {
   readonly #options: ApplySessionOptions;
   readonly #connection: ServerConnection;
-  readonly #pipeline: StatementPipeline;
+  readonly #pipeline: RolePipeline;
   readonly #role: ReplayRole;
   readonly #cache: TableCache = { statements: new Map(), lookups: 0 };
   readonly #commitStatements: CommitStatements;
@@ -104,12 +107,13 @@ export class ApplySession {
     this.#options = options;
     this.#connection = connection;
     this.#commitStatements = new CommitStatements(connection);
-    this.#pipeline = new StatementPipeline(connection, options.statementCache);
+    this.#pipeline = new RolePipeline(new StatementPipeline(connection, options.statementCache));
     this.#role = new ReplayRole(connection, this.#pipeline);
   }
 
   static async connect(options: ApplySessionOptions): Promise<ApplySession> {
-    const connection = await connectForText({ ...options.connection, settings: APPLY_SETTINGS });
+    const settings = { ...APPLY_SETTINGS, [SLOT]: `apply${/\d*$/.exec(options.origin)?.[0]}` };
+    const connection = await connectForText({ ...options.connection, settings });
     await options.holdOrigin(connection, options.origin);
     return new ApplySession(options, connection);
   }
@@ -209,13 +213,18 @@ export class ApplySession {
       error = failure instanceof PgError ? failure : (sent ?? new PgError('XX000', (failure as Error).message));
     }
     if (error === undefined) return this.#undo('ROLLBACK', divergence(replay.doubt ?? 'nothing was prepared'));
+    if (error.sqlstate === ROLE_CHANGED) {
+      this.#stale = true;
+      return this.#undo('ROLLBACK', SCHEMA_CHANGED);
+    }
     const retry = await retryAfter({
       attempt,
       error,
       usedBulk: replay.hasBulk,
-      usedClientRole: role.usesClientRole,
+      usedClientRole: role.usedClientRole,
       findSessions: () => this.#findSessions(source),
       waiveCheck: () => waived.waive(error),
+      waiveKeys: () => waived.waiveKeys(error),
     });
     return retry === undefined ? this.#failed(gid, waived.original(error)) : this.#undo('ROLLBACK', error, retry);
   }

@@ -37,6 +37,8 @@ export interface FailedAttempt {
   findSessions(): Promise<boolean>;
   /** Waives the constraint that the error names. False if it names none, or if that was tried already. */
   waiveCheck(): boolean;
+  /** Waives the checks of deferrable keys. False if the error is about something else, or if that was tried already. */
+  waiveKeys(): boolean;
 }
 
 interface RetryRule {
@@ -51,8 +53,10 @@ const DEPENDS_ON_ROLE = /^(23514|42501)$/;
 /** Duplicate and missing keys, lost connections, conflicts, and failures of the server. */
 const INDEPENDENT_OF_SETTINGS = /^(2350[35]|08|40|5[3-8])/;
 
-/** The first rule that applies decides. The order matters, because `findSessions` and `waiveCheck` have effects. */
+/** The first rule that applies decides. The order matters, because `findSessions` and the waivers have effects. */
 const RETRY_RULES: readonly RetryRule[] = [
+  // A key was there twice for a moment, in a table that a restricted role writes.
+  { applies: (failed) => failed.waiveKeys(), retry: 'same' },
   // Combined changes can meet a duplicate that the same changes one by one do not.
   { applies: ({ error, usedBulk }) => usedBulk && DUPLICATE.test(error.sqlstate), retry: 'next' },
   // The client may have written the row in another role's function.

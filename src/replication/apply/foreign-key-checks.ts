@@ -3,6 +3,7 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import type { RowChange } from '../pgoutput/tuples.ts';
 import { placeForeignKey, type PlacedForeignKey } from './placed-foreign-key.ts';
 import { sameValue, TableStatements, type Statement } from './statements.ts';
+import { needsOwner } from './table-access.ts';
 import { loadTableInfo } from './table-info.ts';
 
 /** One distinct key whose parent must exist. */
@@ -20,6 +21,7 @@ export interface ForeignKeyCheck {
  * no parent.
  */
 export interface Probe {
+  readonly placed: PlacedForeignKey;
   readonly statement: Statement;
   /** What is checked at the end, in a careful replay. */
   readonly check: ForeignKeyCheck | undefined;
@@ -147,8 +149,11 @@ export class ForeignKeyChecks {
       const values = keyOf(placed, change);
       if (values === undefined) continue;
       const isNew = answer === 'yes';
-      const check = isNew || checking !== 'probe' ? this.#remember({ table, placed, values, isNew }) : undefined;
-      if (!isNew && checking !== 'late') before.push({ statement: table.keyOrParent(placed, change, values), check });
+      // A probe reads both tables, which different roles may have to do.
+      const how = [table.info.access, placed.foreignKey.parentAccess].some(needsOwner) ? 'late' : checking;
+      const check = isNew || how !== 'probe' ? this.#remember({ table, placed, values, isNew }) : undefined;
+      if (!isNew && how !== 'late')
+        before.push({ placed, statement: table.keyOrParent(placed, change, values), check });
     }
     return before;
   }
@@ -187,7 +192,7 @@ async function findAgain(
   const row = (await connection.query(TABLE_OF + oid)).at(0);
   if (row === undefined) return undefined;
   const [schema, name] = row as [string, string];
-  const info = await loadTableInfo(connection, schema, name);
+  const info = await loadTableInfo(connection, { schema, name }, null);
   const relation = { ...table.relation, schema, name };
   const foreignKey = info.foreignKeys.find((one) => one.oid === oid);
   if (foreignKey === undefined) return undefined;

@@ -1,4 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
+import { readDataRow } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
@@ -7,8 +8,13 @@ import type { Statement } from './statements.ts';
 /** Called with the number of rows that the statement touched, or found. */
 export type RowCheck = (rows: number) => void;
 
+/** Called with the first value that the statement returned. */
+interface ValueCheck {
+  readonly onValue: (value: string) => void;
+}
+
 /** The methods of a pipeline that add statements. */
-export type StatementSink = Pick<StatementPipeline, 'prepared' | 'once' | 'copy'>;
+export type StatementSink = Pick<StatementPipeline, 'prepared' | 'once'>;
 
 /** Bytes after which what was written is sent, so that the server works while more is being written. */
 const CHUNK = 128 * 1024;
@@ -28,7 +34,10 @@ export class StatementPipeline {
   #nextName = 0;
   /** Statements whose Parse may not have been carried out, as an error came first. */
   #unconfirmed: string[] = [];
-  #checks: (RowCheck | undefined)[] = [];
+  /** The names that `nameOf` has promised, and those of them that have left the cache. */
+  readonly #named = new Set<string>();
+  readonly #evicted: string[] = [];
+  #checks: (RowCheck | ValueCheck | undefined)[] = [];
   #error: PgError | undefined;
   #outstanding = 0;
   #wake: (() => void) | undefined;
@@ -56,22 +65,45 @@ export class StatementPipeline {
   /** Adds a statement under a name, which its key stands for. */
   prepared(statement: Statement, check?: RowCheck): void {
     const { key } = statement;
-    let name = this.#prepared.get(key);
-    if (name === undefined) {
-      name = this.#prepare(key, statement.sql);
-    } else if (this.#prepared.size > this.#limit / 2) {
+    this.#writer.bind(this.#known(key) ?? this.#prepare(key, statement.sql), statement.parameters).execute();
+    this.#add(check);
+  }
+
+  /** The same for a statement that returns one value, and may run those of `nameOf`. */
+  value(statement: Statement, onValue: (value: string) => void): void {
+    this.#writer
+      .bind(
+        this.nameOf(statement.key, () => statement.sql),
+        statement.parameters,
+      )
+      .execute();
+    for (const name of this.#evicted.splice(0)) this.#writer.closeStatement(name);
+    this.#named.clear();
+    this.#add({ onValue });
+  }
+
+  /** Prepares a statement without running it. The name is valid until the next call of `value` or `forget`. */
+  nameOf(key: string, sql: () => string): string {
+    const name = this.#known(key) ?? this.#prepare(key, sql());
+    this.#named.add(name);
+    return name;
+  }
+
+  #known(key: string): string | undefined {
+    const name = this.#prepared.get(key);
+    if (name !== undefined && this.#prepared.size > this.#limit / 2) {
       this.#prepared.delete(key);
       this.#prepared.set(key, name);
     }
-    this.#writer.bind(name, statement.parameters).execute();
-    this.#add(check);
+    return name;
   }
 
   #prepare(key: string, sql: string): string {
     if (this.#prepared.size >= this.#limit) {
       const [oldest] = this.#prepared;
       this.#prepared.delete(oldest[0]);
-      this.#writer.closeStatement(oldest[1]);
+      if (this.#named.has(oldest[1])) this.#evicted.push(oldest[1]);
+      else this.#writer.closeStatement(oldest[1]);
     }
     const name = `s${this.#nextName++}`;
     this.#prepared.set(key, name);
@@ -86,7 +118,7 @@ export class StatementPipeline {
     this.#add(check);
   }
 
-  #add(check: RowCheck | undefined): void {
+  #add(check: RowCheck | ValueCheck | undefined): void {
     this.#checks.push(check);
     if (this.#writer.length >= CHUNK) this.send();
   }
@@ -112,9 +144,13 @@ export class StatementPipeline {
     this.#outstanding += 1;
     let at = 0;
     this.#connection.request(this.#writer.takeParts(), {
-      message: (type, bytes, _start, end) => {
+      message: (type, bytes, start, end) => {
+        const check = checks[at];
+        if (type === Backend.dataRow && typeof check === 'object')
+          check.onValue(readDataRow(bytes.subarray(start, end))[0] ?? '');
         if (type !== Backend.commandComplete) return;
-        checks[at++]?.(rowsOfTag(bytes, end));
+        at += 1;
+        if (typeof check === 'function') check(rowsOfTag(bytes, end));
       },
       done: (error) => {
         this.#outstanding -= 1;

@@ -26,7 +26,9 @@ export function placeForeignKey(relation: Relation, info: TableInfo, foreignKey:
     const value = (name: string) => `${placeholders[names.indexOf(name)]}::${typeOf(name)}`;
     return foreignKey.columns.map((name) => {
       const computed = info.columns.get(name)?.computed;
-      if (computed === undefined || computed === null) return value(name);
+      // The parent's owner must not run the constraints of the child's domain.
+      const bare = info.columns.get(name)?.bare ?? typeOf(name);
+      if (computed === undefined || computed === null) return `${placeholders[names.indexOf(name)]}::${bare}`;
       const row = computed.from.map((input) => `${value(input)} AS ${quote(input)}`).join(', ');
       return `(SELECT ${computed.expression} FROM (SELECT ${row}) g)::${typeOf(name)}`;
     });

@@ -4,8 +4,8 @@ import type { RowLocks } from '../row-locks/lock-record.ts';
 import { ArrayText } from './bulk/array-text.ts';
 import { indexedColumn, lockByImage } from './bulk/many-rows.ts';
 import { MANY } from './bulk/sink.ts';
-import type { StatementPipeline } from './pipeline.ts';
 import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES } from './planning.ts';
+import type { RolePipeline } from './role-pipeline.ts';
 import type { TableStatements } from './statements.ts';
 
 const GONE = 'undefined_table OR invalid_schema_name OR wrong_object_type';
@@ -29,12 +29,12 @@ export function lockedRelation(schema: string, { table, columns, byKey }: RowLoc
 }
 
 /** A row that is not here was removed by a transaction whose own replay will meet the lock at the origin. */
-export async function lockRows(pipeline: StatementPipeline, table: TableStatements, locked: RowLocks): Promise<void> {
+export async function lockRows(pipeline: RolePipeline, table: TableStatements, locked: RowLocks): Promise<void> {
   const { byKey, mode } = locked;
   const rows = locked.rows.map((row) => row.map((value) => value && Buffer.from(value)));
   if (byKey || rows.length < MANY || table.writtenColumns.length === 0) {
     for (const row of rows) {
-      pipeline.prepared(table.lock(row, byKey, mode));
+      pipeline.forTable(table.info.access, 'ROW SHARE').prepared(table.lock(row, byKey, mode));
       if (pipeline.full) await pipeline.room();
     }
     return;
@@ -44,9 +44,10 @@ export async function lockRows(pipeline: StatementPipeline, table: TableStatemen
     for (const row of rows) array.value(row[i]);
     return array.take();
   });
-  for (const sql of [MANY_VALUES, IN_ANY_ORDER]) pipeline.once(sql);
+  const sink = pipeline.forTable(table.info.access, 'ROW SHARE');
+  for (const sql of [MANY_VALUES, IN_ANY_ORDER]) sink.once(sql);
   const indexed = indexedColumn(table, (i) => !rows.every((row) => Buffer.isBuffer(row[i])));
-  pipeline.once(lockByImage(table, indexed, mode), parameters);
-  for (const sql of [IN_ORDER, FEW_VALUES]) pipeline.once(sql);
+  sink.once(lockByImage(table, indexed, mode), parameters);
+  for (const sql of [IN_ORDER, FEW_VALUES]) sink.once(sql);
   await pipeline.room();
 }

@@ -1,13 +1,18 @@
 import type { ServerConnection } from '../../postgres/connection.ts';
+import { PgError } from '../../runtime/errors.ts';
 import type { RowChange } from '../pgoutput/tuples.ts';
 import type { RowLocks } from '../row-locks/lock-record.ts';
-import type { ForeignKeyCheck } from './foreign-key-checks.ts';
-import type { RowCheck, StatementPipeline, StatementSink } from './pipeline.ts';
+import type { ForeignKeyCheck, Probe } from './foreign-key-checks.ts';
+import type { RowCheck, StatementSink } from './pipeline.ts';
+import { parentSql } from './placed-foreign-key.ts';
 import { lockRows } from './replayed-locks.ts';
+import type { TableSink } from './role-batch.ts';
+import type { RolePipeline, Writer } from './role-pipeline.ts';
 import { readSession, type OriginSession } from './session-messages.ts';
-import type { Statement, TableStatements } from './statements.ts';
+import type { TableStatements } from './statements.ts';
+import { needsOwner } from './table-access.ts';
 
-/** The role that inserts and updates rows: the client's, where a session message names one, or always the proxy's. */
+/** The role that writes a superuser's table: the client's, where a session message names one, or always the owner. */
 export type RowWriter = 'client' | 'proxy';
 
 /**
@@ -29,40 +34,37 @@ WHERE CASE WHEN s.key OPERATOR(pg_catalog.~) '[.]' THEN
  * array_nulls and xmloption are not listed, because they change how a value is read.
  */
 const CLIENT_SETTINGS = [
-  ...['search_path', 'DateStyle', 'IntervalStyle', 'TimeZone', 'bytea_output', 'xmlbinary'],
+  ...['DateStyle', 'IntervalStyle', 'TimeZone', 'bytea_output', 'xmlbinary'],
   ...['lc_numeric', 'lc_time', 'default_text_search_config', 'transform_null_equals', 'application_name'],
 ];
 
 /** NULL restores the value that the session started with. */
 const RESET_SETTINGS = `SELECT pg_catalog.set_config(key, NULL, true) FROM pg_catalog.json_object_keys($1::pg_catalog.json) key WHERE pg_catalog.current_setting(key, true) IS NOT NULL`;
 
-/**
- * Sets the role only if it has the privileges on the table and no row security applies to it. Otherwise the client
- * wrote through another role's function or view, and the proxy's role stays in effect.
- */
-const SET_ROLE = `
-SELECT pg_catalog.set_config('session_authorization', $1, true), pg_catalog.set_config('role', $2, true)
-FROM pg_catalog.pg_class c, pg_catalog.pg_roles r
-WHERE c.oid OPERATOR(pg_catalog.=) $3::pg_catalog.regclass AND r.rolname OPERATOR(pg_catalog.=) $2::pg_catalog.text::pg_catalog.name
-  AND (r.rolsuper OR r.rolbypassrls OR NOT c.relrowsecurity OR c.relowner OPERATOR(pg_catalog.=) r.oid AND NOT c.relforcerowsecurity)
-  AND pg_catalog.has_schema_privilege(r.oid, c.relnamespace, 'USAGE')
-  AND (SELECT pg_catalog.bool_and(pg_catalog.has_table_privilege(r.oid, c.oid, p)) FROM pg_catalog.unnest($4::pg_catalog.text[]) p)`;
-const RESET_ROLE = 'SET LOCAL SESSION AUTHORIZATION DEFAULT';
-
 /** The privileges that the replay of a change needs. An update has to find its row by its columns. */
-const PRIVILEGES = { insert: '{INSERT}', update: '{SELECT,INSERT,UPDATE,DELETE}' };
+const PRIVILEGES = { insert: '{INSERT}', update: '{SELECT,INSERT,UPDATE,DELETE}', delete: '{SELECT,DELETE}' };
 
 const RUN_FOR_ORIGIN = 'SELECT multimaster.run_for_origin($1)';
+
+/** For a statement that the owner must parse, because it contains the expression of a generated column. */
+const constant = (value: Buffer | null): string =>
+  value === null
+    ? 'NULL'
+    : `pg_catalog.convert_from(pg_catalog.decode('${value.toString('hex')}', 'hex'), pg_catalog.pg_client_encoding())`;
+
+function generatedKey({ relation }: TableStatements, key: string): PgError {
+  return new PgError('0A000', `cannot check foreign key "${key}" of table "${relation.name}" on the other nodes`, {
+    detail:
+      'The key has a generated column, the table calls a user-defined function, and another role owns the referenced table.',
+    hint: 'Give both tables the same owner, or make the column an ordinary one.',
+  });
+}
 
 const list = (names: readonly string[]): Buffer => Buffer.from(`{${names.join(',')}}`);
 
 /**
- * Decides under which role and settings the statements of one apply session run. A replay has no other way to send a
- * statement.
- *
- * - INSERT, UPDATE and COPY run under the client's role, if the attempt and the table allow it.
- * - A schema statement starts under the proxy's role, and sets the client's role itself.
- * - DELETE, foreign key checks, row locks and the proxy's own statements run under the proxy's role.
+ * Gives the statements of one apply session to role-pipeline.ts, with what is known of the client. A replay has no
+ * other way to send a statement. A schema statement chooses its role itself (catalog/ddl-message.ts).
  *
  * Rows are written under the client's settings, because generated columns, CHECK constraints, indexes and domains can
  * depend on them. Those settings stay in effect until `resetSettings` or the next session message.
@@ -72,15 +74,16 @@ export class ReplayRole {
   readonly asProxy: StatementSink;
   /** Runs the proxy's own catalog queries. The caller settles the pipeline first. */
   readonly catalog: ServerConnection;
-  readonly #pipeline: StatementPipeline;
+  readonly #pipeline: RolePipeline;
   #sessions: readonly (OriginSession | undefined)[] = [];
   #writer: RowWriter = 'proxy';
   /** The index in `#sessions` of the session that wrote the current rows. */
   #at = 0;
   /** The client's settings as JSON, while they are in effect. */
   #settings: Buffer | undefined;
+  #usedClientRole = false;
 
-  constructor(connection: ServerConnection, pipeline: StatementPipeline) {
+  constructor(connection: ServerConnection, pipeline: RolePipeline) {
     this.asProxy = this.#pipeline = pipeline;
     this.catalog = connection;
   }
@@ -91,6 +94,8 @@ export class ReplayRole {
     this.#writer = writer;
     this.#at = 0;
     this.#settings = undefined;
+    this.#usedClientRole = false;
+    this.#pipeline.begin();
   }
 
   /** True if the replay reached a session message that was not passed to `begin`. */
@@ -98,41 +103,65 @@ export class ReplayRole {
     return this.#at > this.#sessions.length;
   }
 
-  /** True if this attempt may write rows under a client's role. */
-  get usesClientRole(): boolean {
-    return this.#writer === 'client' && this.#sessions.some((session) => typeof session?.role === 'string');
+  /** True if this attempt may have written rows under a client's role. */
+  get usedClientRole(): boolean {
+    return this.#usedClientRole;
   }
 
-  /** Calls `write`, which adds statements that change rows of this table. */
-  writeRows(table: TableStatements, type: RowChange['type'], write: (sink: StatementSink) => void): void {
-    const pipeline = this.#pipeline;
+  /** Returns the sink for the next statements, which change rows of this table. */
+  writeRows({ info: { access } }: TableStatements, type: RowChange['type']): TableSink {
     const session = this.#sessions.at(this.#at);
-    if (session === undefined) return write(pipeline);
-    const { settings, path, role, sessionRole } = session;
+    if (session === undefined) return this.#pipeline.forTable(access, 'ROW EXCLUSIVE');
     if (this.#settings === undefined) {
-      this.#settings = Buffer.from(JSON.stringify({ ...settings, search_path: path }));
-      pipeline.once(SET_SETTINGS, [this.#settings, list(CLIENT_SETTINGS)]);
+      this.#settings = Buffer.from(JSON.stringify(session.settings));
+      this.#pipeline.once(SET_SETTINGS, [this.#settings, list(CLIENT_SETTINGS)]);
     }
-    if (this.#writer === 'proxy' || type === 'delete' || role === null) return write(pipeline);
-    const parameters = [sessionRole ?? role, role, table.name, PRIVILEGES[type]].map((text) => Buffer.from(text));
-    pipeline.once(SET_ROLE, parameters);
-    write(pipeline);
-    pipeline.once(RESET_ROLE);
+    const asClient = this.#writer === 'client' && access.hasCode && access.isOfSuperuser && session.role !== null;
+    this.#usedClientRole ||= asClient;
+    return this.#pipeline.forTable(access, 'ROW EXCLUSIVE', {
+      ...session,
+      privileges: asClient ? PRIVILEGES[type] : null,
+    });
   }
 
   /** Adds a foreign key query that has to see a row before the row is changed; see ForeignKeyChecks.add. */
-  checkBeforeChange(statement: Statement, onRows: RowCheck): void {
-    this.#pipeline.prepared(statement, onRows);
+  checkBeforeChange(table: TableStatements, { placed, statement }: Probe, onRows: RowCheck): void {
+    this.#pipeline.forTable(placed.foreignKey.parentAccess, 'ROW SHARE');
+    this.#pipeline.forTable(table.info.access, 'ROW EXCLUSIVE').prepared(statement, onRows);
   }
 
-  /** Adds the query for the referenced row of a foreign key value. */
+  /**
+   * Adds the query for the referenced row of a foreign key value. If either table reaches a user's code, the parent's
+   * owner runs it, as in PostgreSQL's own trigger.
+   */
   findParent({ table, placed, values }: ForeignKeyCheck, onRows: RowCheck): void {
-    this.#pipeline.prepared(table.parent(placed, values), onRows);
+    const { access } = table.info;
+    const { parentAccess } = placed.foreignKey;
+    if (!needsOwner(access)) {
+      // The statement names the child's types.
+      if (access.types !== '') this.#pipeline.forTable(access, 'ROW SHARE');
+      const writer = needsOwner(parentAccess) ? this.#reader : undefined;
+      return this.#pipeline.forTable(parentAccess, 'ROW SHARE', writer).prepared(table.parent(placed, values), onRows);
+    }
+    if (placed.hasGenerated && access.owner !== parentAccess.owner) throw generatedKey(table, placed.foreignKey.name);
+    const sink = this.#pipeline.forOwner(parentAccess, 'ROW SHARE', this.#reader);
+    if (placed.hasGenerated) sink.once(parentSql(placed, values.map(constant)), [], onRows);
+    else sink.prepared(table.parent(placed, values), onRows);
   }
 
   /** Adds the query for a referencing row with a foreign key value. */
   findChild({ table, placed, values }: ForeignKeyCheck, onRows: RowCheck): void {
-    this.#pipeline.prepared(table.child(placed, values), onRows);
+    const { access } = table.info;
+    if (!needsOwner(access))
+      return this.#pipeline.forTable(access, 'ROW SHARE').prepared(table.child(placed, values), onRows);
+    const sink = this.#pipeline.forOwner(access, 'ROW SHARE', this.#reader);
+    sink.once(table.childSql(placed, values.map(constant)), [], onRows);
+  }
+
+  /** The client's search path for a query, which can follow the last session message. */
+  get #reader(): Writer | undefined {
+    const session = this.#sessions.at(this.#at) ?? this.#sessions.at(-1);
+    return session && { ...session, privileges: null };
   }
 
   lockRows(table: TableStatements, locked: RowLocks): Promise<void> {

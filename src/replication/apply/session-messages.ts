@@ -19,13 +19,15 @@ const NAMES_CATALOG = /(?:^|[\s",])pg_catalog(?:$|[\s",])/i;
 
 /** Any role can emit a session message. Returns undefined for one that does not have the form that a proxy writes. */
 export function readSession(content: Buffer): OriginSession | undefined {
-  let parsed: Partial<Record<keyof OriginSession, unknown>> | null;
+  let parsed: Partial<Record<keyof OriginSession | 'writer', unknown>> | null;
   try {
     parsed = JSON.parse(content.toString()) as typeof parsed;
   } catch {
     return undefined;
   }
-  const { settings, path, role = null, sessionRole = null } = parsed ?? {};
+  // An older proxy sends no `writer`, and `role` only if a value depends on it.
+  const { settings, path, writer = null, sessionRole = null } = parsed ?? {};
+  const role = parsed?.role ?? writer;
   const isSession =
     typeof settings === 'object' &&
     settings !== null &&

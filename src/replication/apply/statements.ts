@@ -238,12 +238,15 @@ export class TableStatements {
 
   /** Finds a child row with this key. */
   child(placed: PlacedForeignKey, values: readonly (Buffer | null)[]): Statement {
+    const placeholders = values.map((_, at) => `$${at + 1}`);
+    return this.#statement(`c${placed.foreignKey.name}`, values, () => this.childSql(placed, placeholders));
+  }
+
+  childSql(placed: PlacedForeignKey, placeholders: readonly string[]): string {
     const { childOperators, columns } = placed.foreignKey;
-    return this.#statement(`c${placed.foreignKey.name}`, values, () => {
-      const key = placed.key(values.map((_, at) => `$${at + 1}`));
-      const conditions = columns.map((name, at) => `${quote(name)} ${childOperators[at]} ${key[at]}`);
-      return `SELECT FROM ${this.only} WHERE ${conditions.join(' AND ')} LIMIT 1`;
-    });
+    const key = placed.key(placeholders);
+    const conditions = columns.map((name, at) => `${quote(name)} ${childOperators[at]} ${key[at]}`);
+    return `SELECT FROM ${this.only} WHERE ${conditions.join(' AND ')} LIMIT 1`;
   }
 
   /** Finds exactly one row: by the key, or, under identity FULL, one of those whose image is the same. */

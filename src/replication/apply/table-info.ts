@@ -5,6 +5,7 @@ import { checksOf, computedWith, writerAmong } from '../../catalog/sql/writing-f
 import { PgError } from '../../runtime/errors.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
+import { accessSql, type TableAccess } from './table-access.ts';
 
 /**
  * A foreign key of the table, as the child. Names are unquoted; operators are ready to be written between two operands.
@@ -17,6 +18,7 @@ export interface ForeignKey {
   readonly parentSchema: string;
   readonly parent: string;
   readonly parentPartitioned: boolean;
+  readonly parentAccess: TableAccess;
   readonly parentColumns: readonly string[];
   /** Parent column = child's value, as PostgreSQL's own trigger compares them. */
   readonly parentOperators: readonly string[];
@@ -35,6 +37,8 @@ export interface ColumnInfo {
    * are there.
    */
   readonly base: string | null;
+  /** Of any domain: the type below it. */
+  readonly bare?: string | null;
   readonly generated: boolean;
   /** Of a generated column that is stored: how, and from which columns. */
   readonly computed?: { readonly expression: string; readonly from: readonly string[] } | null;
@@ -56,6 +60,7 @@ export interface ColumnInfo {
 
 /** What replay has to know of a local table beyond what the origin's RELATION message says. */
 export interface TableInfo {
+  readonly access: TableAccess;
   readonly columns: ReadonlyMap<string, ColumnInfo>;
   readonly foreignKeys: readonly ForeignKey[];
   /**
@@ -101,18 +106,23 @@ const INDEXED = `
     WITH ORDINALITY u(attnum, opclass, n)
   WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL AND u.opclass IS NOT NULL`;
 
+/** The type below the domains of column `a`. */
+const BELOW_DOMAINS = `
+  WITH RECURSIVE below (type, modifier, domain) AS (
+    SELECT a.atttypid, a.atttypmod, NULL::pg_catalog.oid
+    UNION ALL SELECT t.typbasetype, t.typtypmod, t.oid FROM below b JOIN pg_catalog.pg_type t ON t.oid = b.type
+    WHERE t.typtype = 'd'
+  )
+  SELECT pg_catalog.format_type(b.type, b.modifier) FROM below b JOIN pg_catalog.pg_type t ON t.oid = b.type
+  WHERE t.typtype <> 'd'`;
+
 const COLUMNS = `
   SELECT pg_catalog.json_agg(pg_catalog.json_build_object(
     'name', a.attname,
     'type', pg_catalog.format_type(a.atttypid, a.atttypmod),
-    'base', (
-      WITH RECURSIVE below (type, modifier, domain) AS (
-        SELECT a.atttypid, a.atttypmod, NULL::pg_catalog.oid
-        UNION ALL SELECT t.typbasetype, t.typtypmod, t.oid FROM below b JOIN pg_catalog.pg_type t ON t.oid = b.type WHERE t.typtype = 'd'
-      )
-      SELECT pg_catalog.format_type(b.type, b.modifier) FROM below b JOIN pg_catalog.pg_type t ON t.oid = b.type
-      WHERE t.typtype <> 'd' AND EXISTS (
-        SELECT FROM below d JOIN pg_catalog.pg_constraint k ON k.contypid = d.domain WHERE ${MAY_NOT_HOLD})),
+    'base', CASE WHEN t.typtype = 'd' THEN (${BELOW_DOMAINS} AND EXISTS (
+      SELECT FROM below d JOIN pg_catalog.pg_constraint k ON k.contypid = d.domain WHERE ${MAY_NOT_HOLD})) END,
+    'bare', CASE WHEN t.typtype = 'd' THEN (${BELOW_DOMAINS}) END,
     'generated', a.attgenerated <> '',
     'computed', (
       SELECT pg_catalog.json_build_object('expression', pg_catalog.pg_get_expr(g.adbin, g.adrelid), 'from', (
@@ -144,6 +154,7 @@ function foreignKeys(serverVersion: number): string {
     'parentSchema', pn.nspname,
     'parent', p.relname,
     'parentPartitioned', p.relkind = 'p',
+    'parentAccess', ${accessSql('p', null)},
     'parentColumns', ${columnNames('k.confrelid', 'k.confkey')},
     'parentOperators', ${operators('k.conpfeqop')},
     'childOperators', ${operators('k.conffeqop')},
@@ -179,9 +190,10 @@ async function loadWriters(connection: ServerConnection, schema: string, name: s
   return { ofCheck, other };
 }
 
-function query(schema: string, name: string, serverVersion: number): string {
+function query(schema: string, name: string, columns: readonly string[] | null, serverVersion: number): string {
   return `
 SELECT pg_catalog.json_build_object(
+  'access', ${accessSql('c', columns)},
   'columns', (${COLUMNS}),
   'foreignKeys', (${foreignKeys(serverVersion)}),
   'uncheckedConstraint', (
@@ -200,12 +212,20 @@ FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamesp
 WHERE n.nspname = ${literal(schema)} AND c.relname = ${literal(name)}`;
 }
 
-/** Looks a table up over the apply session's own connection, so that DDL of the transaction in progress is seen. */
-export async function loadTableInfo(connection: ServerConnection, schema: string, name: string): Promise<TableInfo> {
-  const rows = await connection.query(query(schema, name, connection.serverVersion));
+/**
+ * Looks a table up over the apply session's own connection, so that DDL of the transaction in progress is seen.
+ * `columns` are those that an INSERT will name, if there can be one.
+ */
+export async function loadTableInfo(
+  connection: ServerConnection,
+  { schema, name }: { readonly schema: string; readonly name: string },
+  columns: readonly string[] | null,
+): Promise<TableInfo> {
+  const rows = await connection.query(query(schema, name, columns, connection.serverVersion));
   const text = rows[0]?.[0];
   if (typeof text !== 'string') throw new PgError('42P01', `table "${schema}"."${name}" does not exist on this node`);
   const found = JSON.parse(text) as {
+    access: TableAccess;
     columns: ColumnInfo[] | null;
     foreignKeys: ForeignKey[] | null;
     uncheckedConstraint: string | null;
@@ -217,6 +237,7 @@ export async function loadTableInfo(connection: ServerConnection, schema: string
     callsFunctions: boolean;
   };
   return {
+    access: found.access,
     columns: new Map((found.columns ?? []).map((column) => [column.name, column])),
     foreignKeys: found.foreignKeys ?? [],
     uncheckedConstraint: found.uncheckedConstraint,

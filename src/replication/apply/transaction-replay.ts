@@ -28,11 +28,12 @@ import {
   type ForeignKeyCheck,
 } from './foreign-key-checks.ts';
 import { decodeLocks, LOCKS_RECORD, type Locks, type RowLocks } from '../row-locks/lock-record.ts';
-import type { StatementPipeline, StatementSink } from './pipeline.ts';
 import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES, PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
 import type { TakeRun } from './record-reader.ts';
 import { lockedRelation, lockTable } from './replayed-locks.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
+import type { TableSink } from './role-batch.ts';
+import type { RolePipeline } from './role-pipeline.ts';
 import type { ReplayRole } from './role.ts';
 import { SchemaNames, type SchemaRename } from './schema-names.ts';
 import { SentRows } from './sent-rows.ts';
@@ -84,7 +85,7 @@ export interface ReplayContext {
   /** Sends every statement. */
   readonly role: ReplayRole;
   /** For flow control and results only. */
-  readonly pipeline: Pick<StatementPipeline, 'full' | 'room' | 'settle' | 'forget'>;
+  readonly pipeline: Pick<RolePipeline, 'full' | 'room' | 'settle' | 'forget'>;
   readonly waived: WaivedChecks;
   readonly cache: TableCache;
   /** Checks a DDL message's signature and gives what to run. Throws a PgError if it isn't genuine. */
@@ -235,7 +236,8 @@ export class TransactionReplay {
     this.#views.close();
     this.#role.resetSettings();
     await this.#settled();
-    const info = await loadTableInfo(this.#role.catalog, relation.schema, relation.name).catch((error: unknown) => {
+    const columns = relation.columns.map(({ name }) => name);
+    const info = await loadTableInfo(this.#role.catalog, relation, columns).catch((error: unknown) => {
       if ((error as PgError).sqlstate !== UNDEFINED_TABLE) throw error;
     });
     if (info === undefined) {
@@ -300,8 +302,9 @@ export class TransactionReplay {
     this.#context.waived.openDomains();
     const before = table.foreignKeys.length > 0 ? this.#checks.add(table, change, this.#checking) : [];
     this.#flushInserts();
-    for (const { statement, check } of before) {
-      this.#role.checkBeforeChange(statement, (rows) => {
+    for (const probe of before) {
+      const { check } = probe;
+      this.#role.checkBeforeChange(table, probe, (rows) => {
         if (check === undefined) this.#onParent(rows);
         else check.isNew ||= rows === 0;
       });
@@ -326,20 +329,21 @@ export class TransactionReplay {
     this.#views.open(name);
   }
 
-  #write(table: TableStatements, type: RowChange['type'], write: (sink: StatementSink) => void): void {
+  #sinkFor(table: TableStatements, type: RowChange['type']): TableSink {
     const { name, info } = table;
     const { ofCheck = null, other = null } = info.writers ?? {};
     if (other !== null && type !== 'delete') throw writesAgain(name, other);
     this.#context.waived.openDomains();
     this.#context.waived.open(name, ofCheck !== null);
-    this.#role.writeRows(table, type, write);
+    if (info.deferrable && info.access.hasCode) this.#context.waived.openKeys(name);
+    return this.#role.writeRows(table, type);
   }
 
   #send(table: TableStatements, change: RowChange): void {
     const statement = table.build(change, this.#careful);
     const { type } = change;
     const check = type === 'insert' ? undefined : (rows: number) => this.#onRowResult(rows, table, type);
-    this.#write(table, type, (sink) => sink.prepared(statement, check));
+    this.#sinkFor(table, type).prepared(statement, check);
   }
 
   #onRowResult(rows: number, table: TableStatements, type: RowChange['type']): void {
@@ -375,21 +379,20 @@ export class TransactionReplay {
     const check = (found: number) => {
       if (found !== rows) this.doubt ??= `${found} rows instead of ${rows} to change in table ${table.name}`;
     };
-    this.#write(table, 'update', (sink) => {
-      sink.once(MANY_VALUES);
-      if (allRows) {
-        sink.once(IN_ANY_ORDER);
-        sink.once(statement.sql, statement.parameters, check);
-        sink.once(IN_ORDER);
-      } else {
-        sink.prepared(statement, check);
-      }
-      sink.once(FEW_VALUES);
-    });
+    const sink = this.#sinkFor(table, 'update');
+    sink.once(MANY_VALUES);
+    if (allRows) {
+      sink.once(IN_ANY_ORDER);
+      sink.once(statement.sql, statement.parameters, check);
+      sink.once(IN_ORDER);
+    } else {
+      sink.prepared(statement, check);
+    }
+    sink.once(FEW_VALUES);
   }
 
   #sendCopy(table: TableStatements, data: Buffer): void {
-    this.#write(table, 'insert', (sink) => sink.copy(table.copySql, data));
+    this.#sinkFor(table, 'insert').copy(table, data);
   }
 
   #flushInserts(): void {
@@ -407,8 +410,9 @@ export class TransactionReplay {
       names.push(tableName(relation));
     }
     this.#checks.emptied(names);
-    const options = `${restartIdentity ? ' RESTART IDENTITY' : ''}${cascade ? ' CASCADE' : ''}`;
-    if (names.length > 0) this.#role.asProxy.once(truncate(names, options));
+    const tables = names.map((name) => ({ name, only: `ONLY ${name}` }));
+    if (tables.length > 0)
+      this.#role.asProxy.once(truncate(tables, { restartIdentity, cascade, ignoresReferences: true }));
   }
 
   /**
@@ -432,7 +436,7 @@ export class TransactionReplay {
     const known = cache.statements.get(key);
     if (known !== undefined) return known;
     await this.#settled();
-    const info = await loadTableInfo(this.#role.catalog, schema, table);
+    const info = await loadTableInfo(this.#role.catalog, { schema, name: table }, null);
     const statements = new TableStatements(lockedRelation(schema, locked), info, String(++cache.lookups));
     cache.statements.set(key, statements);
     return statements;
@@ -568,7 +572,7 @@ export class TransactionReplay {
   /** True if a table's definition differs from the cached one. The replay's locks now prevent further changes. */
   async tablesChanged(): Promise<boolean> {
     for (const { info, relation } of this.#tables.values()) {
-      const now = await loadTableInfo(this.#role.catalog, relation.schema, relation.name);
+      const now = await loadTableInfo(this.#role.catalog, relation, info.access.columns);
       if (now.text !== info.text) return true;
     }
     return false;

@@ -1,21 +1,40 @@
+import { SCHEMA_NAMES } from '../../catalog/sql/user-code.ts';
 import { literal } from '../../runtime/sql-text.ts';
+import type { TableStatements } from './statements.ts';
+
+export interface TruncateOptions {
+  readonly restartIdentity: boolean;
+  readonly cascade: boolean;
+  /** True if other tables may refer to these: the origin has emptied them too, or brings the rows back. */
+  readonly ignoresReferences: boolean;
+}
 
 /**
- * Empties exactly these tables, names as SQL. PostgreSQL refuses that for one that others refer to, unless those are
- * emptied with it; the origin has seen to that, or brings the rows back. It asks who refers to a table only where that
- * has triggers.
+ * Empties exactly these tables, and runs no code of a user. PostgreSQL evaluates the conditions of a table's triggers,
+ * and asks which tables refer to it, only if `relhastriggers` is set. CASCADE is kept for those who decode this node's
+ * WAL, unless it would reach another table.
  */
-export function truncate(names: readonly string[], options: string): string {
-  const tables = names.map((name) => `ONLY ${name}`).join(', ');
-  const oids = names.map((name) => `${literal(name)}::pg_catalog.regclass`).join(', ');
+export function truncate(tables: readonly Pick<TableStatements, 'name' | 'only'>[], options: TruncateOptions): string {
+  const list = tables.map(({ only }) => only).join(', ');
+  const oids = tables.map(({ name }) => `${literal(name)}::pg_catalog.regclass`).join(', ');
+  const statement = `TRUNCATE ${list}${options.restartIdentity ? ' RESTART IDENTITY' : ''}`;
   return `DO ${literal(`DECLARE
-    referred pg_catalog.oid[];
+    emptied pg_catalog.oid[];
+    hidden pg_catalog.oid[];
   BEGIN
-    LOCK TABLE ${tables} IN ACCESS EXCLUSIVE MODE;
-    referred := ARRAY(SELECT c.oid FROM pg_catalog.pg_class c WHERE c.oid = ANY (ARRAY[${oids}]::pg_catalog.oid[]) AND c.relhastriggers
-      AND EXISTS (SELECT FROM pg_catalog.pg_constraint k WHERE k.confrelid = c.oid AND k.contype = 'f'));
-    UPDATE pg_catalog.pg_class SET relhastriggers = false WHERE oid = ANY (referred);
-    TRUNCATE ${tables}${options};
-    UPDATE pg_catalog.pg_class SET relhastriggers = true WHERE oid = ANY (referred);
+    LOCK TABLE ${SCHEMA_NAMES} IN ROW SHARE MODE;
+    LOCK TABLE ${list} IN ACCESS EXCLUSIVE MODE;
+    emptied := ARRAY(SELECT named FROM pg_catalog.unnest(ARRAY[${oids}]) named
+      UNION SELECT t.relid FROM pg_catalog.unnest(ARRAY[${oids}]) named, pg_catalog.pg_partition_tree(named) t);
+    hidden := ARRAY(SELECT c.oid FROM pg_catalog.pg_class c WHERE c.oid = ANY (emptied) AND c.relhastriggers AND (
+      EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal)
+      OR ${options.ignoresReferences} AND EXISTS (SELECT FROM pg_catalog.pg_constraint k WHERE k.confrelid = c.oid AND k.contype = 'f')));
+    UPDATE pg_catalog.pg_class SET relhastriggers = false WHERE oid = ANY (hidden);
+    IF ${options.cascade} AND NOT EXISTS (
+      SELECT FROM pg_catalog.pg_constraint k WHERE k.confrelid = ANY (emptied) AND k.conrelid <> ALL (emptied))
+    THEN ${statement} CASCADE;
+    ELSE ${statement};
+    END IF;
+    UPDATE pg_catalog.pg_class SET relhastriggers = true WHERE oid = ANY (hidden);
   END`)}`;
 }

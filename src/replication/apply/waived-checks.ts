@@ -14,6 +14,8 @@ export class WaivedChecks {
   /** By their names as SQL. */
   readonly #failures = new Map<string, PgError>();
   readonly #open = new Set<string>();
+  /** The tables whose deferrable keys are not checked now; undefined while all are. */
+  #keys: Set<string> | undefined;
   readonly #isNext: boolean;
   #domains: 'checked' | 'waived' | 'open' = 'checked';
 
@@ -35,6 +37,13 @@ export class WaivedChecks {
     return true;
   }
 
+  /** Whether another attempt may get past this error, by which a restricted role could not defer a key's check. */
+  waiveKeys({ fields }: PgError): boolean {
+    if (this.#keys !== undefined || fields['R'] !== 'afterTriggerMarkEvents') return false;
+    this.#keys = new Set();
+    return true;
+  }
+
   /** What to tell the client: the first error at a table names a constraint, a later one only its stand-in. */
   original(error: PgError): PgError {
     return this.#failures.get(violatedTable(error) ?? '') ?? error;
@@ -43,6 +52,7 @@ export class WaivedChecks {
   /** Before each attempt. */
   begin(): void {
     this.#open.clear();
+    this.#keys?.clear();
     if (this.#domains === 'open') this.#domains = 'waived';
   }
 
@@ -60,9 +70,18 @@ export class WaivedChecks {
     this.#sink.once('SELECT multimaster.waive_checks($1)', [Buffer.from(table)]);
   }
 
+  /** Before a row is written to a table that has deferrable keys and reaches a user's code. */
+  openKeys(table: string): void {
+    if (this.#keys === undefined || this.#keys.has(table)) return;
+    this.#keys.add(table);
+    this.#sink.once('SELECT multimaster.waive_keys($1)', [Buffer.from(table)]);
+  }
+
   /** Before a schema statement, and before PREPARE. */
   close(): void {
     for (const table of this.#open) this.#sink.once('SELECT multimaster.restore_checks($1)', [Buffer.from(table)]);
+    for (const table of this.#keys ?? [])
+      this.#sink.once('SELECT multimaster.fix_deferrable($1)', [Buffer.from(table)]);
     if (this.#domains === 'open') this.#sink.once('SELECT multimaster.restore_domain_checks()');
     this.begin();
   }

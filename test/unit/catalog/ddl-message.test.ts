@@ -43,15 +43,13 @@ describe('replay of a schema statement', () => {
         statement: 'DROP TABLE t',
         role: `a"b`,
         sessionRole: 'c',
-        settings: { check_function_bodies: 'on', DateStyle: `SQL, '\\` },
+        settings: { check_function_bodies: 'on', search_path: 'x, y', DateStyle: `SQL, '\\` },
       }),
     ).toEqual([
       `SELECT pg_catalog.set_config('multimaster.sequences', '', true)`,
       expect.stringContaining(`('DateStyle', E'SQL, ''\\\\')) v (name, setting)`),
-      'SET LOCAL SESSION AUTHORIZATION "c"',
-      'SET LOCAL ROLE "a""b"',
-      'DROP TABLE t',
-      'SET LOCAL SESSION AUTHORIZATION DEFAULT',
+      expect.stringMatching(/run_as\('a"b', ARRAY\['DROP TABLE t'\],[^]* session_role => 'c', path => 'x, y'/),
+      'SELECT pg_catalog.pg_advisory_unlock_all()',
       expect.stringMatching(/set_config\(v\.name, NULL, true\).*,DateStyle\}/),
       `SELECT pg_catalog.set_config('multimaster.sequences', '', true)`,
     ]);

@@ -11,6 +11,7 @@ function failed(sqlstate: string, more: Partial<FailedAttempt> = {}): FailedAtte
     usedClientRole: false,
     findSessions: () => Promise.resolve(false),
     waiveCheck: () => false,
+    waiveKeys: () => false,
     ...more,
   };
 }

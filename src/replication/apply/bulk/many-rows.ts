@@ -32,6 +32,13 @@ function assignments(table: TableStatements, written: readonly number[], from: s
   });
 }
 
+/** Inserts rows. Parameters: an array for each written column. */
+export function insertMany(table: TableStatements): string {
+  const columns = table.writtenColumns;
+  return `INSERT INTO ${table.name} (${columns.map((i) => quoted(table, i)).join(', ')}) OVERRIDING SYSTEM VALUE
+    SELECT ${columns.map((i, at) => value(table, i, at)).join(', ')} FROM ${sent(table, columns)}`;
+}
+
 /**
  * Changes rows with these keys, or deletes them where nothing is written. Parameters: an array for each written column,
  * then for each of the key.

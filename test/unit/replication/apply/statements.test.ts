@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { ForeignKeyChecks, foreignKeyViolation } from '../../../../src/replication/apply/foreign-key-checks.ts';
 import { TableStatements } from '../../../../src/replication/apply/statements.ts';
+import type { TableAccess } from '../../../../src/replication/apply/table-access.ts';
 import type { ColumnInfo, ForeignKey, TableInfo } from '../../../../src/replication/apply/table-info.ts';
 import { readRelation } from '../../../../src/replication/pgoutput/messages.ts';
 import { readRowChange } from '../../../../src/replication/pgoutput/tuples.ts';
@@ -18,6 +19,16 @@ const column = (name: string, more: Partial<ColumnInfo> = {}): ColumnInfo => ({
   ...more,
 });
 
+const access = (name: string): TableAccess => ({
+  name: `"public"."${name}"`,
+  owner: 'app',
+  isOfSuperuser: false,
+  hasCode: false,
+  needsView: false,
+  columns: null,
+  types: '',
+});
+
 const PARENT: ForeignKey = {
   oid: '1',
   name: 'fk',
@@ -25,6 +36,7 @@ const PARENT: ForeignKey = {
   parentSchema: 'public',
   parent: 'p',
   parentPartitioned: false,
+  parentAccess: access('p'),
   parentColumns: ['id'],
   parentOperators: ['OPERATOR(pg_catalog.=)'],
   childOperators: ['OPERATOR(pg_catalog.=)'],
@@ -37,6 +49,7 @@ function table(
 ): TableStatements {
   const relation = readRelation(m.relation(1, 'public', 't', columns));
   const info: TableInfo = {
+    access: access('t'),
     columns: new Map(columns.map((c) => [c.name, c])),
     foreignKeys,
     uncheckedConstraint: null,

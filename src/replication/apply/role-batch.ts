@@ -1,0 +1,125 @@
+import { randomBytes } from 'node:crypto';
+import { literal } from '../../runtime/sql-text.ts';
+import { parse } from '../../sql/parser.ts';
+import { ArrayText } from './bulk/array-text.ts';
+import { insertCopied } from './bulk/copied-rows.ts';
+import type { RowCheck, StatementPipeline } from './pipeline.ts';
+import type { Statement, TableStatements } from './statements.ts';
+import type { TableAccess } from './table-access.ts';
+
+/** Takes the statements about one table. */
+export interface TableSink {
+  prepared(statement: Statement, check?: RowCheck): void;
+  once(sql: string, parameters?: readonly (Buffer | null)[], check?: RowCheck): void;
+  /** Inserts rows that are in the text format of COPY. */
+  copy(table: TableStatements, data: Buffer): void;
+}
+
+/** The arguments of `multimaster.replay_as()` other than the statements. */
+export type RoleChoice = readonly [
+  owner: string,
+  path: string | null,
+  writer: string | null,
+  sessionRole: string | null,
+  relation: string | null,
+  privileges: string | null,
+];
+
+const REPLAY_AS = 'SELECT multimaster.replay_as($2, $1, $3, $4, $5, $6, $7)';
+const NULL = Buffer.from('NULL');
+const COMMA = Buffer.from(',');
+const CLOSE = Buffer.from(')');
+
+/** Returns the parts of a dollar-quoted constant, which needs no escapes. */
+function constant(value: Buffer | null): Buffer[] {
+  if (value === null) return [NULL];
+  let tag = '$v';
+  while (value.includes(tag)) tag += randomBytes(4).toString('hex');
+  const quote = Buffer.from(`${tag}$`);
+  return [quote, value, quote];
+}
+
+/** Inside a function, EXECUTE counts only the rows that a statement returns. */
+const returningRows = (sql: string): string => (parse(sql)?.at(0)?.name === 'SelectStmt' ? sql : `${sql} RETURNING 1`);
+
+/**
+ * Consecutive statements that run under one role, in one call of `multimaster.replay_as()`. The proxy prepares them,
+ * which calls no code of a user. The role supplies their values, plans them and runs them.
+ */
+export class RoleBatch implements TableSink {
+  readonly choice: RoleChoice;
+  readonly #pipeline: StatementPipeline;
+  readonly #statements = new ArrayText();
+  readonly #checks: (RowCheck | undefined)[] = [];
+  /** The views that exist until the batch is sent, by the names of their tables. */
+  readonly #views = new Map<string, string>();
+  /** The table of the next statements, if they use its view. */
+  #viewed: { readonly table: string; readonly view: string } | undefined;
+
+  constructor(pipeline: StatementPipeline, choice: RoleChoice) {
+    this.#pipeline = pipeline;
+    this.choice = choice;
+  }
+
+  /** Bytes of statements. */
+  get length(): number {
+    return this.#statements.length;
+  }
+
+  /** The next statements are about this table. */
+  use({ name, owner, needsView }: TableAccess): void {
+    this.#viewed = undefined;
+    if (!needsView) return;
+    let view = this.#views.get(name);
+    if (view === undefined) {
+      // A name stays reserved while the transaction that has used it is prepared.
+      view = `multimaster."view ${randomBytes(8).toString('hex')}"`;
+      this.#views.set(name, view);
+      this.#pipeline.once(`SELECT multimaster.create_owner_view(${[view, name, owner].map(literal).join(', ')})`);
+    }
+    this.#viewed = { table: name, view };
+  }
+
+  prepared({ key, sql, parameters }: Statement, check?: RowCheck): void {
+    const isCounted = check !== undefined;
+    const name = this.#pipeline.nameOf(`${isCounted} ${this.#viewed?.view ?? ''} ${key}`, () =>
+      this.#throughView(isCounted ? returningRows(sql) : sql),
+    );
+    const parts: Buffer[] = [Buffer.from(`EXECUTE ${name}${parameters.length > 0 ? '(' : ''}`)];
+    for (const [at, value] of parameters.entries())
+      parts.push(...constant(value), at < parameters.length - 1 ? COMMA : CLOSE);
+    this.#statements.value(Buffer.concat(parts));
+    this.#checks.push(check);
+  }
+
+  /** A statement without parameters is also parsed by the role, so it may contain a user's expression. */
+  once(sql: string, parameters: readonly (Buffer | null)[] = [], check?: RowCheck): void {
+    if (parameters.length > 0) return this.prepared({ key: sql, sql, parameters }, check);
+    this.#statements.value(Buffer.from(this.#throughView(sql)));
+    this.#checks.push(check);
+  }
+
+  /** A function cannot run COPY FROM STDIN. */
+  copy(table: TableStatements, data: Buffer): void {
+    this.prepared(insertCopied(table, data));
+  }
+
+  #throughView(sql: string): string {
+    const viewed = this.#viewed;
+    return viewed === undefined ? sql : sql.replaceAll(viewed.table, viewed.view);
+  }
+
+  /** Adds the call to the pipeline. */
+  send(): void {
+    const choice = this.choice.map((text) => (text === null ? null : Buffer.from(text)));
+    this.#pipeline.value(
+      { key: REPLAY_AS, sql: REPLAY_AS, parameters: [this.#statements.take(), ...choice] },
+      (text) => {
+        const counts = text.slice(1, -1).split(',');
+        for (const [at, check] of this.#checks.entries()) check?.(Number(counts[at]));
+      },
+    );
+    for (const view of this.#views.values())
+      this.#pipeline.once(`SELECT multimaster.execute_quietly(${literal(`DROP VIEW ${view}`)})`);
+  }
+}
