@@ -14,6 +14,7 @@ import { GUARD } from './sql/guard.ts';
 import { HELD } from './sql/held.ts';
 import { IDENTITY } from './sql/identity.ts';
 import { IMPORTED_TABLES } from './sql/imported-tables.ts';
+import { JOB_GUARD } from './sql/job-guard.ts';
 import { JOBS } from './sql/jobs.ts';
 import { KEPT_CURSORS } from './sql/kept-cursors.ts';
 import { LARGE_OBJECTS } from './sql/large-objects.ts';
@@ -125,6 +126,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   REFRESH,
   MOVE_ALL,
   JOBS,
+  JOB_GUARD,
   NOTIFICATIONS,
   TEMPORARY_TABLES,
   TEMPORARY_FUNCTIONS,

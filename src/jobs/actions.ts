@@ -1,8 +1,11 @@
 import { PgError } from '../runtime/errors.ts';
-import { quote } from '../runtime/sql-text.ts';
+import { quote, textOf as asText } from '../runtime/sql-text.ts';
 import type { JobAction } from '../sql/jobs.ts';
 import type { Action } from './action.ts';
 import { changeDatabase, createDatabase, dropDatabase } from './database-actions.ts';
+import { detach } from './detach.ts';
+import { buildIndex, endAnnouncement } from './index-build.ts';
+import { runRestricted, type Relation } from './index-trial.ts';
 import { invalidateAgain, invalidIndexes, noteInvalid } from './invalid-indexes.ts';
 import { listIn, type JobCommand, type JobNote } from './job.ts';
 import { rewrite } from './rewrite.ts';
@@ -14,18 +17,16 @@ interface Found {
   readonly name: string;
 }
 
-/** The relation that a name stands for, for the client. */
+/** The relation that a name means for the client. The client's search_path applies, so operators are qualified. */
 async function find(session: WorkSession, name: string): Promise<Found | undefined> {
   const rows = await session.runAsClient<Found>(
     `SELECT pg_catalog.quote_ident(n.nspname) AS schema, pg_catalog.quote_ident(c.relname) AS name
-     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-     WHERE c.oid = pg_catalog.to_regclass(${asText(name)})`,
+     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) c.relnamespace
+     WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(${asText(name)})`,
   );
   return rows.at(0);
 }
 
-const asText = (name: string): string =>
-  `pg_catalog.convert_from(pg_catalog.decode('${Buffer.from(name).toString('hex')}', 'hex'), 'UTF8')`;
 const full = (found: Found | undefined): string | null =>
   found === undefined ? null : `${found.schema}.${found.name}`;
 const textOf = (note: JobNote, key: string): string | undefined => {
@@ -49,15 +50,21 @@ const createIndex: Action = {
     // What is there already is not this job's, whatever comes of it.
     return { table: full(table), index: (await session.has(index)) ? null : index };
   },
-  async run(session, { statement }, note, again) {
+  async run(session, command, note, again) {
     const index = textOf(note, 'index');
+    if (again) await endAnnouncement(session);
     if (again && index !== undefined) {
       if (await isValid(session, index)) return;
       await dropIndexNow(session, index);
     }
-    await session.runAsClient(statement, session.limits);
+    const tables = await session.run<Relation>(
+      'SELECT (pg_catalog.parse_ident($1))[1] AS schema, (pg_catalog.parse_ident($1))[2] AS name WHERE $1 IS NOT NULL',
+      [textOf(note, 'table') ?? null],
+    );
+    await buildIndex(session, command, tables.at(0));
   },
   async undo(session, _command, note, kept) {
+    await endAnnouncement(session);
     const index = await asCatalogSays(session, textOf(note, 'index'));
     if (index !== undefined && !kept.includes(index)) await dropIndexNow(session, index);
   },
@@ -107,7 +114,7 @@ const detachPartition: Action = {
     const partition = full(await find(session, job.name ?? ''));
     return { table: full(await find(session, job.target ?? '')), partition };
   },
-  async run(session, { statement }, note, again) {
+  async run(session, command, note, again) {
     const [table, partition] = [textOf(note, 'table'), textOf(note, 'partition')];
     if (again && table !== undefined && partition !== undefined) {
       const [place] = await session.run<{ pending: boolean }>(
@@ -118,11 +125,11 @@ const detachPartition: Action = {
       const found = place as { pending: boolean } | undefined;
       if (found === undefined && (await session.has(partition))) return;
       if (found?.pending === true) {
-        await session.run(`ALTER TABLE ${table} DETACH PARTITION ${partition} FINALIZE`);
+        await runRestricted(session.run, command, `ALTER TABLE ${table} DETACH PARTITION ${partition} FINALIZE`);
         return;
       }
     }
-    await session.runAsClient(statement);
+    await detach(session, command, table, partition);
   },
   undo: () => Promise.resolve(),
   holds: (note) => textOf(note, 'table'),

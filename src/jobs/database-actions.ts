@@ -2,6 +2,7 @@ import { PgError } from '../runtime/errors.ts';
 import { quote } from '../runtime/sql-text.ts';
 import type { SharedObject } from '../sql/jobs.ts';
 import type { Action } from './action.ts';
+import { checkChange, checkCopy, checkDrop } from './database-checks.ts';
 import { endAll, vacate, whenUnused } from './database-sessions.ts';
 import type { JobCommand, JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
@@ -44,8 +45,12 @@ export const createDatabase: Action = {
   note: async (session, command) => ({ existed: await exists(session, sharedOf(command).name) }),
   async run(session, command, note) {
     const { template = '' } = sharedOf(command);
-    if (!command.finishes) await make(session, command, note);
-    else await whenUnused(session, template, { message: SOURCE_IN_USE(template), force: false });
+    if (!command.finishes) {
+      await make(session, command, note);
+      return;
+    }
+    await checkCopy(session, template);
+    await whenUnused(session, template, { message: SOURCE_IN_USE(template), force: false });
   },
   async finish(session, command, note) {
     const { name, template = '', key = name } = sharedOf(command);
@@ -66,22 +71,6 @@ export const createDatabase: Action = {
   },
 };
 
-/** What PostgreSQL would refuse, before anything is done that can't be taken back. */
-async function checkDrop(session: WorkSession, name: string): Promise<void> {
-  const [found] = await session.runAsClient<{ owned: boolean; template: boolean; subscribes: boolean }>(
-    `SELECT pg_catalog.pg_has_role(datdba, 'USAGE') AS owned, datistemplate AS template,
-       EXISTS (SELECT FROM pg_catalog.pg_subscription s WHERE s.subdbid = d.oid) AS subscribes
-     FROM pg_catalog.pg_database d WHERE datname = ${inHex(name)}`,
-  );
-  if (!found.owned) throw new PgError('42501', `must be owner of database ${name}`);
-  if (found.template) throw new PgError('42809', 'cannot drop a template database');
-  if (found.subscribes)
-    throw new PgError('55006', `database "${name}" is being used by logical replication subscription`);
-}
-
-const inHex = (name: string): string =>
-  `pg_catalog.convert_from(pg_catalog.decode('${Buffer.from(name).toString('hex')}', 'hex'), 'UTF8')`;
-
 export const dropDatabase: Action = {
   note: async (session, command) => ({ existed: await exists(session, sharedOf(command).name) }),
   async run(session, command, note) {
@@ -91,7 +80,7 @@ export const dropDatabase: Action = {
       await session.runAsClient(command.statement);
       return;
     }
-    await checkDrop(session, name);
+    await checkDrop(session, name, force);
     await whenUnused(session, name, { message: IN_USE(name), force });
   },
   async finish(session, command, note) {
@@ -116,12 +105,13 @@ export const changeDatabase: Action = {
     return { tablespace, taken: newName !== '' && (await exists(session, newName)) };
   },
   async run(session, command, note) {
-    const { name } = sharedOf(command);
+    const { name, newName } = sharedOf(command);
     // PostgreSQL says that it is not there.
     if (note['tablespace'] === null) {
       await session.runAsClient(command.statement);
       return;
     }
+    await checkChange(session, name, newName !== undefined);
     await whenUnused(session, name, { message: IN_USE(name), force: false });
   },
   async finish(session, command, note) {

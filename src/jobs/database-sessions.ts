@@ -16,6 +16,15 @@ interface Users {
 const IS_USER = `datname = $1 AND pid <> pg_catalog.pg_backend_pid() AND backend_type <> 'autovacuum worker'
   AND (application_name NOT LIKE 'pgmm%' OR application_name = 'pgmm job')`;
 
+/** The roles of the sessions that FORCE would end. */
+export async function rolesIn(session: WorkSession, database: string): Promise<number[]> {
+  const rows = await session.run<{ role: number }>(
+    `SELECT DISTINCT usesysid AS role FROM pg_catalog.pg_stat_activity WHERE ${IS_USER} AND usesysid IS NOT NULL`,
+    [database],
+  );
+  return rows.map(({ role }) => role);
+}
+
 const USERS = `
 SELECT (SELECT pg_catalog.count(*) FROM pg_catalog.pg_stat_activity WHERE ${IS_USER})::pg_catalog.int4 AS sessions,
   pg_catalog.count(*) FILTER (WHERE gid NOT LIKE 'pgmm:%')::pg_catalog.int4 AS prepared,

@@ -1,60 +1,37 @@
-import type { ControlClient } from '../postgres/control-client.ts';
-import { asPgError } from '../postgres/errors.ts';
-import { PgError } from '../runtime/errors.ts';
-import { quote } from '../runtime/sql-text.ts';
 import type { AnnouncedDdl } from '../ports/schema.ts';
-import { onOtherTable, withIndexName, type JobStatement } from '../sql/jobs.ts';
+import { withIndexName, type JobStatement } from '../sql/jobs.ts';
+import { noSuchRelation, qualify, tryIndex, type JobClient, type Relation, type Run } from './index-trial.ts';
 
 /** PostgreSQL's limit for names, in bytes. */
 const LONGEST = 63;
 
+/** Returns the relation that a name means under the client's search_path, before the job is ordered. */
+export async function findForClient(run: Run, client: JobClient, target: string): Promise<Relation | undefined> {
+  const rows = await run<Relation>(
+    `SELECT n.nspname AS schema, c.relname AS name FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+     WHERE c.oid = (SELECT multimaster.target_of_job($1))`,
+    [JSON.stringify({ role: client.role, settings: client.settings, job: { target } })],
+  );
+  return rows.at(0);
+}
+
 /**
  * Gives an index a name that the client left to PostgreSQL, as each node might choose another one. PostgreSQL is asked
- * for it with an empty temporary table of the same name and columns, which nobody else ever sees.
+ * for it with an empty table of the same name and columns, which nobody else ever sees.
  */
 export async function nameIndex(
-  client: ControlClient,
+  run: Run,
   job: JobStatement,
   as: AnnouncedDdl,
 ): Promise<{ readonly job: JobStatement; readonly statement: string }> {
-  try {
-    await client.query('BEGIN; SET LOCAL session_replication_role = replica; SET LOCAL client_min_messages = error');
-    for (const [name, value] of Object.entries(as.settings))
-      await client.query('SELECT pg_catalog.set_config($1, $2, true)', [name, value]);
-    const name = await choose(client, job.target ?? '', as.statement);
-    return { job: { ...job, name }, statement: withIndexName(as.statement, name) };
-  } catch (error) {
-    throw asPgError(error);
-  } finally {
-    await client.query('ROLLBACK').catch(() => undefined); // the connection is lost, and its transaction with it
-  }
-}
-
-/** Runs under the client's search_path, so its queries qualify every operator. */
-async function choose(client: ControlClient, target: string, statement: string): Promise<string> {
-  const found = await client.query<{ schema: string; table: string }>(
-    `SELECT n.nspname AS schema, c.relname AS table
-     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) c.relnamespace
-     WHERE c.oid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($1)`,
-    [target],
-  );
-  if (found.rows.length === 0) throw new PgError('42P01', `relation "${target.replaceAll('"', '')}" does not exist`);
-  const [{ schema, table }] = found.rows;
-  const copy = `pg_temp.${quote(table)}`;
-  await client.query(`CREATE TEMPORARY TABLE ${quote(table)} (LIKE ${target})`);
-  await client.query(onOtherTable(statement, copy));
-  const made = await client.query<{ name: string }>(
-    `SELECT c.relname AS name
-     FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid OPERATOR(pg_catalog.=) i.indexrelid
-     WHERE i.indrelid OPERATOR(pg_catalog.=) pg_catalog.to_regclass($1)`,
-    [copy],
-  );
+  const { target = '' } = job;
+  const table = await findForClient(run, as, target);
+  if (table === undefined) throw noSuchRelation(target);
+  const tried = await tryIndex(run, as, table, as.statement);
   for (let number = 0; ; number++) {
-    const name = numbered(made.rows[0].name, number);
-    const { rows } = await client.query<{ free: boolean }>('SELECT pg_catalog.to_regclass($1) IS NULL AS free', [
-      `${quote(schema)}.${quote(name)}`,
-    ]);
-    if (rows[0].free) return name;
+    const name = numbered(tried.name, number);
+    const taken = await run('SELECT WHERE to_regclass($1) IS NOT NULL', [qualify({ schema: table.schema, name })]);
+    if (taken.length === 0) return { job: { ...job, name }, statement: withIndexName(as.statement, name) };
   }
 }
 

@@ -1,6 +1,7 @@
 import { PgError } from '../runtime/errors.ts';
 import { literal } from '../runtime/sql-text.ts';
 import type { InvalidIndex } from './core/next-step.ts';
+import { buildDefinition } from './index-build.ts';
 import { listIn, type JobNote } from './job.ts';
 import type { WorkSession } from './work-session.ts';
 
@@ -55,14 +56,16 @@ export async function invalidate(session: WorkSession, name: string): Promise<vo
 
 /** The table, a column or a function was dropped since the build failed, and the index with it where it was. */
 const GONE = /^(?:42P01|3F000|42703|42883|42704)$/;
+/** The guard does not let this node read the definition, or the client does not own the table. */
+const REFUSED = /^(?:0A000|42501)$/;
 
 /** As a rule the build fails here as it did elsewhere, and leaves what is wanted. */
 async function create(session: WorkSession, { name, definition, tablespace }: InvalidIndex): Promise<void> {
   await session.run(`SET default_tablespace = ${literal(tablespace)}`);
   try {
-    await session.run(definition.replace('INDEX', 'INDEX CONCURRENTLY'));
+    await buildDefinition(session, definition);
   } catch (error) {
-    const isGone = error instanceof PgError && GONE.test(error.sqlstate);
-    if (!isGone && !(await session.has(name))) throw error;
+    const isFinal = error instanceof PgError && (GONE.test(error.sqlstate) || REFUSED.test(error.sqlstate));
+    if (!isFinal && !(await session.has(name))) throw error;
   }
 }

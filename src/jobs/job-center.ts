@@ -13,7 +13,9 @@ import type { JobStatement } from '../sql/jobs.ts';
 import type { ConnectionOptions } from '../postgres/connection.ts';
 import type { JobFailure } from './core/next-step.ts';
 import { CoordinatedWriter } from './coordinated-writer.ts';
+import { checkDetach } from './detach.ts';
 import { nameIndex } from './index-name.ts';
+import type { Run } from './index-trial.ts';
 import type { Job, JobCommand } from './job.ts';
 import { JobQueue } from './job-queue.ts';
 import { changes } from './job-table.ts';
@@ -168,9 +170,10 @@ export class JobCenter implements ClusterJobs {
     const waiting = { database, orderedIn, wait, isOrdered: false };
     this.#waiting.set(id, waiting);
     try {
+      if (job.action === 'detach-partition') await this.#inspect(database, (run) => checkDetach(run, job, order));
       const named =
         job.action === 'create-index' && job.name === undefined
-          ? await this.#name(database, job, order)
+          ? await this.#inspect(database, (run) => nameIndex(run, job, order))
           : { job, statement: order.statement };
       if (isOver(wait)) return;
       waiting.isOrdered = true;
@@ -182,11 +185,11 @@ export class JobCenter implements ClusterJobs {
     }
   }
 
-  async #name(database: string, job: JobStatement, as: AnnouncedDdl): ReturnType<typeof nameIndex> {
+  async #inspect<T>(database: string, work: (run: Run) => Promise<T>): Promise<T> {
     const client = this.#connect(database, 'jobs');
     try {
       await client.connect();
-      return await nameIndex(client, job, as);
+      return await work(async (sql, values) => (await client.ask<never>(sql, values)).rows);
     } finally {
       await client.end().catch(() => undefined); // it is gone already
     }

@@ -2,7 +2,6 @@ import { PgError } from '../runtime/errors.ts';
 import type { Action } from './action.ts';
 import { invalidateAgain, noteInvalid } from './invalid-indexes.ts';
 import { sweptTables } from './sweep.ts';
-import type { WorkSession } from './work-session.ts';
 
 /**
  * Milliseconds for which it stands in the queue for a table's lock, and then lets others by: a random time between the
@@ -23,7 +22,7 @@ export const rewrite: Action = {
   note: noteInvalid,
   async run(session, command) {
     const { each = '', targets, sweep } = command.job;
-    const patience = await lockTimeout(session);
+    const patience = await session.lockTimeout();
     for (const target of targets ?? (sweep === undefined ? [] : await sweptTables(session, command.job.tag, sweep))) {
       const began = performance.now();
       for (;;) {
@@ -43,12 +42,3 @@ export const rewrite: Action = {
   },
   undo: (session, _command, note) => invalidateAgain(session, note),
 };
-
-/** Of the client, in milliseconds. */
-async function lockTimeout(session: WorkSession): Promise<number> {
-  const [{ patience }] = await session.run<{ patience: number }>(
-    `SELECT 1000 * pg_catalog.date_part('epoch', $1::pg_catalog.interval) AS patience`,
-    [session.limits.lock],
-  );
-  return patience;
-}

@@ -30,7 +30,7 @@ export async function sweptTables(session: WorkSession, tag: string, sweep: Swee
     if (over === 'tables' && schema === undefined)
       conditions.push(`(n.nspname <> 'pg_catalog' OR ${VERSION} < 160000)`);
   }
-  const rows = await session.runAsClient<{ name: string }>(
+  const rows = await session.askAsClient<{ name: string }>(
     `SELECT pg_catalog.format('%I.%I', n.nspname, c.relname) AS name
      FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
      WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND n.nspname <> 'multimaster' AND n.nspname !~ '^pg_temp_'
@@ -46,7 +46,7 @@ async function refuseReindex(session: WorkSession, { schema, database }: Sweep):
     schema === undefined
       ? OWNS_DATABASE
       : `(SELECT pg_catalog.pg_has_role(n.nspowner, 'USAGE') FROM pg_catalog.pg_namespace n WHERE n.nspname = ${textOf(schema)})`;
-  const [{ current, isOwner, maintains }] = await session.runAsClient<{
+  const [{ current, isOwner, maintains }] = await session.askAsClient<{
     current: string;
     isOwner: boolean | null;
     maintains: boolean;

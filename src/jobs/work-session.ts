@@ -1,8 +1,9 @@
 import type pg from 'pg';
+import { SET_GUARD_SQL } from '../catalog/sql/job-guard.ts';
 import { SHOW_WORK_SQL } from '../catalog/sql/jobs.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { asPgError } from '../postgres/errors.ts';
-import { NO_TIMEOUTS, PINNED_SETTINGS } from '../postgres/own-session.ts';
+import { NO_TIMEOUTS, OWN_SEARCH_PATH, PINNED_SETTINGS } from '../postgres/own-session.ts';
 import { PgError } from '../runtime/errors.ts';
 import { literal, quote } from '../runtime/sql-text.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
@@ -23,6 +24,11 @@ export interface Limits {
   readonly lock?: string;
   readonly statement?: string;
 }
+
+/** The qualified names that a statement depends on: the types of an index's constants, or the partition to detach. */
+type Guard = { readonly table: string } & ({ readonly types: readonly string[] } | { readonly partition: string });
+
+const CANCELED = '57014';
 
 const SET_ALL = `SELECT pg_catalog.set_config(name, value, false)
 FROM pg_catalog.jsonb_each_text($1::pg_catalog.jsonb) s (name, value)`;
@@ -89,9 +95,37 @@ export class WorkSession implements ConflictVictim {
     return this.#options.server;
   }
 
+  get role(): string {
+    return this.#options.command.role;
+  }
+
   /** As the proxy. */
-  async run<Row extends pg.QueryResultRow>(sql: string, values?: unknown[]): Promise<Row[]> {
-    return (await this.#client.ask<Row>(sql, values)).rows;
+  readonly run = async <Row extends pg.QueryResultRow>(sql: string, values?: unknown[]): Promise<Row[]> =>
+    (await this.#client.ask<Row>(sql, values)).rows;
+
+  /** Runs a statement that restores the session's state, even if a cancel request or a timeout arrives meanwhile. */
+  async restore(sql: string): Promise<void> {
+    for (;;) {
+      try {
+        await this.run(sql);
+        return;
+      } catch (error) {
+        if (asPgError(error).sqlstate === CANCELED) continue;
+        // Nothing more may run in the state that remains. The next statement reports the lost connection.
+        await end(this.#client);
+        return;
+      }
+    }
+  }
+
+  /** Runs a statement whose event trigger checks the guard (catalog/sql/job-guard.ts). */
+  async guarded(guard: Guard, statement: () => Promise<unknown>): Promise<void> {
+    try {
+      await this.run(SET_GUARD_SQL, [JSON.stringify({ ...guard, role: this.role })]);
+      await statement();
+    } finally {
+      await this.restore('RESET multimaster.job_guard');
+    }
   }
 
   /** Whether there is a relation of this name. */
@@ -99,10 +133,22 @@ export class WorkSession implements ConflictVictim {
     return (await this.run('SELECT WHERE pg_catalog.to_regclass($1) IS NOT NULL', [relation])).length === 1;
   }
 
-  /** As the client's role, for as long as `limits` let it. */
-  async runAsClient<Row extends pg.QueryResultRow>(sql: string, limits: Limits = {}): Promise<Row[]> {
+  /** Runs a query of the proxy's under the client's role, without the client's search_path. */
+  askAsClient<Row extends pg.QueryResultRow>(sql: string): Promise<Row[]> {
+    return this.runAsClient(sql, {}, { search_path: OWN_SEARCH_PATH });
+  }
+
+  /**
+   * As the client's role, for as long as `limits` let it. The statement must call no function of a user's outside a
+   * security-restricted operation, because that function could reset the session user.
+   */
+  async runAsClient<Row extends pg.QueryResultRow>(
+    sql: string,
+    limits: Limits = {},
+    overrides: JobCommand['settings'] = {},
+  ): Promise<Row[]> {
     const { sessionRole, role, settings } = this.#options.command;
-    const { ofClient } = divide(settings);
+    const ofClient = { ...divide(settings).ofClient, ...overrides };
     const { lock = '0', statement = '0' } = limits;
     const become = `SET SESSION AUTHORIZATION ${quote(sessionRole)}; SET ROLE ${quote(role)}`;
     const resets = Object.keys(ofClient).map((name) => `RESET ${name}`);
@@ -113,8 +159,7 @@ export class WorkSession implements ConflictVictim {
       return await this.run<Row>(sql);
     } finally {
       this.#isClient = false;
-      // Where the connection is lost, the next question says so.
-      await this.run([BE_ONESELF, ...resets].join('; ')).catch(() => undefined);
+      await this.restore([BE_ONESELF, ...resets].join('; '));
     }
   }
 
@@ -122,6 +167,15 @@ export class WorkSession implements ConflictVictim {
   get limits(): Limits {
     const { lock_timeout: lock = '0', statement_timeout: statement = '0' } = this.#options.command.settings;
     return { lock, statement };
+  }
+
+  /** The client's lock_timeout, in milliseconds. */
+  async lockTimeout(): Promise<number> {
+    const [{ limit }] = await this.run<{ limit: number }>(
+      `SELECT 1000 * pg_catalog.date_part('epoch', $1::pg_catalog.interval) AS limit`,
+      [this.limits.lock],
+    );
+    return limit;
   }
 
   abort(): boolean {

@@ -203,28 +203,29 @@ export function withoutConcurrently(sql: string): string {
 
 /** CREATE INDEX CONCURRENTLY ON …, with a name for the index. */
 export function withIndexName(sql: string, name: string): string {
-  const { at } = beforeOn(sql);
-  return `${sql.slice(0, at)} ${quote(name)}${sql.slice(at)}`;
+  const { end } = concurrentlyIn(sql);
+  return `${sql.slice(0, end)} ${quote(name)}${sql.slice(end)}`;
 }
 
 /** The same index on another table, and not CONCURRENTLY: what PostgreSQL calls it there, it would call it here. */
 export function onOtherTable(sql: string, table: string): string {
-  const { concurrently, at, name } = beforeOn(sql);
-  return `${sql.slice(0, concurrently)}${sql.slice(at, name.start)}${table}${sql.slice(name.end)}`;
+  const { start, end } = concurrentlyIn(sql);
+  return withTable(`${sql.slice(0, start)}${sql.slice(end)}`, table);
 }
 
-/** Where CONCURRENTLY begins and ends, and the table's name behind it. */
-function beforeOn(sql: string): { concurrently: number; at: number; name: { start: number; end: number } } {
+/** CREATE INDEX, with another name for its table. */
+export function withTable(sql: string, table: string): string {
   const tokens = scan(sql);
   const word = (index: number) => tokens.at(index)?.text.toLowerCase();
-  const found = tokens.findIndex((_, index) => word(index) === 'concurrently' && word(index + 1) === 'on');
-  if (found < 0) throw new Error('CREATE INDEX CONCURRENTLY without a table');
-  const first = found + (word(found + 2) === 'only' ? 3 : 2);
+  const on = tokens.findIndex((_, index) => word(index) === 'on');
+  const first = on + (word(on + 1) === 'only' ? (word(on + 2) === '(' ? 3 : 2) : 1);
   let last = first;
   while (word(last + 1) === '.') last += 2;
-  return {
-    concurrently: tokens[found].start,
-    at: tokens[found].end,
-    name: { start: tokens[first].start, end: tokens[last].end },
-  };
+  return `${sql.slice(0, tokens[first].start)}${table}${sql.slice(tokens[last].end)}`;
+}
+
+function concurrentlyIn(sql: string): { start: number; end: number } {
+  const found = scan(sql).find(({ text }) => text.toLowerCase() === 'concurrently');
+  if (found === undefined) throw new Error('CREATE INDEX without CONCURRENTLY');
+  return found;
 }

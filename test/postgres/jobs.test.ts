@@ -228,6 +228,27 @@ describe('statements that take no transaction', () => {
     }
   });
 
+  it("run an ordinary role's statements on every node, unless they could get the proxy's role", async () => {
+    await cluster.each('CREATE ROLE job_app', 'CREATE SCHEMA job_app AUTHORIZATION job_app');
+    const app = await cluster.connect(1);
+    await app.query('SET SESSION AUTHORIZATION job_app');
+    await app.query(`CREATE TYPE mood AS ENUM ('good'); CREATE DOMAIN positive AS int CHECK (VALUE > 0);
+      CREATE FUNCTION twice(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1 * 2;
+      CREATE TABLE p (a int, mood mood) PARTITION BY LIST (a); CREATE TABLE p1 PARTITION OF p FOR VALUES IN (1);
+      CREATE TABLE p2 PARTITION OF p (CHECK (twice(a) > 0)) FOR VALUES IN (2)`);
+    await app.query(`CREATE INDEX CONCURRENTLY ON p1 (twice(a)) WHERE mood = 'good'`);
+    await app.query('ALTER TABLE p DETACH PARTITION p1 CONCURRENTLY');
+    for (const sql of [
+      `CREATE INDEX CONCURRENTLY ON p1 (a) WHERE cardinality('{1}'::positive[]) > 0`,
+      'ALTER TABLE p DETACH PARTITION p2 CONCURRENTLY',
+    ])
+      await expect(app.query(sql)).rejects.toMatchObject({ code: '0A000' });
+    await app.end();
+    const relations = `SELECT relname::text, relispartition FROM pg_class WHERE relnamespace = 'job_app'::regnamespace`;
+    expect((await cluster.rows(`${relations} ORDER BY 1`)).join(' ')).toBe('p,f p1,f p1_twice_idx,f p2,t');
+    await cluster.expectSame();
+  });
+
   it('are refused in a transaction block, as on one server', async () => {
     const refusal = await cluster.refusal(1, 'SELECT 1', 'CREATE INDEX CONCURRENTLY ON job_t (a)');
     expect(refusal?.code).toBe('25001');

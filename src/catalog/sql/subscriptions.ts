@@ -93,6 +93,10 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_subscription() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
+  -- See job-guard.ts. It has no event trigger of its own, because an older proxy does not start beside an unknown one.
+  IF tg_event = 'ddl_command_start' AND current_setting('multimaster.job_guard', true) <> '' THEN
+    PERFORM multimaster.check_job_guard();
+  END IF;
   IF tg_tag NOT LIKE '% SUBSCRIPTION' THEN RETURN; END IF;
   IF NOT multimaster.is_active() THEN RETURN; END IF;
   IF tg_event = 'ddl_command_start' THEN

@@ -11,7 +11,7 @@ export const TYPE_NAMES = 'multimaster.type_names';
 const FIRST_USER_OID = 16384;
 
 /** Every expression that PostgreSQL may evaluate when it plans a query of the relation or writes the columns. */
-const EXPRESSIONS = `
+export const EXPRESSIONS = `
     SELECT k.conbin::text FROM pg_constraint k WHERE k.conrelid = relation
     UNION ALL SELECT unnest(ARRAY[i.indexprs::text, i.indpred::text]) FROM pg_index i WHERE i.indrelid = relation
     UNION ALL SELECT s.stxexprs::text FROM pg_statistic_ext s WHERE s.stxrelid = relation
@@ -50,6 +50,9 @@ BEGIN
   RETURN EXISTS (SELECT FROM pg_authid r WHERE r.oid = role AND r.rolsuper);
 END
 $function$;
+
+-- This node's own: the table on which a job is about to create an index with an expression (jobs/index-build.ts).
+CREATE TABLE IF NOT EXISTS multimaster.index_build (relation oid PRIMARY KEY);
 
 -- Only immutable C functions that everybody may call are harmless: query_to_xml() is built in, and runs any query.
 CREATE OR REPLACE FUNCTION multimaster.is_user_expression(tree text) RETURNS boolean
@@ -92,6 +95,7 @@ CREATE OR REPLACE FUNCTION multimaster.has_user_code(relation regclass, columns 
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 BEGIN
   RETURN (SELECT c.relkind NOT IN ('r', 'm') FROM pg_class c WHERE c.oid = relation)
+    OR relation::oid IN (SELECT b.relation FROM multimaster.index_build b)
     OR EXISTS (
       SELECT FROM pg_attribute a WHERE a.attrelid = relation
         AND CASE WHEN a.atttypid >= ${FIRST_USER_OID} THEN multimaster.is_user_type(a.atttypid) END)

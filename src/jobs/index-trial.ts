@@ -1,0 +1,91 @@
+import { randomUUID } from 'node:crypto';
+import type pg from 'pg';
+import { SEQUENCES } from '../catalog/statement-settings.ts';
+import type { AnnouncedDdl } from '../ports/schema.ts';
+import { asPgError } from '../postgres/errors.ts';
+import { NO_TIMEOUTS, OWN_SEARCH_PATH } from '../postgres/own-session.ts';
+import { PgError } from '../runtime/errors.ts';
+import { plainLiteral, quote } from '../runtime/sql-text.ts';
+import { onOtherTable } from '../sql/jobs.ts';
+
+/** Runs a statement with the proxy's role and settings. */
+export type Run = <Row extends pg.QueryResultRow>(sql: string, values?: unknown[]) => Promise<Row[]>;
+export type JobClient = Pick<AnnouncedDdl, 'role' | 'sessionRole' | 'settings'>;
+
+export interface Relation {
+  readonly schema: string;
+  readonly name: string;
+}
+
+export const qualify = ({ schema, name }: Relation): string => `${quote(schema)}.${quote(name)}`;
+
+export const noSuchRelation = (name: string): PgError =>
+  new PgError('42P01', `relation "${name.replaceAll('"', '')}" does not exist`);
+
+/** A superuser's statement may run any function with its rights on one server, too. */
+export async function isSuperuser(run: Run, { role, sessionRole }: JobClient): Promise<boolean> {
+  return (await run('SELECT FROM pg_roles WHERE rolsuper AND rolname IN ($1, $2)', [role, sessionRole])).length > 0;
+}
+
+/** Settings that `run_as` takes separately, or that only a superuser may change. */
+const isSetInside = (name: string): boolean =>
+  !(name in NO_TIMEOUTS) && !name.startsWith('allow_') && name !== 'search_path' && name !== SEQUENCES;
+
+/** Runs a statement through `run_as`, with the client's roles and settings. */
+export async function runRestricted(run: Run, client: JobClient, statement: string): Promise<void> {
+  const { search_path: path = OWN_SEARCH_PATH } = client.settings;
+  const settings = Object.entries(client.settings)
+    .filter(([name]) => isSetInside(name))
+    .map(([name, value]) => `pg_catalog.set_config(${plainLiteral(name)}, ${plainLiteral(value)}, true)`);
+  try {
+    await run('SELECT FROM multimaster.run_as($1, $2, session_role => $3, path => $4)', [
+      client.role,
+      [`SELECT ${settings.join(', ')}`, statement],
+      client.sessionRole,
+      path,
+    ]);
+  } catch (error) {
+    // The CONTEXT would show the proxy's functions.
+    const { sqlstate, message, detail, hint, fields } = asPgError(error);
+    const others = Object.entries(fields).filter(([code]) => code !== 'W');
+    throw new PgError(sqlstate, message, { detail, hint, fields: Object.fromEntries(others) });
+  }
+}
+
+export interface TriedIndex {
+  readonly name: string;
+  /** As `pg_get_indexdef` writes it, for the copy of the table. */
+  readonly definition: string;
+  /** Empty for the database's default. */
+  readonly tablespace: string;
+}
+
+const TRIED = `
+SELECT c.relname AS name, pg_get_indexdef(c.oid) AS definition,
+  coalesce((SELECT s.spcname FROM pg_tablespace s WHERE s.oid = c.reltablespace), '') AS tablespace
+FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid WHERE i.indrelid = to_regclass($1)`;
+
+/**
+ * Creates the index of a CREATE INDEX CONCURRENTLY on an empty copy of its table, as the client and through `run_as`,
+ * and rolls it back. The client's functions run meanwhile, so the result is as untrusted as the statement.
+ */
+export async function tryIndex(run: Run, client: JobClient, table: Relation, statement: string): Promise<TriedIndex> {
+  const schema = `pgmm trial ${randomUUID()}`;
+  const copy = qualify({ schema, name: table.name });
+  const role = quote(client.role);
+  await run('BEGIN; SET LOCAL session_replication_role = replica');
+  try {
+    await run('SELECT multimaster.require_owner($1, $2)', [qualify(table), client.role]);
+    await run('SELECT multimaster.execute_quietly($1)', [
+      `CREATE SCHEMA ${quote(schema)} AUTHORIZATION ${role};
+       CREATE TABLE ${copy} (LIKE ${qualify(table)}); ALTER TABLE ${copy} OWNER TO ${role}`,
+    ]);
+    await runRestricted(run, client, onOtherTable(statement, copy));
+    const tried = (await run<TriedIndex>(TRIED, [copy])).at(0);
+    // IF NOT EXISTS has found the copy.
+    if (tried === undefined) throw new PgError('42P07', `relation "${table.name}" already exists`);
+    return tried;
+  } finally {
+    await run('ROLLBACK');
+  }
+}

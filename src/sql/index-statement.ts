@@ -1,0 +1,53 @@
+import { quote } from '../runtime/sql-text.ts';
+import { child, descendants, flag, list, parse, text, type Node } from './parser.ts';
+
+/** What decides whether the parse analysis of a CREATE INDEX can run a user's function. */
+export interface IndexStatement {
+  readonly schema: string;
+  readonly table: string;
+  readonly ifNotExists: boolean;
+  /** It has an expression or a predicate. */
+  readonly hasExpressions: boolean;
+  /** It has a string constant in one of them. */
+  readonly hasStrings: boolean;
+  /**
+   * The types that the string constants are cast to, or their element types. A name without a schema is taken to be in
+   * `pg_catalog`. Undefined if the context decides the type of some constant.
+   */
+  readonly types: readonly string[] | undefined;
+}
+
+/** Returns undefined unless the text is one CREATE INDEX, as read with `standard_conforming_strings = on`. */
+export function readIndexStatement(sql: string): IndexStatement | undefined {
+  const statements = parse(sql);
+  if (statements?.length !== 1 || statements[0].name !== 'IndexStmt') return undefined;
+  const { node } = statements[0];
+  const relation = child(node, 'relation');
+  const strings = [...descendants(node, 'A_Const')].filter((constant) => 'sval' in constant);
+  const types = typesOfConstants(node);
+  const known = strings.flatMap((constant) => types.get(constant) ?? []);
+  return {
+    schema: text(relation, 'schemaname'),
+    table: text(relation, 'relname'),
+    ifNotExists: flag(node, 'if_not_exists'),
+    hasExpressions: 'whereClause' in node || [...descendants(node, 'IndexElem')].some((element) => 'expr' in element),
+    hasStrings: strings.length > 0,
+    types: known.length === strings.length ? [...new Set(known)] : undefined,
+  };
+}
+
+function typesOfConstants(statement: Node): Map<Node, string> {
+  const types = new Map<Node, string>();
+  for (const cast of descendants(statement, 'TypeCast')) {
+    const names = list(child(cast, 'typeName'), 'names').map((part) => text(child(part, 'String'), 'sval'));
+    const qualified = names.length === 1 ? ['pg_catalog', ...names] : names;
+    types.set(child(child(cast, 'arg'), 'A_Const'), qualified.map(quote).join('.'));
+  }
+  // The grammar turns the keywords of EXTRACT and NORMALIZE into strings. No function with such a syntax is polymorphic.
+  for (const call of descendants(statement, 'FuncCall'))
+    if (text(call, 'funcformat') === 'COERCE_SQL_SYNTAX')
+      for (const argument of list(call, 'args')) types.set(child(argument, 'A_Const'), 'pg_catalog.text');
+  for (const call of descendants(statement, 'JsonFuncExpr'))
+    types.set(child(child(call, 'pathspec'), 'A_Const'), 'pg_catalog.jsonpath');
+  return types;
+}
