@@ -1,4 +1,5 @@
 import { quote } from '../runtime/sql-text.ts';
+import { GrammarFailure } from './grammar.ts';
 import { child, descendants, flag, list, parse, text, type Node } from './parser.ts';
 
 /** What decides whether the parse analysis of a CREATE INDEX can run a user's function. */
@@ -19,7 +20,12 @@ export interface IndexStatement {
 
 /** Returns undefined unless the text is one CREATE INDEX, as read with `standard_conforming_strings = on`. */
 export function readIndexStatement(sql: string): IndexStatement | undefined {
-  const statements = parse(sql);
+  let statements;
+  try {
+    statements = parse(sql);
+  } catch (error) {
+    if (!(error instanceof GrammarFailure)) throw error;
+  }
   if (statements?.length !== 1 || statements[0].name !== 'IndexStmt') return undefined;
   const { node } = statements[0];
   const relation = child(node, 'relation');
