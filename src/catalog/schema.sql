@@ -4863,7 +4863,7 @@ BEGIN
     UNION ALL SELECT d.adbin::text FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
       WHERE d.adrelid = relation AND (a.attgenerated <> '' OR a.attname <> ALL (columns)) OFFSET 0) e (tree) WHERE multimaster.is_user_expression(e.tree))));
     RAISE feature_not_supported USING
-      MESSAGE = format('DETACH PARTITION CONCURRENTLY is not supported where it can run functions of table %s', relation),
+      MESSAGE = format('DETACH PARTITION CONCURRENTLY is not supported with the functions of table %s', relation),
       DETAIL = 'The statement evaluates partition keys and CHECK constraints, and queries tables with foreign keys.',
       HINT = 'Run the statement without CONCURRENTLY.';
   END LOOP;

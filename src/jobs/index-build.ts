@@ -9,9 +9,9 @@ import type { WorkSession } from './work-session.ts';
 /**
  * CREATE INDEX CONCURRENTLY, without giving a user's function the proxy's rights (catalog/sql/job-guard.ts).
  *
- * PostgreSQL builds the index in a security-restricted operation. Only parse analysis runs outside, and it runs a user's
- * function only to read a string constant whose type contains a domain. A statement with string constants is therefore
- * replaced by its definition, which names the type of each.
+ * PostgreSQL builds the index in a security-restricted operation. Only parse analysis runs outside, and it runs a
+ * user's function only to read a string constant whose type contains a domain. A statement with string constants is
+ * therefore replaced by its definition, which names the type of each.
  */
 
 const POLL_INTERVAL = 20;
@@ -94,7 +94,7 @@ async function hasOrdinaryOwner(session: WorkSession, table: Relation | undefine
 
 /**
  * A transaction that has found no user code in the table goes on with the proxy's role, and PostgreSQL would show it
- * the new index. So the table counts as having user code first, and the build starts when those transactions have ended.
+ * the new index. So the table counts as having user code first, and the build starts when those have ended.
  */
 async function announced(session: WorkSession, guard: IndexGuard, build: () => Promise<unknown>): Promise<void> {
   try {

@@ -1,6 +1,6 @@
 import { quote } from '../runtime/sql-text.ts';
 import { GrammarFailure } from './grammar.ts';
-import { child, descendants, flag, list, parse, text, type Node } from './parser.ts';
+import { child, descendants, flag, list, parse, text, type Node, type RawStatement } from './parser.ts';
 
 /** What decides whether the parse analysis of a CREATE INDEX can run a user's function. */
 export interface IndexStatement {
@@ -20,7 +20,7 @@ export interface IndexStatement {
 
 /** Returns undefined unless the text is one CREATE INDEX, as read with `standard_conforming_strings = on`. */
 export function readIndexStatement(sql: string): IndexStatement | undefined {
-  let statements;
+  let statements: RawStatement[] | undefined;
   try {
     statements = parse(sql);
   } catch (error) {
@@ -49,7 +49,7 @@ function typesOfConstants(statement: Node): Map<Node, string> {
     const qualified = names.length === 1 ? ['pg_catalog', ...names] : names;
     types.set(child(child(cast, 'arg'), 'A_Const'), qualified.map(quote).join('.'));
   }
-  // The grammar turns the keywords of EXTRACT and NORMALIZE into strings. No function with such a syntax is polymorphic.
+  // The grammar turns the keywords of EXTRACT and NORMALIZE into strings. No such function is polymorphic.
   for (const call of descendants(statement, 'FuncCall'))
     if (text(call, 'funcformat') === 'COERCE_SQL_SYNTAX')
       for (const argument of list(call, 'args')) types.set(child(argument, 'A_Const'), 'pg_catalog.text');

@@ -1,7 +1,8 @@
 import type { CatalogModule } from '../module.ts';
 import { EXPRESSIONS } from './user-code.ts';
 
-const sealOf = (guard: string): string => `multimaster.seal_of(concat_ws(' ', 'job guard', pg_backend_pid(), ${guard}))`;
+const sealOf = (guard: string): string =>
+  `multimaster.seal_of(concat_ws(' ', 'job guard', pg_backend_pid(), ${guard}))`;
 
 /** Makes the following statements of the session check a guard, which is given as JSON. */
 export const SET_GUARD_SQL = `SELECT set_config('multimaster.job_guard', ${sealOf('$1::text')} || $1::text, false)`;
@@ -128,7 +129,7 @@ BEGIN
           SELECT FROM pg_attribute a WHERE a.attrelid = relation AND multimaster.is_user_type(a.atttypid))
         OR EXISTS (SELECT FROM (${EXPRESSIONS} OFFSET 0) e (tree) WHERE multimaster.is_user_expression(e.tree))));
     RAISE feature_not_supported USING
-      MESSAGE = format('DETACH PARTITION CONCURRENTLY is not supported where it can run functions of table %s', relation),
+      MESSAGE = format('DETACH PARTITION CONCURRENTLY is not supported with the functions of table %s', relation),
       DETAIL = 'The statement evaluates partition keys and CHECK constraints, and queries tables with foreign keys.',
       HINT = 'Run the statement without CONCURRENTLY.';
   END LOOP;

@@ -29,7 +29,9 @@ describe('statements that every node runs for itself', () => {
     const sql = 'create index /* concurrently on x */ concurrently on only "é"."on" (a)';
     expect(withIndexName(sql, 'n')).toBe('create index /* concurrently on x */ concurrently "n" on only "é"."on" (a)');
     expect(onOtherTable(sql, 'pg_temp."on"')).toBe('create index /* concurrently on x */  on only pg_temp."on" (a)');
-    expect(onOtherTable('create index concurrently "on" on only (s.t) (a)', 'u')).toBe('create index  "on" on only (u) (a)');
+    expect(onOtherTable('create index concurrently "on" on only (s.t) (a)', 'u')).toBe(
+      'create index  "on" on only (u) (a)',
+    );
   });
 });
 
