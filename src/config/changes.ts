@@ -102,6 +102,7 @@ export const DUE: Readonly<Record<string, Due>> = {
   'reclone.wait': 'reload',
   'reclone.max_rate': 'reload',
   'reclone.keep_old': 'reload',
+  'reclone.trust_roles': 'restart',
   'reclone.tablespaces[].name': 'reload',
   'reclone.tablespaces[].location': 'reload',
   'keepalive.idle': 'reload',

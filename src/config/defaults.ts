@@ -70,7 +70,7 @@ export const DEFAULTS = {
    * Replacing a node's data is the operator's decision. A physical copy wherever one can be had: it is quicker, and the
    * same to the byte. As fast as a fast network would, which a donor's disk can do beside its work.
    */
-  reclone: { mode: 'off', method: 'auto', wait: '1min', max_rate: '100MB', keep_old: true },
+  reclone: { mode: 'off', method: 'auto', wait: '1min', max_rate: '100MB', keep_old: true, trust_roles: false },
   /** A vanished machine is noticed in about 16 s, instead of the two hours of most systems. */
   keepalive: { idle: '10s', interval: '2s', count: 3, user_timeout: '16s' },
   /** A commit takes milliseconds: one that takes a second has waited for something that an operator should know. */

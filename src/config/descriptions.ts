@@ -174,6 +174,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'reclone.wait': 'How long to wait for an unreachable node that may still have the history.',
   'reclone.max_rate': 'Bytes per second that the donor reads.',
   'reclone.keep_old': 'Keeps the replaced data directory, tablespaces or databases under a new name.',
+  'reclone.trust_roles':
+    "Lets a logical copy run ordinary roles' functions as a superuser on this node, instead of being refused.",
   'reclone.tablespaces[].name': 'A tablespace, from a copy or from CREATE TABLESPACE.',
   'reclone.tablespaces[].location': 'Its location on this node.',
 

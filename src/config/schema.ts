@@ -128,6 +128,7 @@ const reclone = group({
   wait: duration('0s', '24h').prefault(DEFAULTS.reclone.wait),
   max_rate: size('32kB', '1GB').prefault(DEFAULTS.reclone.max_rate),
   keep_old: boolean().default(DEFAULTS.reclone.keep_old),
+  trust_roles: boolean().default(DEFAULTS.reclone.trust_roles),
   tablespaces: list(
     group({ name: text('the name of a tablespace'), location: text('the absolute path of a directory', /^\//) }),
     'a list of tablespaces',

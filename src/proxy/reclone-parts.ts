@@ -129,7 +129,10 @@ export function createLogicalTarget(config: Config): LogicalTarget {
   const maintenance = maintenanceDatabase(config.databases, postgres.database);
   const databases = namedDatabases(config);
   const target = { databases, maintenance, node, cluster: cluster.name, stride: sequences.stride };
-  return new LogicalTarget({ server: serverOptions(config), ...target }, dataDir);
+  return new LogicalTarget(
+    { server: serverOptions(config), ...target, trustsRoles: config.reclone.trustRoles },
+    dataDir,
+  );
 }
 
 /** The ways in which this node can take a copy in, the best one first; and why there are none. */

@@ -43,6 +43,36 @@ INSERT INTO scattered VALUES (-1, -1), (-2, -2); RESET session_replication_role;
 SELECT lo_from_bytea(99, decode(repeat('00ff', 3000), 'hex'));
 `;
 
+/** The objects of an ordinary role. `witness` fails if it runs as a superuser, or can become one. */
+const OF_OWNER = String.raw`
+CREATE FUNCTION witness(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql SET work_mem = '5MB' AS $$ BEGIN
+  BEGIN
+    PERFORM set_config('session_authorization', NULL, true);
+  EXCEPTION WHEN insufficient_privilege THEN NULL; END;
+  IF has_table_privilege('pg_authid', 'SELECT') THEN RAISE 'ran as a superuser'; END IF;
+  RETURN x; END $$;
+CREATE DOMAIN checked AS int CHECK (witness(VALUE) > 0);
+CREATE TABLE indexed (id int PRIMARY KEY DEFAULT 1, d checked[] DEFAULT '{1}' CHECK (witness(id) > 0),
+  EXCLUDE (witness(id) WITH =));
+CREATE INDEX ON indexed ((id + witness(1))) WHERE cardinality('{1}'::checked[]) > 0;
+CREATE STATISTICS counted ON (id + witness(2)) FROM indexed;
+CREATE POLICY shown ON indexed USING (cardinality('{1}'::checked[]) > 0);
+CREATE FUNCTION of_row(indexed) RETURNS int IMMUTABLE LANGUAGE sql RETURN 1;
+ALTER TABLE indexed ADD CONSTRAINT circular
+  CHECK (NOT has_table_privilege('pg_authid', 'SELECT') AND of_row(indexed) = 1);
+INSERT INTO indexed DEFAULT VALUES;
+CREATE TABLE keyed (a int) PARTITION BY LIST (witness(a));
+CREATE TABLE keyed_one PARTITION OF keyed FOR VALUES IN (1);
+INSERT INTO keyed VALUES (1);
+CREATE TABLE computed (a int, g int GENERATED ALWAYS AS (witness(a)) STORED, t text, b bool, r keyed, bytes bytea);
+INSERT INTO computed (a, t, b, r, bytes)
+  VALUES (1, E'\\N\t\n\r\\. é', true, ROW(NULL), '\x00'), (2, NULL, NULL, NULL, '');
+CREATE INDEX ON computed ((a + witness(1)));
+ALTER TABLE computed ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+REVOKE ALL ON computed FROM owner;
+CREATE MATERIALIZED VIEW wide AS SELECT i, repeat('x', 1000) AS filler FROM generate_series(1, 2500) i;
+CREATE INDEX ON wide ((i + witness(1)))`;
+
 /** PostgreSQL 15 of the machine is the donor; what it is loaded into is what other tests run on, and may be newer. */
 describe.skipIf(installedBin === undefined)('a logical copy between two servers', () => {
   let donor: TestPostgres;
@@ -59,6 +89,8 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
       'division by zero',
     );
     await installCatalog(client, { nodeId: 1, stride: 16 });
+    await client.query('SET session_replication_role = replica; GRANT CREATE ON SCHEMA public TO owner');
+    await asOwner(OF_OWNER);
     const old = await target.connect({ database: 'app' });
     await old.query('CREATE TABLE old (i int)');
     await to.query('CREATE ROLE former LOGIN');
@@ -68,6 +100,9 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
   afterAll(() => Promise.all([donor.stop(), target.stop()]));
 
   const at = ({ host, port }: TestPostgres) => ({ host, port, user: 'postgres' });
+
+  const asOwner = (sql: string) =>
+    client.query(`SELECT multimaster.run_as('owner', ARRAY[$1], path => 'public')`, [sql]);
 
   const begin = () =>
     LogicalCopy.begin({
@@ -92,15 +127,20 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     stride: 16,
   });
 
-  async function load(): Promise<CopyHeader> {
+  async function load(trustsRoles = false): Promise<CopyHeader> {
     const copy = await begin();
-    const loader = new CopyLoader(server());
-    for (let end = false; !end;) {
-      const piece = await copy.take(PIECE);
-      await loader.push(piece.bytes);
-      end = piece.end;
+    const loader = new CopyLoader({ ...server(), trustsRoles });
+    try {
+      for (let end = false; !end;) {
+        const piece = await copy.take(PIECE);
+        await loader.push(piece.bytes);
+        end = piece.end;
+      }
+      return await loader.finish();
+    } finally {
+      copy.stop();
+      loader.abandon();
     }
-    return loader.finish();
   }
 
   const databases = async () => {
@@ -142,6 +182,16 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     await client.query('ALTER TABLE plain DROP COLUMN later');
   });
 
+  it("is refused if it would run an ordinary role's function, unless the roles are trusted", async () => {
+    await asOwner('CREATE TABLE folded (a int) PARTITION BY LIST ((a + witness(1)))');
+    await asOwner('CREATE TABLE folded_one PARTITION OF folded FOR VALUES IN (1)');
+    await expect(load()).rejects.toThrow(/function public\.witness\(integer\).*physical copy.*reclone\.trust_roles/);
+    await dropCopies(server());
+    await expect(load(true)).rejects.toThrow('ran as a superuser');
+    await dropCopies(server());
+    await asOwner('DROP TABLE folded');
+  });
+
   it('takes the place of what was there, as often as it is tried', async () => {
     const header = await load();
     expect(header.index).toBe(INDEX);
@@ -174,6 +224,24 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     expect(await ask('SELECT length(lo_get(99)) AS v')).toEqual([6000]);
     expect(await ask(`SELECT relkind AS v FROM pg_class WHERE relname = 'stale'`)).toEqual(['m']);
     expect(await ask(`SELECT tableowner AS v FROM pg_tables WHERE tablename = 'plain'`)).toEqual(['owner']);
+    for (const sql of [
+      'SELECT c::text AS v FROM ONLY computed c ORDER BY a',
+      'SELECT md5(string_agg(w::text, NULL ORDER BY i)) AS v FROM wide w',
+      'SELECT i::text AS v FROM indexed i',
+      `SELECT relispartition AS v FROM pg_class WHERE relname = 'keyed_one'`,
+      `SELECT proconfig AS v FROM pg_proc WHERE proname IN ('witness', 'of_row') ORDER BY proname`,
+    ]) {
+      const question = `SELECT json_agg(q.v)::text AS v FROM (${sql}) q`;
+      // The test's own queries would plan the indexes as a superuser.
+      const read = async (from: pg.Client) => {
+        await from.query(`BEGIN; UPDATE pg_proc SET prosrc = 'BEGIN RETURN x; END' WHERE proname = 'witness'`);
+        const { rows } = await from.query<{ v: string }>(question);
+        await from.query('ROLLBACK');
+        return rows[0].v;
+      };
+      expect(await read(one), sql).toBe(await read(client));
+    }
+    expect(await ask(`SELECT evtname AS v FROM pg_event_trigger WHERE evtname ~ '^pgmm'`)).toEqual([]);
     // Beyond all that any node has handed out.
     const [next] = await ask(`SELECT nextval('plain_id_seq')::int AS v`);
     expect(next).toBeGreaterThan(1001);

@@ -32,6 +32,8 @@ export interface SourceTable extends CopiedTable {
   readonly size: number;
   /** The query that gives its rows. */
   readonly query: string;
+  /** Of a user's relation: its OID, and whether COPY can read it without the query. */
+  readonly relation?: { readonly oid: number; readonly isDirect: boolean };
   /** Whether it can be locked by LOCK TABLE. */
   readonly isLockable: boolean;
 }
@@ -43,7 +45,10 @@ export interface SourceTable extends CopiedTable {
  */
 const TABLES = `
 SELECT n.nspname AS schema, c.relname AS name, CASE c.relkind WHEN 'm' THEN 'materialized view' ELSE 'table' END AS kind,
-  pg_catalog.pg_table_size(c.oid) AS size, e.condition,
+  pg_catalog.pg_table_size(c.oid) AS size, e.condition, c.oid::pg_catalog.int8 AS oid,
+  c.relkind = 'r' AND coalesce(e.condition, '') = '' AND NOT EXISTS (
+    SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND NOT a.attisdropped AND ${IS_DOUBTFUL}
+  ) AS "isDirect",
   ARRAY(SELECT a.attname FROM pg_catalog.pg_attribute a
     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR ${IS_DOUBTFUL})
     ORDER BY a.attnum) AS columns
@@ -60,11 +65,12 @@ WHERE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND (c.relkind = 'r' OR
 ORDER BY n.nspname, c.relname`;
 
 export async function readTables(connection: ServerConnection): Promise<SourceTable[]> {
-  const rows = await ask<CopiedTable & { size: number; condition: string | null }>(connection, TABLES);
-  return rows.map(({ schema, name, kind, columns, size, condition }) => {
+  type Found = CopiedTable & { size: number; condition: string | null; oid: number; isDirect: boolean };
+  const rows = await ask<Found>(connection, TABLES);
+  return rows.map(({ schema, name, kind, columns, size, condition, oid, isDirect }) => {
     const table = `${quote(schema)}.${quote(name)}`;
     const query = `SELECT ${columns.map(quote).join(', ')} FROM ONLY ${table} ${condition ?? ''}`;
-    return { schema, name, kind, columns, size, query, isLockable: kind === 'table' };
+    return { schema, name, kind, columns, size, query, relation: { oid, isDirect }, isLockable: kind === 'table' };
   });
 }
 
@@ -181,17 +187,21 @@ export async function readNotes(connection: ServerConnection): Promise<readonly 
 
 /**
  * Statements that put the sequences where they are now: that is never behind where they were when the copy was begun.
+ * `writable` is outside a transaction, and keeps the name of each sequence from coming to mean a user's view.
  */
-export async function sequencePositions(connection: ServerConnection): Promise<string> {
-  const rows = await ask<{ schema: string; name: string }>(
+export async function sequencePositions(connection: ServerConnection, writable: ServerConnection): Promise<string> {
+  const rows = await ask<{ oid: string; schema: string; name: string }>(
     connection,
-    `SELECT n.nspname AS schema, c.relname AS name FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+    `SELECT c.oid, n.nspname AS schema, c.relname AS name
+     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
      WHERE c.relkind = 'S' AND c.relpersistence = 'p' AND ${USER_SCHEMA}`,
   );
   const statements: string[] = [];
-  for (const { schema, name } of rows) {
+  for (const { oid, schema, name } of rows) {
     const sequence = `${quote(schema)}.${quote(name)}`;
-    const [[last, called]] = await connection.query(`SELECT last_value, is_called FROM ${sequence}`);
+    const [, [last, called]] = await writable.query(`BEGIN; SET LOCAL lock_timeout = '5s';
+      SELECT multimaster.pin_relation(${oid}::oid, ${literal(sequence)}, 'ACCESS SHARE');
+      SELECT last_value, is_called FROM ${sequence}; ROLLBACK`);
     statements.push(`SELECT pg_catalog.setval(${literal(sequence)}, ${last}, ${called === 't'});`);
   }
   return statements.join('\n');

@@ -49,7 +49,7 @@ export async function takeCut(options: CutOptions): Promise<Cut> {
   for (let left = ATTEMPTS; ; left--) {
     const readers: ServerConnection[] = [];
     try {
-      for (const database of options.databases) readers.push(await connect(options.server, database));
+      for (const database of options.databases) readers.push(await connectReader(options.server, database));
       const { index, found } = await options.hold(HOLD_LIMIT, () =>
         Promise.all(readers.map((reader, at) => begin(reader, options.databases[at]))),
       );
@@ -65,7 +65,7 @@ export async function takeCut(options: CutOptions): Promise<Cut> {
 }
 
 /** A reader waits for whoever takes the copy, for as long as that may be. */
-function connect(server: CutOptions['server'], database: string): Promise<ServerConnection> {
+export function connectReader(server: CutOptions['server'], database: string): Promise<ServerConnection> {
   return connectForText({
     ...server,
     database,

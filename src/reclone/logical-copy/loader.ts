@@ -12,6 +12,8 @@ import { judgeHeader } from './judge-header.ts';
 import { copyName } from './names.ts';
 import { findRoles } from './found-roles.ts';
 import { refuseForeignPrepared } from './swap.ts';
+import { explained, guarded, installGuard, REMOVE_GUARD, UNBLOCK } from './restore-guard.ts';
+import { loadParser } from '../../sql/parser.ts';
 import { grantStatements, missingRoles } from './roles.ts';
 import type { TargetServer } from './target-server.ts';
 
@@ -41,7 +43,11 @@ export class CopyLoader {
 
   /** Resolves when more can be taken. Rejects with the reason why the copy can't be loaded. */
   async push(bytes: Buffer): Promise<void> {
-    for (const frame of this.#splitter.push(bytes)) await this.#take(frame);
+    try {
+      for (const frame of this.#splitter.push(bytes)) await this.#take(frame);
+    } catch (error) {
+      throw explained(error);
+    }
   }
 
   async #take(frame: CopyFrame): Promise<void> {
@@ -96,6 +102,7 @@ export class CopyLoader {
     await this.#control(copyName(name), async (client) => {
       if (!hasPublic) await client.ask('DROP SCHEMA public');
       await createCatalog(client);
+      await client.ask(installGuard(this.#target.trustsRoles === true));
     });
     this.#definitions.push(definition);
     this.#data = await this.#connect(name);
@@ -144,7 +151,7 @@ export class CopyLoader {
     if (isPages(table)) await this.#data.query(`CREATE UNLOGGED TABLE ${whole} (${PAGE_COLUMNS})`);
     await this.#data.query('BEGIN');
     if (kind === 'materialized view') await this.#data.query(changeKind(whole, 'm', 'r'));
-    await this.#data.query(checks('waive', whole));
+    await this.#data.query(`${checks('waive', whole)}; ${markPartition(whole, false)}`);
     const list = columns.length === 0 ? '' : `(${columns.map(quote).join(', ')})`;
     this.#loading = { table, copy: copyIn(this.#data, `COPY ${whole} ${list} FROM STDIN`) };
   }
@@ -159,7 +166,7 @@ export class CopyLoader {
       throw new Error(`table ${whole}: ${(error as Error).message}`, { cause: error });
     });
     if (rows !== expected) throw new Error(`${rows} of ${expected} rows of ${whole} have come`);
-    await this.#data.query(checks('restore', whole));
+    await this.#data.query(`${checks('restore', whole)}; ${markPartition(whole, true)}`);
     if (table.kind === 'materialized view') await this.#data.query(changeKind(whole, 'r', 'm'));
     if (isPages(table)) await this.#data.query(`${PUT_PAGES}; DROP TABLE ${whole}`);
     await this.#data.query('COMMIT');
@@ -174,7 +181,12 @@ export class CopyLoader {
     const header = this.#header;
     if (header === undefined || !this.#ended || !this.#splitter.isEmpty || this.#rest.size !== this.#definitions.length)
       throw new Error('the copy ended before it was complete');
-    for (const [database, sql] of this.#rest) await this.#run(database, sql);
+    await loadParser();
+    try {
+      for (const [database, sql] of this.#rest) await this.#run(database, guarded(sql));
+    } catch (error) {
+      throw explained(error);
+    }
     for (const definition of this.#definitions) await this.#finishDatabase(definition, header);
     return header;
   }
@@ -182,7 +194,7 @@ export class CopyLoader {
   async #finishDatabase({ name, owner, acl, comment }: DatabaseDefinition, { node }: CopyHeader): Promise<void> {
     const { databases, node: self, cluster, stride } = this.#target;
     const object = `DATABASE ${quote(copyName(name))}`;
-    await this.#run(name, 'ANALYZE');
+    for (const sql of [UNBLOCK, 'ANALYZE', REMOVE_GUARD]) await this.#run(name, sql);
     await this.#control(copyName(name), async (client) => {
       await client.ask(`SET synchronous_commit = on`);
       for (const statement of grantStatements(object, owner, acl)) await client.ask(statement);
@@ -233,7 +245,12 @@ const isPages = ({ schema, name }: CopiedTable): boolean =>
 
 /** The rows have passed their CHECK constraints when they were written, by that session and at that time. */
 const checks = (how: 'waive' | 'restore', relation: string): string =>
-  `SELECT multimaster.${how}_checks(${literal(relation)}), multimaster.${how}_domain_checks()`;
+  `SELECT multimaster.${how}_checks(${literal(relation)})`;
+
+/** COPY into a partition would evaluate the partition key, which the rows have satisfied on the donor. */
+const markPartition = (relation: string, isPartition: boolean): string =>
+  `UPDATE pg_catalog.pg_class SET relispartition = ${isPartition}
+    WHERE oid = ${literal(relation)}::pg_catalog.regclass AND relpartbound IS NOT NULL`;
 
 /**
  * The rows of a materialized view are not to be computed anew: on the other nodes they are as old as its last refresh.

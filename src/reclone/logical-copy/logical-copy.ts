@@ -1,4 +1,6 @@
 import type { NodeId } from '../../runtime/ids.ts';
+import { quote } from '../../runtime/sql-text.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
 import { UnlikeServer, type CopyPiece, type CopySource } from '../copy-source.ts';
@@ -15,9 +17,18 @@ import {
   type SourceTable,
 } from './contents.ts';
 import { copyOut } from './copy-stream.ts';
-import { releaseSchema, releaseTable, takeCut, type Cut, type CutDatabase, type CutOptions } from './cut.ts';
+import {
+  connectReader,
+  releaseSchema,
+  releaseTable,
+  takeCut,
+  type Cut,
+  type CutDatabase,
+  type CutOptions,
+} from './cut.ts';
 import { withoutKeyChecks } from './foreign-keys.ts';
 import { COPY_FORMAT, encodeData, encodeFrame } from './frames.ts';
+import { queriedRows } from './queried-rows.ts';
 import { dumpSchema, type LibpqEnvironment, type SchemaDump } from './schema-dump.ts';
 import { findTools, toolPlaces, type DumpTools } from './tools.ts';
 
@@ -54,6 +65,8 @@ export class LogicalCopy implements CopySource {
   readonly #stopping = new AbortController();
   readonly #watch: NodeJS.Timeout;
   readonly #began = performance.now();
+  /** A second connection to the database that is being read, for what needs a writable transaction. */
+  #writable: ServerConnection | undefined;
   #total = 0;
   #sent = 0;
   #rest = Buffer.alloc(0);
@@ -99,6 +112,7 @@ export class LogicalCopy implements CopySource {
 
   async #giveWay(): Promise<void> {
     const pids = this.#cut.databases.map(({ reader }) => reader.pid);
+    if (this.#writable !== undefined) pids.push(this.#writable.pid);
     try {
       const { rows } = await this.#control.ask<{ waits: boolean }>(WAITS, [pids]);
       if (rows[0].waits) this.#fail(new Error('a table is to be changed that was still to be copied'));
@@ -158,14 +172,40 @@ export class LogicalCopy implements CopySource {
       yield* this.#table(database, table);
       await releaseTable(database, at);
     }
-    yield encodeFrame({ type: 'sql', sql: await sequencePositions(reader) });
+    yield encodeFrame({ type: 'sql', sql: await sequencePositions(reader, await this.#connectWritable(name)) });
+    this.#closeWritable();
     await reader.query('COMMIT');
   }
 
-  async *#table({ reader }: CutDatabase, table: SourceTable): AsyncGenerator<Buffer, void> {
-    const { schema, name, kind, columns, query } = table;
+  async #connectWritable(database: string): Promise<ServerConnection> {
+    this.#writable = await connectReader(this.#options.server, database);
+    if (this.#error === undefined) return this.#writable;
+    this.#closeWritable();
+    throw this.#error;
+  }
+
+  #closeWritable(): void {
+    this.#writable?.destroy();
+    this.#writable = undefined;
+  }
+
+  /** COPY of a table plans nothing, and so runs no user's function. */
+  async *#rows({ name, reader, snapshot }: CutDatabase, table: SourceTable): AsyncGenerator<Buffer, number> {
+    const { relation, columns, query } = table;
+    if (relation === undefined) return yield* copyOut(reader, `COPY (${query}) TO STDOUT`);
+    if (relation.isDirect) {
+      const list = columns.length === 0 ? '' : `(${columns.map(quote).join(', ')})`;
+      return yield* copyOut(reader, `COPY ${quote(table.schema)}.${quote(table.name)} ${list} TO STDOUT`);
+    }
+    const rows = yield* queriedRows(await this.#connectWritable(name), snapshot, table, relation.oid);
+    this.#closeWritable();
+    return rows;
+  }
+
+  async *#table(database: CutDatabase, table: SourceTable): AsyncGenerator<Buffer, void> {
+    const { schema, name, kind, columns } = table;
     yield encodeFrame({ type: 'table', table: { schema, name, kind, columns } });
-    const data = copyOut(reader, `COPY (${query}) TO STDOUT`);
+    const data = this.#rows(database, table);
     for (;;) {
       const { value, done } = await data.next();
       if (done === true) {
@@ -228,6 +268,7 @@ export class LogicalCopy implements CopySource {
     clearInterval(this.#watch);
     this.#stopping.abort();
     for (const { reader } of this.#cut.databases) reader.destroy();
+    this.#closeWritable();
     // It may be broken, which is no news.
     this.#control.end().catch(() => undefined);
   }

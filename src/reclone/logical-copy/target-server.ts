@@ -11,4 +11,6 @@ export interface TargetServer {
   readonly node: NodeId;
   readonly cluster: string;
   readonly stride: number;
+  /** The functions of ordinary roles may run with the proxy's role; see restore-guard.ts. */
+  readonly trustsRoles?: boolean;
 }
