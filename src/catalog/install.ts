@@ -3,7 +3,6 @@ import type { ClientBase } from 'pg';
 import type { NodeId } from '../runtime/ids.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
 import type { CatalogModule } from './module.ts';
-import { AS_OWNER } from './sql/as-owner.ts';
 import { CATALOG_WRITES } from './sql/catalog-writes.ts';
 import { CLUSTER_VIEWS } from './sql/cluster-views.ts';
 import { DDL } from './sql/ddl.ts';
@@ -19,6 +18,7 @@ import { JOBS } from './sql/jobs.ts';
 import { KEPT_CURSORS } from './sql/kept-cursors.ts';
 import { LARGE_OBJECTS } from './sql/large-objects.ts';
 import { LAST_LOOK } from './sql/last-look.ts';
+import { LOCKED_ROWS } from './sql/locked-rows.ts';
 import { LOCKED_TYPES } from './sql/locked-types.ts';
 import { MADE_TABLES } from './sql/made-tables.ts';
 import { MESSAGES } from './sql/messages.ts';
@@ -49,6 +49,7 @@ import { SEQUENCES } from './sql/sequences.ts';
 import { SESSION_STATE } from './sql/session-state.ts';
 import { SHARED_OBJECTS } from './sql/shared-objects.ts';
 import { SUBSCRIPTIONS } from './sql/subscriptions.ts';
+import { TABLE_OWNER } from './sql/table-owner.ts';
 import { TEMPORARY_FUNCTIONS } from './sql/temporary-functions.ts';
 import { TEMPORARY_TABLES } from './sql/temporary-tables.ts';
 import { EVENT_TRIGGERS } from './sql/triggers.ts';
@@ -89,6 +90,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   CATALOG_WRITES,
   RUN_AS,
   USER_CODE,
+  TABLE_OWNER,
   GENERATED_COLUMNS,
   OWN_TRIGGERS,
   RENAMED_ROLES,
@@ -102,7 +104,6 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   REPLAY_AS,
   SECOND_RUN,
   WRITING_FUNCTIONS,
-  AS_OWNER,
   ROWS,
   MADE_TABLES,
   REWRITE,
@@ -120,6 +121,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   OWN_ACCESS,
   ROW_SIZE,
   LOCKED_TYPES,
+  LOCKED_ROWS,
   UNSEEN_CHANGES,
   HELD,
   WRITTEN,

@@ -327,8 +327,14 @@ BEGIN
     AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype, 'numeric'::regtype)
   LIMIT 1;
   IF NOT FOUND THEN RETURN NULL; END IF;
-  EXECUTE format('SELECT %s(%I)::numeric FROM %s', CASE WHEN ascending THEN 'max' ELSE 'min' END, owner.attname, owner.relation)
-    INTO furthest;
+  -- Each partition or child table can have another owner.
+  SELECT CASE WHEN ascending THEN max(v.value) ELSE min(v.value) END INTO furthest FROM (
+    WITH RECURSIVE family (member) AS (
+      SELECT owner.relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
+    SELECT multimaster.ask_owner(multimaster.role_to_read(c.oid), c.oid, format('t.%I AS value', owner.attname),
+      format('SELECT %s(value) FROM source', CASE WHEN ascending THEN 'max' ELSE 'min' END))::numeric
+    FROM family JOIN pg_class c ON c.oid = member WHERE c.relkind <> 'p' AND c.relpersistence <> 't' OFFSET 0
+  ) v (value);
   RETURN furthest;
 END
 $function$;
@@ -1567,6 +1573,131 @@ BEGIN
 END
 $function$;
 
+-- ==== TABLE_OWNER: install
+DROP FUNCTION IF EXISTS multimaster.execute_as_owner(regclass, text);
+
+-- The row as it is now, which the snapshot of a REPEATABLE READ transaction need not show.
+CREATE OR REPLACE FUNCTION multimaster.current_class(relation regclass) RETURNS pg_class
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  class pg_class;
+BEGIN
+  SELECT * INTO class FROM pg_class c WHERE c.oid = relation AND CASE
+    WHEN current_setting('transaction_isolation') = 'read committed' THEN true
+    WHEN c.oid = relation THEN currtid2('pg_catalog.pg_class', c.ctid) = c.ctid END;
+  IF FOUND THEN RETURN class; END IF;
+  RAISE EXCEPTION 'could not serialize access due to a concurrent change of relation %', relation
+    USING ERRCODE = 'serialization_failure';
+END
+$function$;
+
+-- Null for a superuser. The caller has locked the relation.
+CREATE OR REPLACE FUNCTION multimaster.owner_of(relation regclass) RETURNS name
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner oid := (multimaster.current_class(relation)).relowner;
+BEGIN
+  IF (SELECT r.rolsuper FROM pg_authid r WHERE r.oid = owner) THEN RETURN NULL; END IF;
+  RETURN pg_get_userbyid(owner);
+END
+$function$;
+
+-- Locks a table, and returns the role that must plan a query of it. The query must not cast a value of a user's type.
+CREATE OR REPLACE FUNCTION multimaster.role_to_read(relation regclass) RETURNS name
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF (SELECT c.relkind <> 'r' FROM pg_class c WHERE c.oid = relation) THEN RETURN multimaster.owner_of(relation); END IF;
+  IF current_setting('transaction_isolation') = 'read committed' THEN
+    -- Whoever waits for a stronger lock may be waiting for the transaction that needs this answer.
+    BEGIN
+      EXECUTE format('LOCK TABLE ONLY %s IN ROW SHARE MODE NOWAIT', relation);
+      RETURN multimaster.role_for(relation);
+    EXCEPTION WHEN lock_not_available THEN
+    END;
+  END IF;
+  EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
+  RETURN multimaster.owner_of(relation);
+END
+$function$;
+
+-- Returns a query by which the owner reads these columns of every row of the relation, whose alias is "t". If privileges
+-- or row security prevent that, the query reads a new view of the proxy's, which the caller must drop or roll back.
+CREATE OR REPLACE FUNCTION multimaster.query_for_owner(owner name, relation regclass, columns text,
+  OUT query text, OUT view regclass)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  class pg_class;
+  name text;
+BEGIN
+  query := format('SELECT %s FROM ONLY %s t', columns, relation);
+  IF owner IS NULL THEN RETURN; END IF;
+  class := multimaster.current_class(relation);
+  -- The user mapping of a foreign table would be that of the view's owner.
+  IF class.relkind = 'f' OR NOT class.relforcerowsecurity AND has_table_privilege(owner, relation, 'SELECT')
+    AND has_schema_privilege(owner, class.relnamespace, 'USAGE')
+  THEN RETURN; END IF;
+  name := format('multimaster.%I', 'source ' || gen_random_uuid());
+  PERFORM multimaster.execute_quietly(format('CREATE VIEW %s AS %s', name, query));
+  view := name;
+  PERFORM multimaster.grant_only('SELECT', view, owner);
+  query := 'TABLE ' || name;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.grant_only(privileges text, relation regclass, role name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.revoke_all(relation);
+  PERFORM multimaster.execute_quietly(format('GRANT %s ON %s TO %I', privileges, relation, role));
+END
+$function$;
+
+-- Returns the first value of a SELECT that reads "source", which has these columns of the relation.
+CREATE OR REPLACE FUNCTION multimaster.ask_owner(owner name, relation regclass, columns text, question text,
+  slot text DEFAULT NULL) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  source record := multimaster.query_for_owner(owner, relation, columns);
+  query text := format('WITH source AS NOT MATERIALIZED (%s) %s', source.query, question);
+  answer text;
+BEGIN
+  IF owner IS NULL THEN
+    EXECUTE query INTO answer;
+  ELSE
+    answer := multimaster.ask_as(owner, query, slot);
+  END IF;
+  IF source.view IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP VIEW %s', source.view)); END IF;
+  RETURN answer;
+END
+$function$;
+
+-- Like execute_quietly(). No trigger or foreign key would see what the role's code writes, so it must write no rows.
+CREATE OR REPLACE FUNCTION multimaster.execute_quietly_as(role name, statement text, session_role name DEFAULT NULL)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+SET session_replication_role = replica SET multimaster.quiet = on AS $function$
+DECLARE
+  written text[];
+BEGIN
+  IF role IS NULL THEN
+    EXECUTE statement;
+    RETURN;
+  END IF;
+  written := ARRAY(
+    SELECT concat(l.relation, n.counts) FROM pg_locks l, LATERAL (SELECT ARRAY[pg_stat_get_xact_tuples_inserted(l.relation),
+      pg_stat_get_xact_tuples_updated(l.relation), pg_stat_get_xact_tuples_deleted(l.relation)]) n (counts)
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
+      AND 0 < ANY (n.counts) AND l.relation::regclass::text !~ '^([0-9]+$|(pg_toast|multimaster)[.])');
+  PERFORM multimaster.run_as(role, ARRAY[statement], session_role => session_role);
+  IF written @> ARRAY(
+    SELECT concat(l.relation, n.counts) FROM pg_locks l, LATERAL (SELECT ARRAY[pg_stat_get_xact_tuples_inserted(l.relation),
+      pg_stat_get_xact_tuples_updated(l.relation), pg_stat_get_xact_tuples_deleted(l.relation)]) n (counts)
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'RowExclusiveLock' AND l.relation >= 16384
+      AND 0 < ANY (n.counts) AND l.relation::regclass::text !~ '^([0-9]+$|(pg_toast|multimaster)[.])') THEN RETURN; END IF;
+  RAISE EXCEPTION 'a function of an index, a constraint or a domain cannot write rows during this schema change'
+    USING ERRCODE = 'feature_not_supported';
+END
+$function$;
+
 -- ==== GENERATED_COLUMNS: install
 CREATE OR REPLACE FUNCTION multimaster.has_doubtful_column(relation regclass) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -1604,7 +1735,9 @@ DECLARE
   added numeric;
 BEGIN
   IF NOT multimaster.has_doubtful_column(relation) THEN RETURN; END IF;
-  EXECUTE format($query$SELECT coalesce(sum(('x' || left(md5((t.*)::text), 15))::bit(60)::bigint), 0) FROM ONLY %s t$query$, relation) INTO added;
+  -- Always as the owner, who can define the cast of a row to text. COALESCE keeps the row from being expanded.
+  added := multimaster.ask_owner(multimaster.owner_of(relation), relation, 'coalesce(t.*) AS whole',
+    $query$SELECT coalesce(sum(('x' || left(md5(whole::text), 15))::bit(60)::bigint), 0) FROM source$query$);
   PERFORM set_config('multimaster.checksums',
     (sums || jsonb_build_object(relation::text, coalesce((sums -> (relation::text))::numeric, 0) + added))::text, true);
 END
@@ -1764,20 +1897,39 @@ SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = pos
 DECLARE
   found_one pg_trigger;
   condition record;
-  model pg_node_tree;
+  model pg_trigger;
+  relation regclass;
+  owner name;
 BEGIN
   SELECT * INTO condition FROM multimaster.trigger_condition(trigger);
   IF condition.is_kept = wanted THEN RETURN; END IF;
   SELECT * INTO found_one FROM pg_trigger t WHERE t.oid = trigger;
   IF wanted OR condition.own IS NOT NULL THEN
-    PERFORM multimaster.execute_quietly(format(
+    relation := found_one.tgrelid;
+    EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
+    -- The constants of a condition can run the constraints of domains, and a partition key can call functions.
+    IF condition.own IS NOT NULL OR (multimaster.current_class(relation)).relkind = 'p' THEN
+      owner := multimaster.owner_of(relation);
+    END IF;
+    DECLARE
+    is_done boolean := false;
+  BEGIN
+    PERFORM multimaster.execute_quietly(format('GRANT TRIGGER ON %s TO %I', t.member, owner))
+    FROM (SELECT relation UNION SELECT p.relid FROM pg_partition_tree(relation) p WHERE owner IS NOT NULL) t (member)
+    WHERE CASE WHEN NOT has_table_privilege(owner, t.member, 'TRIGGER') THEN multimaster.owner_of(t.member) = owner END;
+    PERFORM multimaster.execute_quietly_as(owner, format(
       'CREATE TRIGGER "pgmm: model" AFTER UPDATE ON %s FOR EACH %s WHEN (%s) EXECUTE FUNCTION suppress_redundant_updates_trigger()',
-      found_one.tgrelid::regclass, CASE found_one.tgtype & 1 WHEN 1 THEN 'ROW' ELSE 'STATEMENT' END,
+      relation, CASE found_one.tgtype & 1 WHEN 1 THEN 'ROW' ELSE 'STATEMENT' END,
       concat_ws(' AND ', CASE WHEN wanted THEN '((current_setting(''session_replication_role''::text) <> ''replica''::text) OR ((current_setting(''multimaster.proxy''::text, true) = ''on''::text) AND (current_setting(''multimaster.quiet''::text, true) IS DISTINCT FROM ''on''::text)) OR (to_regnamespace(''multimaster''::text) IS NULL))' END, '(' || condition.own || ')')));
-    SELECT t.tgqual INTO model FROM pg_trigger t WHERE t.tgrelid = found_one.tgrelid AND t.tgname = 'pgmm: model';
-    PERFORM multimaster.execute_quietly(format('DROP TRIGGER "pgmm: model" ON %s', found_one.tgrelid::regclass));
+    -- A whole row has no pointers into the TOAST table, whose rows are about to be rolled back.
+    model := (SELECT t FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'pgmm: model');
+    is_done := true;
+    RAISE SQLSTATE 'PGMM5';
+  EXCEPTION WHEN SQLSTATE 'PGMM5' THEN
+    IF NOT is_done THEN RAISE; END IF;
+  END;
   END IF;
-  UPDATE pg_trigger t SET tgqual = model WHERE t.oid = trigger;
+  UPDATE pg_trigger t SET tgqual = model.tgqual WHERE t.oid = trigger;
   -- So that every session reads the table's triggers anew.
   UPDATE pg_class c SET relhastriggers = true WHERE c.oid = found_one.tgrelid;
   PERFORM multimaster.explain_locks('{pg_trigger, pg_class}');
@@ -1975,7 +2127,10 @@ DECLARE
       AND a.atttypid IN ('pg_node_tree'::regtype, 'pg_ndistinct'::regtype, 'pg_dependencies'::regtype, 'pg_mcv_list'::regtype)
   );
 BEGIN
-  IF changes IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('ALTER TABLE %s %s', relation, changes)); END IF;
+  IF changes IS NULL THEN RETURN; END IF;
+  -- PostgreSQL 18 keeps this lock, and run_as() undoes the setting in which the event triggers note that.
+  PERFORM multimaster.explain_locks('{pg_depend}');
+  PERFORM multimaster.execute_quietly_as(multimaster.owner_of(relation), format('ALTER TABLE %s %s', relation, changes));
 END
 $function$;
 
@@ -2755,24 +2910,6 @@ BEGIN
 END
 $function$;
 
--- ==== AS_OWNER: install
--- Answers what the statement has put into the variable "answer".
-CREATE OR REPLACE FUNCTION multimaster.execute_as_owner(relation regclass, statement text) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  once text := format('multimaster.%I()', 'as owner of ' || relation::oid);
-  answer text;
-BEGIN
-  PERFORM multimaster.execute_quietly(format(
-    'CREATE FUNCTION %s RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %L; ALTER FUNCTION %1$s OWNER TO %3$I',
-    once, format('#variable_conflict use_column%sDECLARE answer text; BEGIN %s; RETURN answer; END', chr(10), statement),
-    (SELECT pg_get_userbyid(c.relowner) FROM pg_class c WHERE c.oid = relation)));
-  EXECUTE 'SELECT ' || once INTO answer;
-  PERFORM multimaster.execute_quietly('DROP FUNCTION ' || once);
-  RETURN answer;
-END
-$function$;
-
 -- ==== ROWS: install
 -- Not altered again: a prepared transaction that has written to it can end only after the installation.
 DO $do$
@@ -2793,11 +2930,28 @@ BEGIN
 END
 $function$;
 
--- On replay. This node's WAL tells it as well, for those who read its history.
+-- Returns a statement that calls a function of this schema, or runs the fallback on a node with an older proxy.
+CREATE OR REPLACE FUNCTION multimaster.call_or_run(function name, arguments text[], fallback text) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT format('DO %L', format(
+    'BEGIN IF pg_catalog.to_regproc(%L) IS NULL THEN EXECUTE %L; ELSE PERFORM %1$s(%3$s); END IF; END',
+    format('multimaster.%I', function), fallback,
+    array_to_string(ARRAY(SELECT quote_nullable(a) FROM unnest(arguments) a), ', ')))
+$function$;
+
+-- For a statement that has a user's expression, or rebuilds a user's table. A role of null stands for the proxy's.
+CREATE OR REPLACE FUNCTION multimaster.run_on_others_as(role name, statement text) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.run_on_others(CASE WHEN role IS NULL THEN statement
+    ELSE multimaster.call_or_run('execute_quietly_as', ARRAY[role::text, statement, role::text], statement) END)
+$function$;
+
+-- On replay. This node's WAL tells it as well, for those who read its history. It is not SECURITY DEFINER, because the
+-- statement may change the session user.
 CREATE OR REPLACE FUNCTION multimaster.run_for_origin(statement text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM multimaster.execute_quietly(statement), multimaster.run_on_others(statement);
+  PERFORM multimaster.execute_quietly_as(NULL, statement), multimaster.run_on_others(statement);
 END
 $function$;
 
@@ -2805,25 +2959,28 @@ CREATE OR REPLACE FUNCTION multimaster.send_rows(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
   sent text := format('multimaster.%I', 'rows of ' || relation::oid);
+  owner name := multimaster.role_to_read(relation);
+  origin text := relation;
   columns text;
-  copy text;
-  owner name := (SELECT pg_get_userbyid(c.relowner) FROM pg_class c WHERE c.oid = relation AND c.relkind = 'm'
-    AND has_table_privilege(c.relowner, c.oid, 'SELECT') AND has_schema_privilege(c.relowner, c.relnamespace, 'USAGE'));
+  source record;
 BEGIN
   SELECT coalesce(string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum), '') INTO columns FROM pg_attribute a
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
+  -- The owner makes a copy first. Between the message and the rows, its code could redirect them to another relation.
+  IF owner IS NOT NULL THEN
+    origin := format('multimaster.%I', 'copy of ' || relation::oid);
+    source := multimaster.query_for_owner(owner, relation, columns);
+    PERFORM multimaster.execute_quietly(format('CREATE UNLOGGED TABLE %s AS %s WITH NO DATA', origin, source.query));
+    PERFORM multimaster.grant_only('INSERT', origin::regclass, owner);
+    PERFORM multimaster.run_as(owner, ARRAY[format('INSERT INTO %s %s', origin, source.query)]);
+    IF source.view IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP VIEW %s', source.view)); END IF;
+  END IF;
   PERFORM pg_logical_emit_message(true, 'pgmm:rows', json_build_array(n.nspname, c.relname)::text)
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = relation;
-  PERFORM multimaster.execute_quietly(format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, relation));
+  PERFORM multimaster.execute_quietly(format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, origin));
   PERFORM multimaster.execute_quietly(format('TRUNCATE %s', sent));
-  copy := format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, columns, relation);
-  IF owner IS NULL THEN
-    PERFORM multimaster.execute_quietly(copy);
-  ELSE
-    PERFORM multimaster.execute_quietly(format('GRANT INSERT ON %s TO %I', sent, owner));
-    PERFORM multimaster.execute_as_owner(relation, copy);
-  END IF;
-  PERFORM multimaster.execute_quietly(format('DROP TABLE %s', sent));
+  PERFORM multimaster.execute_quietly(format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, columns, origin));
+  PERFORM multimaster.execute_quietly(format('DROP TABLE %s', concat_ws(', ', sent, CASE WHEN owner IS NOT NULL THEN origin END)));
   PERFORM multimaster.add_all_checksums(relation);
 END
 $function$;
@@ -2833,8 +2990,9 @@ CREATE OR REPLACE FUNCTION multimaster.make_logged(relation regclass, kind "char
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   statement text := format('ALTER %s %s SET LOGGED', CASE kind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, relation);
+  owner name := CASE WHEN kind <> 'S' THEN multimaster.role_to_read(relation) END;
 BEGIN
-  PERFORM multimaster.execute_quietly(statement), multimaster.run_on_others(statement);
+  PERFORM multimaster.execute_quietly_as(owner, statement), multimaster.run_on_others_as(owner, statement);
 END
 $function$;
 
@@ -2984,11 +3142,13 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT EXISTS (SELECT FROM part JOIN pg_type t USING (oid) WHERE t.typcategory = 'D')
 $function$;
 
+-- False only if the table has no rows.
 CREATE OR REPLACE FUNCTION multimaster.has_rows(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
   found_any boolean;
 BEGIN
+  IF multimaster.role_to_read(relation) IS NOT NULL THEN RETURN pg_relation_size(relation) > 0; END IF;
   EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s)', relation) INTO found_any;
   RETURN found_any;
 EXCEPTION WHEN data_corrupted THEN
@@ -3059,7 +3219,8 @@ $function$;
 -- 'now' and 'today' in a default are read when it is defined, and stay what they were then: at another time on every node.
 CREATE OR REPLACE FUNCTION multimaster.send_moments(relation regclass) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET lc_monetary = 'C' AS $function$
-  SELECT multimaster.run_on_others(format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
+  SELECT multimaster.run_on_others_as(multimaster.owner_of(relation),
+    format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
   FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
   WHERE d.adrelid = relation AND a.attgenerated = '' AND age(d.xmin) <= age(pg_current_xact_id()::xid)
     AND CASE WHEN multimaster.names_moment(concat(current_query(), current_setting('multimaster.ddl_context', true))) THEN multimaster.has_moment(d.adbin::text) END
@@ -3068,8 +3229,37 @@ $function$;
 -- A domain keeps the time that 'now' was when it was defined, and gives it to columns that are added later.
 CREATE OR REPLACE FUNCTION multimaster.check_domain_default(domain regtype) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET lc_monetary = 'C' AS $function$
-  SELECT multimaster.run_on_others(format('ALTER DOMAIN %s SET DEFAULT %s', domain, pg_get_expr(t.typdefaultbin, 0)))
+  SELECT multimaster.run_on_others_as(pg_get_userbyid(t.typowner),
+    format('ALTER DOMAIN %s SET DEFAULT %s', domain, pg_get_expr(t.typdefaultbin, 0)))
   FROM pg_type t WHERE t.oid = domain AND CASE WHEN multimaster.names_moment(concat(current_query(), current_setting('multimaster.ddl_context', true))) THEN multimaster.has_moment(t.typdefaultbin::text) END
+$function$;
+
+-- On replay. Reading a value can run the constraints of domains, so the owner makes it the default of a new column.
+CREATE OR REPLACE FUNCTION multimaster.set_stored_default(relation regclass, column_name name, value text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner name := pg_get_userbyid((multimaster.current_class(relation)).relowner);
+  model_table text := format('multimaster.%I', 'default of ' || relation::oid);
+  model pg_attribute;
+BEGIN
+  DECLARE
+    is_done boolean := false;
+  BEGIN
+    EXECUTE format('CREATE UNLOGGED TABLE %s (); ALTER TABLE %1$s OWNER TO %I', model_table, owner);
+    PERFORM multimaster.run_as(owner, session_role => owner, statements => ARRAY[
+      format('ALTER TABLE %s ADD value %s DEFAULT %L', model_table, format_type(a.atttypid, a.atttypmod), value)])
+    FROM pg_attribute a WHERE a.attrelid = relation AND a.attname = column_name;
+    model := (SELECT a FROM pg_attribute a WHERE a.attrelid = model_table::regclass AND a.attnum = 1);
+    is_done := true;
+    RAISE SQLSTATE 'PGMM5';
+  EXCEPTION WHEN SQLSTATE 'PGMM5' THEN
+    IF NOT is_done THEN RAISE; END IF;
+  END;
+  -- The owner's code can have altered the model.
+  UPDATE pg_attribute a SET attmissingval = model.attmissingval
+  WHERE a.attrelid = relation AND a.attname = column_name AND a.atthasmissing
+    AND model.atthasmissing AND model.atttypid = a.atttypid;
+END
 $function$;
 
 -- A stable default such as now() rewrites nothing: its value is stored beside the column, once.
@@ -3083,12 +3273,14 @@ BEGIN
       SELECT relation::oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.oid
     ) SELECT f.oid FROM family f JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relnamespace <> pg_my_temp_schema()
   LOOP
-    PERFORM multimaster.run_on_others(format(
+    PERFORM multimaster.run_on_others(CASE WHEN multimaster.is_user_type(a.atttypid) IS FALSE THEN s.plain
+      ELSE multimaster.call_or_run('set_stored_default',
+        ARRAY[leaf::text, a.attname::text, array_to_string(a.attmissingval, '')], s.plain) END)
+    FROM multimaster.unpredictable_columns(leaf, true) a, format(
       'UPDATE pg_catalog.pg_attribute SET attmissingval = pg_catalog.array_in(%L, %L::pg_catalog.regtype, %s) '
         'WHERE attrelid = %L::pg_catalog.regclass AND attname = %L AND atthasmissing',
       a.attmissingval, format_type(a.atttypid, -1), a.atttypmod, leaf, a.attname
-    ))
-    FROM multimaster.unpredictable_columns(leaf, true) a WHERE multimaster.has_rows(leaf);
+    ) s (plain) WHERE multimaster.has_rows(leaf);
   END LOOP;
 END
 $function$;
@@ -4155,8 +4347,10 @@ DECLARE
   kept record;
   longest text;
 BEGIN
+  IF own IS NULL THEN RETURN; END IF;
   FOR kept IN
-    SELECT c.schema, c.relname, c.times, string_agg(format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname), ' + ') AS length, string_agg(format('(%L, %s)', a.attname, format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)), ', ') AS lengths
+    SELECT c.oid::regclass AS relation, c.schema, c.relname, c.times, string_agg(format('t.%I', a.attname), ', ') AS columns,
+      string_agg(format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname), ' + ') AS length, string_agg(format('(%L, %s)', a.attname, format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)), ', ') AS lengths
     FROM (
       SELECT c.oid, c.relname, c.relnamespace::regnamespace AS schema,
         CASE WHEN c.relreplident = 'f' AND pg_stat_get_xact_tuples_updated(c.oid) > 0 THEN 2 ELSE 1 END AS times
@@ -4167,13 +4361,13 @@ BEGIN
     WHERE a.attnum > 0 AND NOT a.attisdropped AND a.atttypid IN ('bytea'::regtype, 'text'::regtype, 'varchar'::regtype, 'bpchar'::regtype)
     GROUP BY c.oid, c.schema, c.relname, c.times
   LOOP
-    EXECUTE format($sql$SELECT (SELECT l.name FROM (VALUES %s) l (name, length) ORDER BY l.length DESC LIMIT 1)
-      FROM ONLY %s.%I r, (SELECT $1) o (own) WHERE (%s) * %s > $2 AND (SELECT d.later < 2147483648 AND CASE
+    longest := multimaster.ask_owner(multimaster.role_to_read(kept.relation), kept.relation, 't.xmin, ' || kept.columns,
+      format($sql$SELECT (SELECT l.name FROM (VALUES %s) l (name, length) ORDER BY l.length DESC LIMIT 1)
+        FROM source r WHERE (%s) * %s > %L::bigint AND (SELECT (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)) LIMIT 1$sql$,
-      kept.lengths, kept.schema, kept.relname, kept.length, kept.times)
-      INTO longest USING own, most;
+    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)) FROM (SELECT %s::bigint) o (own)) LIMIT 1$sql$,
+        kept.lengths, kept.length, kept.times, most, own));
     IF longest IS NOT NULL THEN
       RAISE EXCEPTION 'the value of column "%" is too long for the other nodes', longest
         USING ERRCODE = 'program_limit_exceeded', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = longest,
@@ -4192,6 +4386,7 @@ DECLARE
   kept record;
   is_used boolean;
 BEGIN
+  IF own IS NULL THEN RETURN; END IF;
   FOR kept IN
     WITH RECURSIVE types (oid, locked) AS (
       SELECT c.reltype, c.oid FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
@@ -4203,18 +4398,18 @@ BEGIN
         LEFT JOIN pg_class c ON d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.oid = d.objid AND c.reltype <> 0
       WHERE d.classid = 'pg_type'::regclass OR c.oid IS NOT NULL
     )
-    SELECT c.relnamespace::regnamespace AS schema, c.relname, a.attname, t.locked::regclass::text AS type
+    SELECT c.oid::regclass AS relation, c.relnamespace::regnamespace AS schema, c.relname, a.attname, t.locked::regclass::text AS type
     FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid AND d.classid = 'pg_class'::regclass AND d.objsubid > 0
       JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'r' AND c.relpersistence = 'p'
       JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = d.objsubid
     WHERE pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
   LOOP
-    EXECUTE format($sql$SELECT EXISTS (SELECT FROM ONLY %s.%I r, (SELECT $1) o (own) WHERE r.%I IS DISTINCT FROM NULL AND (SELECT d.later < 2147483648 AND CASE
+    is_used := multimaster.ask_owner(multimaster.role_to_read(kept.relation), kept.relation, format('t.xmin, t.%I AS value', kept.attname),
+      format($sql$SELECT EXISTS (SELECT FROM source r, (SELECT %s::bigint) o (own)
+        WHERE r.value IS DISTINCT FROM NULL AND (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)))$sql$,
-      kept.schema, kept.relname, kept.attname)
-      INTO is_used USING own;
+    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)))$sql$, own));
     IF is_used THEN
       RAISE EXCEPTION 'values of a row type cannot be written in the transaction that makes or changes it in a coordinated database'
         USING ERRCODE = 'feature_not_supported', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = kept.attname,
@@ -4222,6 +4417,47 @@ BEGIN
           HINT = 'Commit the schema changes first, then write the rows.';
     END IF;
   END LOOP;
+END
+$function$;
+
+-- ==== LOCKED_ROWS: install
+CREATE OR REPLACE FUNCTION multimaster.open_locked_rows(relation regclass, columns name[], places tid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  locked refcursor := 'pgmm_locked_rows';
+  owner name := multimaster.role_to_read(relation);
+  list text := array_to_string(ARRAY(SELECT quote_ident(c) FROM unnest(columns) c), ', ');
+  texts text;
+  fields text;
+  moved tid[];
+  answer json;
+BEGIN
+  IF owner IS NULL THEN
+    OPEN locked NO SCROLL FOR EXECUTE format(
+      'SELECT %s FROM ONLY %s WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', list, relation)
+      USING relation::text, places;
+    RETURN;
+  END IF;
+  -- concat() calls the type's output function, whereas a cast to text can be the owner's.
+  SELECT string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
+    string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
+  INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);
+  -- The owner may lack the privilege for currtid2(), so a row can move between that call and the query.
+  FOR attempt IN 1..100 LOOP
+    moved := ARRAY(SELECT currtid2(relation::text, p) FROM unnest(places) p);
+    IF answer IS NULL OR moved <> places AND json_array_length(answer) < cardinality(places) THEN
+      places := moved;
+      answer := multimaster.ask_owner(owner, relation, format('t.ctid AS place, ARRAY[%s]::text[] AS texts', texts),
+        format('SELECT coalesce(json_agg(texts), ''[]'') FROM source WHERE place = ANY (%L::tid[])', places), 'survey');
+    ELSE
+      -- The owner's code may have taken some, and no rollback releases them.
+      PERFORM pg_advisory_unlock_all();
+      OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
+      RETURN;
+    END IF;
+  END LOOP;
+  RAISE EXCEPTION 'could not serialize access due to concurrent updates of locked rows of table %', relation
+    USING ERRCODE = 'serialization_failure';
 END
 $function$;
 
@@ -4505,25 +4741,40 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   )
 $function$;
 
--- Functions of the view may need the search_path of who refreshes it.
-CREATE OR REPLACE FUNCTION multimaster.refresh_quietly(view text, path text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-SET session_replication_role = replica SET multimaster.quiet = on AS $function$
+-- True in a security-restricted operation, which refuses DEALLOCATE before it looks for the statement.
+CREATE OR REPLACE FUNCTION multimaster.is_restricted() RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM set_config('search_path', path, true);
-  EXECUTE pg_catalog.concat('REFRESH MATERIALIZED VIEW ', view);
+  EXECUTE format('DEALLOCATE %I', gen_random_uuid());
+  RETURN false;
+EXCEPTION
+  WHEN invalid_sql_statement_name THEN RETURN false;
+  WHEN insufficient_privilege THEN RETURN true;
 END
 $function$;
 
+DROP FUNCTION IF EXISTS multimaster.refresh_quietly(text, text);
+
+-- Functions of the view may need the search_path of who refreshes it.
 CREATE OR REPLACE FUNCTION multimaster.refresh_concurrently(view regclass, path text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 1 AS $function$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 1
+SET lc_messages = 'C' AS $function$
 DECLARE
   found_view pg_class;
-  definition text;
+  owner name;
+  called text;
   twice text;
   fresh text := format('multimaster.%I', 'refreshed ' || view::oid);
+  query text := format('multimaster.%I', 'query of ' || view::oid);
   caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
+  -- The session calls this in a DO block (sql/ddl.ts).
+  -- In another function or in a security-restricted operation, the session's role need not be the caller.
+  GET DIAGNOSTICS called = PG_CONTEXT;
+  called := regexp_replace(called, chr(10) || 'PL/pgSQL function inline_code_block ', '');
+  IF called ~ (chr(10) || '[^ ]+ function ') OR multimaster.is_restricted() THEN
+    RAISE EXCEPTION 'permission denied for function refresh_concurrently' USING ERRCODE = 'insufficient_privilege';
+  END IF;
   SELECT * INTO found_view FROM pg_class WHERE oid = view;
   IF found_view.relkind <> 'm' THEN
     RAISE EXCEPTION '"%" is not a materialized view', found_view.relname USING ERRCODE = 'feature_not_supported';
@@ -4536,27 +4787,33 @@ BEGIN
       HINT = 'Create a unique index with no WHERE clause on one or more columns of the materialized view.';
   END IF;
   -- One at a time. Within this transaction it is a table, whose rows its owner can change.
-  definition := pg_get_viewdef(view);
+  owner := pg_get_userbyid(found_view.relowner);
   PERFORM multimaster.explain_locks('{pg_class}');
   UPDATE pg_class SET relkind = 'r', relhasrules = false, relreplident = 'f', relacl = NULL WHERE oid = view;
   PERFORM multimaster.execute_quietly(format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', view));
-  -- PostgreSQL runs the query, as the owner and with what it forbids there.
-  PERFORM multimaster.execute_quietly(format('CREATE MATERIALIZED VIEW %s AS %s WITH NO DATA', fresh, rtrim(definition, ';')));
-  PERFORM multimaster.execute_quietly(format('ALTER MATERIALIZED VIEW %s OWNER TO %I', fresh, pg_get_userbyid(found_view.relowner)));
-  PERFORM multimaster.refresh_quietly(fresh, path);
+  -- A plain view gets the stored query. To parse its text would run the constraints of domains in its constants.
+  PERFORM multimaster.execute_quietly(format(
+    'CREATE UNLOGGED TABLE %s AS TABLE %s WITH NO DATA; CREATE VIEW %s WITH (security_invoker) AS TABLE %1$s', fresh, view, query));
+  UPDATE pg_rewrite SET ev_action = (SELECT r.ev_action FROM pg_rewrite r WHERE r.ev_class = view AND r.ev_type = '1')
+  WHERE ev_class = query::regclass;
+  PERFORM multimaster.explain_locks('{pg_rewrite}');
+  -- GRANT also makes this session read the rule again.
+  PERFORM multimaster.grant_only('SELECT', query::regclass, owner), multimaster.grant_only('SELECT, INSERT', fresh::regclass, owner);
+  PERFORM multimaster.run_as(owner, ARRAY[format('INSERT INTO %s TABLE %s', fresh, query)],
+    path => CASE WHEN current_setting('server_version_num')::int < 170000 THEN path ELSE 'pg_catalog, pg_temp' END);
   IF NOT multimaster.tells_rows_apart(view) THEN
     RAISE EXCEPTION 'could not find suitable unique index on materialized view%',
       CASE WHEN current_setting('server_version_num')::int >= 180000 THEN format(' "%s"', found_view.relname) ELSE '' END
       USING ERRCODE = 'feature_not_supported';
   END IF;
-  twice := multimaster.execute_as_owner(view,
-    format('SELECT t::text INTO answer FROM %s t WHERE t IS NOT NULL GROUP BY 1 HAVING count(*) > 1 LIMIT 1', fresh));
+  twice := multimaster.ask_as(owner,
+    format('SELECT t::text FROM %s t WHERE t IS NOT NULL GROUP BY 1 HAVING count(*) > 1 LIMIT 1', fresh));
   IF twice IS NOT NULL THEN
     RAISE EXCEPTION 'new data for materialized view "%" contains duplicate rows without any null columns', found_view.relname
       USING ERRCODE = 'cardinality_violation', DETAIL = format('Row: %s', twice);
   END IF;
   -- Where no unique index tells rows apart, the same one may be there several times.
-  PERFORM multimaster.execute_as_owner(view, format($query$
+  PERFORM multimaster.run_as(owner, ARRAY[format($query$
     DELETE FROM ONLY %1$s WHERE ctid IN (
       SELECT place FROM (SELECT ctid AS place, t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM ONLY %1$s t) o
       WHERE NOT EXISTS (SELECT FROM (SELECT t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM %2$s t) n
@@ -4564,8 +4821,8 @@ BEGIN
     INSERT INTO %1$s SELECT (n.found).* FROM (SELECT t AS found, t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM %2$s t) n
     WHERE NOT EXISTS (SELECT FROM (SELECT t::text AS image, row_number() OVER (PARTITION BY t::text) AS number FROM ONLY %1$s t) o
       WHERE o.image = n.image AND o.number = n.number)
-  $query$, view, fresh));
-  PERFORM multimaster.execute_quietly(format('DROP MATERIALIZED VIEW %s', fresh));
+  $query$, view, fresh)]);
+  PERFORM multimaster.execute_quietly(format('DROP VIEW %s; DROP TABLE %s', query, fresh));
   UPDATE pg_class SET relkind = 'm', relhasrules = true, relreplident = found_view.relreplident, relacl = found_view.relacl WHERE oid = view;
 END
 $function$;
@@ -5227,6 +5484,9 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET clie
 DECLARE
   ended regclass;
   emptied regclass[];
+  filled text;
+  disable text;
+  enable text;
   reference record;
 BEGIN
   FOR ended IN SELECT t FROM multimaster.temporary_tables('multimaster.drop_at_commit') t LOOP
@@ -5243,9 +5503,18 @@ BEGIN
     RAISE EXCEPTION 'unsupported ON COMMIT and foreign key combination' USING ERRCODE = 'feature_not_supported',
       DETAIL = format('Table "%s" references "%s", but they do not have the same ON COMMIT setting.', reference.child, reference.parent);
   END IF;
-  -- CASCADE reaches only tables that are to be emptied too. Heirs have a clause of their own.
-  PERFORM multimaster.execute_quietly(format('TRUNCATE %s CASCADE', string_agg('ONLY ' || t::text, ', ')))
-  FROM unnest(emptied) t WHERE pg_relation_size(t) > 0 HAVING count(*) > 0;
+  SELECT string_agg('ONLY ' || t::text, ', ') INTO filled FROM unnest(emptied) t WHERE pg_relation_size(t) > 0;
+  IF filled IS NULL THEN RETURN; END IF;
+  -- ON COMMIT fires no TRUNCATE trigger, and here one would run as a superuser.
+  SELECT string_agg(format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', t.tgrelid::regclass, t.tgname), '; '),
+    string_agg(format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', t.tgrelid::regclass,
+      CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, t.tgname), '; ')
+  INTO disable, enable FROM pg_trigger t WHERE t.tgrelid = ANY (emptied::oid[]) AND t.tgtype & 32 <> 0 AND t.tgenabled <> 'D';
+  IF disable IS NOT NULL THEN PERFORM multimaster.execute_quietly(disable); END IF;
+  -- CASCADE reaches only tables that are to be emptied too. Heirs have a clause of their own. PostgreSQL rebuilds the
+  -- indexes as the owner, whose functions must not run while triggers are off.
+  EXECUTE format('TRUNCATE %s CASCADE', filled);
+  IF enable IS NOT NULL THEN PERFORM multimaster.execute_quietly(enable); END IF;
 END
 $function$;
 

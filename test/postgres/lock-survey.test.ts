@@ -1,5 +1,6 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest';
+import { createCatalog } from '../../src/catalog/install.ts';
 import { decodeLocks, type Locks } from '../../src/replication/row-locks/lock-record.ts';
 import { LockSurvey } from '../../src/replication/row-locks/lock-survey.ts';
 import { connectForText } from '../../src/postgres/text-settings.ts';
@@ -7,6 +8,7 @@ import { lsn, parseLsn, type Lsn } from '../../src/runtime/ids.ts';
 import type { ServerConnection } from '../../src/postgres/connection.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { WITNESS } from './witness.ts';
 
 const versions: [string, string | undefined][] = [['from npm', undefined]];
 if (installedBin !== undefined) versions.push(['installed', installedBin]);
@@ -33,6 +35,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     postgres = await startPostgres({ bin, settings: { synchronous_standby_names: 'absent' } });
     client = await postgres.connect({ options: '-c synchronous_commit=local' });
     other = await postgres.connect({ options: '-c synchronous_commit=local' });
+    await createCatalog(client);
     connection = await connectForText({
       host: postgres.host,
       port: postgres.port,
@@ -91,6 +94,27 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     const records = await survey.look(question).finally(() => client.query(`ROLLBACK PREPARED '${gid}'`));
     return records.flatMap((record) => described(decodeLocks(record.subarray(4)))).sort();
   }
+
+  it.each([
+    'REVOKE ALL ON coded FROM PUBLIC',
+    'REVOKE ALL ON coded FROM app; ALTER TABLE coded FORCE ROW LEVEL SECURITY',
+  ])("reads the keys of a table with a user's code as its owner, after %s", async (restriction) => {
+    // Creating the survey's role table must not wait for the standby.
+    await connection.query('SET synchronous_commit = local');
+    await client.query(`CREATE ROLE app; GRANT CREATE ON SCHEMA public TO app; SET ROLE app; ${WITNESS};
+        CREATE TABLE coded (a int, b bool, c char(3), d text, v int, PRIMARY KEY (a, b, c));
+        CREATE TABLE coded_bare (a int, b bool, d text); INSERT INTO coded_bare VALUES (1, NULL, '"x');
+        INSERT INTO coded VALUES (1, true, 'x'), (2, false, 'y');
+        CREATE INDEX ON coded ((a + witness(1))); CREATE INDEX ON coded_bare ((a + witness(1)));
+        GRANT ALL ON coded, coded_bare TO pg_monitor; ALTER TABLE coded ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY open ON coded TO pg_monitor USING (true); ${restriction}; RESET ROLE`);
+    const locking = `SET LOCAL ROLE pg_monitor; SELECT FROM coded WHERE a = 1 FOR KEY SHARE;
+        SELECT FROM coded_bare FOR UPDATE`;
+    const keys = await found([locking], ['SET LOCAL ROLE pg_monitor; UPDATE coded SET v = 1']).finally(() =>
+      client.query('ROLLBACK; DROP OWNED BY app CASCADE; DROP ROLE app'),
+    );
+    expect(keys).toEqual(['coded KEY SHARE 1|t|x  ', 'coded_bare UPDATE 1|NULL|"x']);
+  });
 
   it('reads on from what the slot keeps where the WAL does not reach back to the beginning', async () => {
     await client.query('BEGIN');

@@ -100,7 +100,18 @@ export const HARMLESS: Readonly<Record<string, string>> = {
     'close_view_workshop(text)',
     'open_view_workshop(text,boolean)',
   ),
+  ...group(
+    "It reads only tables that the caller has written, as their owners if they have a user's code, and returns no row.",
+    'refuse_locked_types()',
+    'refuse_long_rows(bigint,bigint)',
+  ),
+  ...group(
+    "It checks the caller's transaction. A transaction name that the caller chooses is superseded by the session's.",
+    'probe(text,boolean,oid[])',
+    'written(text,boolean)',
+  ),
   'ask_proxy(integer,text,text)': 'It returns the content of a mailbox only if that has the random token of this call.',
+  'end_temporary_tables()': "It drops or empties only the session's temporary tables, and fires no trigger.",
   'hide_own_triggers()': "It can only hide and enable the proxy's own triggers, which is their normal state.",
   'hold(text)': "The decoder accepts the message only with the proxy's signature.",
   'is_enabled(oid,boolean)': 'It shows what every role can read in pg_subscription.subenabled on one server.',
@@ -108,30 +119,20 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'open_temporary_schema()': 'To create something in that schema still needs TEMPORARY.',
   'ready_to_hold()': 'It changes settings that any role may change, and writes and deletes a row that nobody reads.',
   'ready_to_park(text,integer,boolean)': "It checks and marks only the caller's transaction.",
+  'refresh_concurrently(regclass,text)': "It needs the owner's privileges, and runs the view's query as the owner.",
   'refuse_mixed(oid)': 'It changes nothing, and reads only catalogs that every role can read.',
   'run_as_enter(name,oid)': 'It needs a seal that is set only while no code of a user runs.',
   'run_as_is_sealed(name)': 'It only says whether that seal is set.',
   'switch_triggers(text)': 'It returns to "replica" only in a transaction that was in that mode, as a seal proves.',
   'take_origin(text,pg_lsn,double precision,text)': "It needs the committer's seal for this very transaction.",
   'take_subscription_everywhere(name)': "It acts only if the session's role has the privileges of a superuser owner.",
+  'tell_new_tables()': "It sends the other nodes the caller's new tables, and reads those as their owners.",
   'tell_session(text[],boolean,name[])': "It sends the caller's true roles, and the true values of its settings.",
   'tell_shared_objects(text,text)': "It accepts only a sealed argument, and sends the caller's own changes.",
 };
 
 /** These are SECURITY DEFINER, and still allow something that one server does not. docs/security.md names each kind. */
 export const KNOWN_GAPS: Readonly<Record<string, string>> = {
-  ...group(
-    "It plans or parses a query of a user's relation as a superuser, which can run the owner's functions.",
-    'refresh_concurrently(regclass,text)',
-    'refuse_locked_types()',
-    'refuse_long_rows(bigint,bigint)',
-    'tell_new_tables()',
-  ),
-  ...group(
-    "It calls refuse_long_rows(). A transaction name that the caller chooses is superseded by the session's.",
-    'probe(text,boolean,oid[])',
-    'written(text,boolean)',
-  ),
   ...group(
     'A direct call changes, on this node only, a sequence that the caller uses or owns.',
     'claim_values(boolean,integer[])',
@@ -140,7 +141,6 @@ export const KNOWN_GAPS: Readonly<Record<string, string>> = {
   'copy_procedure(oid,text,text)': 'It creates a temporary procedure without TEMPORARY or USAGE on plpgsql.',
   'create_cursor_table(integer,oid[],integer[])': 'It creates a temporary table without TEMPORARY or USAGE on types.',
   'emit_message(text,bytea)': 'Only peers check signatures, so a false one commits while no peer is a member.',
-  'end_temporary_tables()': "It truncates the caller's temporary tables as a superuser, which can fire their triggers.",
   'release_origin(xid8)': "A user's function that runs during replay can detach that session from its origin.",
   'settle_new_tables()': 'A direct call keeps a table that EXPLAIN ANALYZE has created from the other nodes.',
   'show_own_triggers(regclass)': "A direct call lets a table's owner disable the proxy's triggers on it.",

@@ -1,6 +1,7 @@
 import { plainLiteral } from '../../runtime/sql-text.ts';
 import type { CatalogModule } from '../module.ts';
 import { GENERATED_TRIGGER } from './generated-columns.ts';
+import { undone } from './table-owner.ts';
 import { TRIGGER_NAMES } from './triggers.ts';
 
 /**
@@ -83,20 +84,31 @@ SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = pos
 DECLARE
   found_one pg_trigger;
   condition record;
-  model pg_node_tree;
+  model pg_trigger;
+  relation regclass;
+  owner name;
 BEGIN
   SELECT * INTO condition FROM multimaster.trigger_condition(trigger);
   IF condition.is_kept = wanted THEN RETURN; END IF;
   SELECT * INTO found_one FROM pg_trigger t WHERE t.oid = trigger;
   IF wanted OR condition.own IS NOT NULL THEN
-    PERFORM multimaster.execute_quietly(format(
+    relation := found_one.tgrelid;
+    EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
+    -- The constants of a condition can run the constraints of domains, and a partition key can call functions.
+    IF condition.own IS NOT NULL OR (multimaster.current_class(relation)).relkind = 'p' THEN
+      owner := multimaster.owner_of(relation);
+    END IF;
+    ${undone(`PERFORM multimaster.execute_quietly(format('GRANT TRIGGER ON %s TO %I', t.member, owner))
+    FROM (SELECT relation UNION SELECT p.relid FROM pg_partition_tree(relation) p WHERE owner IS NOT NULL) t (member)
+    WHERE CASE WHEN NOT has_table_privilege(owner, t.member, 'TRIGGER') THEN multimaster.owner_of(t.member) = owner END;
+    PERFORM multimaster.execute_quietly_as(owner, format(
       'CREATE TRIGGER "pgmm: model" AFTER UPDATE ON %s FOR EACH %s WHEN (%s) EXECUTE FUNCTION suppress_redundant_updates_trigger()',
-      found_one.tgrelid::regclass, CASE found_one.tgtype & 1 WHEN 1 THEN 'ROW' ELSE 'STATEMENT' END,
+      relation, CASE found_one.tgtype & 1 WHEN 1 THEN 'ROW' ELSE 'STATEMENT' END,
       concat_ws(' AND ', CASE WHEN wanted THEN ${NOT_REPLAYED} END, '(' || condition.own || ')')));
-    SELECT t.tgqual INTO model FROM pg_trigger t WHERE t.tgrelid = found_one.tgrelid AND t.tgname = 'pgmm: model';
-    PERFORM multimaster.execute_quietly(format('DROP TRIGGER "pgmm: model" ON %s', found_one.tgrelid::regclass));
+    -- A whole row has no pointers into the TOAST table, whose rows are about to be rolled back.
+    model := (SELECT t FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'pgmm: model');`)}
   END IF;
-  UPDATE pg_trigger t SET tgqual = model WHERE t.oid = trigger;
+  UPDATE pg_trigger t SET tgqual = model.tgqual WHERE t.oid = trigger;
   -- So that every session reads the table's triggers anew.
   UPDATE pg_class c SET relhastriggers = true WHERE c.oid = found_one.tgrelid;
   PERFORM multimaster.explain_locks('{pg_trigger, pg_class}');

@@ -61,7 +61,9 @@ DECLARE
   added numeric;
 BEGIN
   IF NOT multimaster.has_doubtful_column(relation) THEN RETURN; END IF;
-  EXECUTE format($query$SELECT coalesce(sum(${checksum('(t.*)')}), 0) FROM ONLY %s t$query$, relation) INTO added;
+  -- Always as the owner, who can define the cast of a row to text. COALESCE keeps the row from being expanded.
+  added := multimaster.ask_owner(multimaster.owner_of(relation), relation, 'coalesce(t.*) AS whole',
+    $query$SELECT coalesce(sum(${checksum('whole')}), 0) FROM source$query$);
   PERFORM ${add('relation::text', 'added')};
 END
 $function$;

@@ -1,6 +1,7 @@
 import type { CatalogModule } from '../module.ts';
 import { getSealed, setSealed } from './seal.ts';
 import { INSERTED_ROWS, RUNNING_TEXT } from './second-run.ts';
+import { undone } from './table-owner.ts';
 
 /** Function `p` is a user's, and may be declared IMMUTABLE without being so. */
 const IS_OF_USER = 'p.oid >= 16384 AND p.probin IS NULL';
@@ -56,11 +57,13 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT EXISTS (SELECT FROM part JOIN pg_type t USING (oid) WHERE t.typcategory = 'D')
 $function$;
 
+-- False only if the table has no rows.
 CREATE OR REPLACE FUNCTION multimaster.has_rows(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
   found_any boolean;
 BEGIN
+  IF multimaster.role_to_read(relation) IS NOT NULL THEN RETURN pg_relation_size(relation) > 0; END IF;
   EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s)', relation) INTO found_any;
   RETURN found_any;
 EXCEPTION WHEN data_corrupted THEN
@@ -131,7 +134,8 @@ $function$;
 -- 'now' and 'today' in a default are read when it is defined, and stay what they were then: at another time on every node.
 CREATE OR REPLACE FUNCTION multimaster.send_moments(relation regclass) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp ${EXACT_TEXT} AS $function$
-  SELECT multimaster.run_on_others(format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
+  SELECT multimaster.run_on_others_as(multimaster.owner_of(relation),
+    format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
   FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
   WHERE d.adrelid = relation AND a.attgenerated = '' AND age(d.xmin) <= age(pg_current_xact_id()::xid)
     AND CASE WHEN multimaster.names_moment(${RUNNING_TEXT}) THEN multimaster.has_moment(d.adbin::text) END
@@ -140,8 +144,29 @@ $function$;
 -- A domain keeps the time that 'now' was when it was defined, and gives it to columns that are added later.
 CREATE OR REPLACE FUNCTION multimaster.check_domain_default(domain regtype) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp ${EXACT_TEXT} AS $function$
-  SELECT multimaster.run_on_others(format('ALTER DOMAIN %s SET DEFAULT %s', domain, pg_get_expr(t.typdefaultbin, 0)))
+  SELECT multimaster.run_on_others_as(pg_get_userbyid(t.typowner),
+    format('ALTER DOMAIN %s SET DEFAULT %s', domain, pg_get_expr(t.typdefaultbin, 0)))
   FROM pg_type t WHERE t.oid = domain AND CASE WHEN multimaster.names_moment(${RUNNING_TEXT}) THEN multimaster.has_moment(t.typdefaultbin::text) END
+$function$;
+
+-- On replay. Reading a value can run the constraints of domains, so the owner makes it the default of a new column.
+CREATE OR REPLACE FUNCTION multimaster.set_stored_default(relation regclass, column_name name, value text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner name := pg_get_userbyid((multimaster.current_class(relation)).relowner);
+  model_table text := format('multimaster.%I', 'default of ' || relation::oid);
+  model pg_attribute;
+BEGIN
+  ${undone(`EXECUTE format('CREATE UNLOGGED TABLE %s (); ALTER TABLE %1$s OWNER TO %I', model_table, owner);
+    PERFORM multimaster.run_as(owner, session_role => owner, statements => ARRAY[
+      format('ALTER TABLE %s ADD value %s DEFAULT %L', model_table, format_type(a.atttypid, a.atttypmod), value)])
+    FROM pg_attribute a WHERE a.attrelid = relation AND a.attname = column_name;
+    model := (SELECT a FROM pg_attribute a WHERE a.attrelid = model_table::regclass AND a.attnum = 1);`)}
+  -- The owner's code can have altered the model.
+  UPDATE pg_attribute a SET attmissingval = model.attmissingval
+  WHERE a.attrelid = relation AND a.attname = column_name AND a.atthasmissing
+    AND model.atthasmissing AND model.atttypid = a.atttypid;
+END
 $function$;
 
 -- A stable default such as now() rewrites nothing: its value is stored beside the column, once.
@@ -155,12 +180,14 @@ BEGIN
       SELECT relation::oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.oid
     ) SELECT f.oid FROM family f JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relnamespace <> pg_my_temp_schema()
   LOOP
-    PERFORM multimaster.run_on_others(format(
+    PERFORM multimaster.run_on_others(CASE WHEN multimaster.is_user_type(a.atttypid) IS FALSE THEN s.plain
+      ELSE multimaster.call_or_run('set_stored_default',
+        ARRAY[leaf::text, a.attname::text, array_to_string(a.attmissingval, '')], s.plain) END)
+    FROM multimaster.unpredictable_columns(leaf, true) a, format(
       'UPDATE pg_catalog.pg_attribute SET attmissingval = pg_catalog.array_in(%L, %L::pg_catalog.regtype, %s) '
         'WHERE attrelid = %L::pg_catalog.regclass AND attname = %L AND atthasmissing',
       a.attmissingval, format_type(a.atttypid, -1), a.atttypmod, leaf, a.attname
-    ))
-    FROM multimaster.unpredictable_columns(leaf, true) a WHERE multimaster.has_rows(leaf);
+    ) s (plain) WHERE multimaster.has_rows(leaf);
   END LOOP;
 END
 $function$;

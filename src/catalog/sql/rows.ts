@@ -33,11 +33,28 @@ BEGIN
 END
 $function$;
 
--- On replay. This node's WAL tells it as well, for those who read its history.
+-- Returns a statement that calls a function of this schema, or runs the fallback on a node with an older proxy.
+CREATE OR REPLACE FUNCTION multimaster.call_or_run(function name, arguments text[], fallback text) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT format('DO %L', format(
+    'BEGIN IF pg_catalog.to_regproc(%L) IS NULL THEN EXECUTE %L; ELSE PERFORM %1$s(%3$s); END IF; END',
+    format('multimaster.%I', function), fallback,
+    array_to_string(ARRAY(SELECT quote_nullable(a) FROM unnest(arguments) a), ', ')))
+$function$;
+
+-- For a statement that has a user's expression, or rebuilds a user's table. A role of null stands for the proxy's.
+CREATE OR REPLACE FUNCTION multimaster.run_on_others_as(role name, statement text) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.run_on_others(CASE WHEN role IS NULL THEN statement
+    ELSE multimaster.call_or_run('execute_quietly_as', ARRAY[role::text, statement, role::text], statement) END)
+$function$;
+
+-- On replay. This node's WAL tells it as well, for those who read its history. It is not SECURITY DEFINER, because the
+-- statement may change the session user.
 CREATE OR REPLACE FUNCTION multimaster.run_for_origin(statement text) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM multimaster.execute_quietly(statement), multimaster.run_on_others(statement);
+  PERFORM multimaster.execute_quietly_as(NULL, statement), multimaster.run_on_others(statement);
 END
 $function$;
 
@@ -45,25 +62,28 @@ CREATE OR REPLACE FUNCTION multimaster.send_rows(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
   sent text := format('multimaster.%I', 'rows of ' || relation::oid);
+  owner name := multimaster.role_to_read(relation);
+  origin text := relation;
   columns text;
-  copy text;
-  owner name := (SELECT pg_get_userbyid(c.relowner) FROM pg_class c WHERE c.oid = relation AND c.relkind = 'm'
-    AND has_table_privilege(c.relowner, c.oid, 'SELECT') AND has_schema_privilege(c.relowner, c.relnamespace, 'USAGE'));
+  source record;
 BEGIN
   SELECT coalesce(string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum), '') INTO columns FROM pg_attribute a
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '';
+  -- The owner makes a copy first. Between the message and the rows, its code could redirect them to another relation.
+  IF owner IS NOT NULL THEN
+    origin := format('multimaster.%I', 'copy of ' || relation::oid);
+    source := multimaster.query_for_owner(owner, relation, columns);
+    PERFORM multimaster.execute_quietly(format('CREATE UNLOGGED TABLE %s AS %s WITH NO DATA', origin, source.query));
+    PERFORM multimaster.grant_only('INSERT', origin::regclass, owner);
+    PERFORM multimaster.run_as(owner, ARRAY[format('INSERT INTO %s %s', origin, source.query)]);
+    IF source.view IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP VIEW %s', source.view)); END IF;
+  END IF;
   PERFORM pg_logical_emit_message(true, 'pgmm:rows', json_build_array(n.nspname, c.relname)::text)
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = relation;
-  PERFORM multimaster.execute_quietly(format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, relation));
+  PERFORM multimaster.execute_quietly(format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, origin));
   PERFORM multimaster.execute_quietly(format('TRUNCATE %s', sent));
-  copy := format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, columns, relation);
-  IF owner IS NULL THEN
-    PERFORM multimaster.execute_quietly(copy);
-  ELSE
-    PERFORM multimaster.execute_quietly(format('GRANT INSERT ON %s TO %I', sent, owner));
-    PERFORM multimaster.execute_as_owner(relation, copy);
-  END IF;
-  PERFORM multimaster.execute_quietly(format('DROP TABLE %s', sent));
+  PERFORM multimaster.execute_quietly(format('INSERT INTO %s SELECT %s FROM ONLY %s', sent, columns, origin));
+  PERFORM multimaster.execute_quietly(format('DROP TABLE %s', concat_ws(', ', sent, CASE WHEN owner IS NOT NULL THEN origin END)));
   PERFORM multimaster.add_all_checksums(relation);
 END
 $function$;
@@ -73,8 +93,9 @@ CREATE OR REPLACE FUNCTION multimaster.make_logged(relation regclass, kind "char
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   statement text := format('ALTER %s %s SET LOGGED', CASE kind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, relation);
+  owner name := CASE WHEN kind <> 'S' THEN multimaster.role_to_read(relation) END;
 BEGIN
-  PERFORM multimaster.execute_quietly(statement), multimaster.run_on_others(statement);
+  PERFORM multimaster.execute_quietly_as(owner, statement), multimaster.run_on_others_as(owner, statement);
 END
 $function$;
 

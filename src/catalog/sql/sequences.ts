@@ -30,8 +30,14 @@ BEGIN
     AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype, 'numeric'::regtype)
   LIMIT 1;
   IF NOT FOUND THEN RETURN NULL; END IF;
-  EXECUTE format('SELECT %s(%I)::numeric FROM %s', CASE WHEN ascending THEN 'max' ELSE 'min' END, owner.attname, owner.relation)
-    INTO furthest;
+  -- Each partition or child table can have another owner.
+  SELECT CASE WHEN ascending THEN max(v.value) ELSE min(v.value) END INTO furthest FROM (
+    WITH RECURSIVE family (member) AS (
+      SELECT owner.relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
+    SELECT multimaster.ask_owner(multimaster.role_to_read(c.oid), c.oid, format('t.%I AS value', owner.attname),
+      format('SELECT %s(value) FROM source', CASE WHEN ascending THEN 'max' ELSE 'min' END))::numeric
+    FROM family JOIN pg_class c ON c.oid = member WHERE c.relkind <> 'p' AND c.relpersistence <> 't' OFFSET 0
+  ) v (value);
   RETURN furthest;
 END
 $function$;

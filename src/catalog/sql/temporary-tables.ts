@@ -283,6 +283,9 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET clie
 DECLARE
   ended regclass;
   emptied regclass[];
+  filled text;
+  disable text;
+  enable text;
   reference record;
 BEGIN
   FOR ended IN SELECT t FROM multimaster.temporary_tables('multimaster.drop_at_commit') t LOOP
@@ -299,9 +302,18 @@ BEGIN
     RAISE EXCEPTION 'unsupported ON COMMIT and foreign key combination' USING ERRCODE = 'feature_not_supported',
       DETAIL = format('Table "%s" references "%s", but they do not have the same ON COMMIT setting.', reference.child, reference.parent);
   END IF;
-  -- CASCADE reaches only tables that are to be emptied too. Heirs have a clause of their own.
-  PERFORM multimaster.execute_quietly(format('TRUNCATE %s CASCADE', string_agg('ONLY ' || t::text, ', ')))
-  FROM unnest(emptied) t WHERE pg_relation_size(t) > 0 HAVING count(*) > 0;
+  SELECT string_agg('ONLY ' || t::text, ', ') INTO filled FROM unnest(emptied) t WHERE pg_relation_size(t) > 0;
+  IF filled IS NULL THEN RETURN; END IF;
+  -- ON COMMIT fires no TRUNCATE trigger, and here one would run as a superuser.
+  SELECT string_agg(format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', t.tgrelid::regclass, t.tgname), '; '),
+    string_agg(format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', t.tgrelid::regclass,
+      CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, t.tgname), '; ')
+  INTO disable, enable FROM pg_trigger t WHERE t.tgrelid = ANY (emptied::oid[]) AND t.tgtype & 32 <> 0 AND t.tgenabled <> 'D';
+  IF disable IS NOT NULL THEN PERFORM multimaster.execute_quietly(disable); END IF;
+  -- CASCADE reaches only tables that are to be emptied too. Heirs have a clause of their own. PostgreSQL rebuilds the
+  -- indexes as the owner, whose functions must not run while triggers are off.
+  EXECUTE format('TRUNCATE %s CASCADE', filled);
+  IF enable IS NOT NULL THEN PERFORM multimaster.execute_quietly(enable); END IF;
 END
 $function$;
 

@@ -15,7 +15,10 @@ DECLARE
       AND a.atttypid IN ('pg_node_tree'::regtype, 'pg_ndistinct'::regtype, 'pg_dependencies'::regtype, 'pg_mcv_list'::regtype)
   );
 BEGIN
-  IF changes IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('ALTER TABLE %s %s', relation, changes)); END IF;
+  IF changes IS NULL THEN RETURN; END IF;
+  -- PostgreSQL 18 keeps this lock, and run_as() undoes the setting in which the event triggers note that.
+  PERFORM multimaster.explain_locks('{pg_depend}');
+  PERFORM multimaster.execute_quietly_as(multimaster.owner_of(relation), format('ALTER TABLE %s %s', relation, changes));
 END
 $function$;
 `,

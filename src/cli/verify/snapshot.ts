@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { CommitProgress } from '../../commit/core/commit-progress.ts';
+import { OWN_SEARCH_PATH } from '../../postgres/own-session.ts';
 import { positionsByLanes, toIndex } from '../../replication/commit/commit-origins.ts';
 import { failureAt } from './targets.ts';
 import type { Target } from './targets.ts';
@@ -11,14 +12,22 @@ export interface Snapshot {
   readonly client: pg.Client;
   /** What the origins of its committers say, of all databases. */
   readonly committed: CommitProgress;
+  /** A second connection, outside a transaction, which sees the catalogs as they are now. */
+  readonly second: pg.Client;
+  /** Opens a writable transaction with the same snapshot. */
+  readonly beginCopy: string;
 }
 
-/** Text forms must not depend on how a server or a role is configured. */
+/**
+ * Text forms must not depend on how a server or a role is configured. Constraint exclusion would call the functions in
+ * CHECK constraints and partition keys.
+ */
 const SETTINGS = `
-SET LOCAL search_path = pg_catalog; SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = 'ISO, YMD';
+SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = 'ISO, YMD';
 SET LOCAL IntervalStyle = 'postgres'; SET LOCAL extra_float_digits = 1; SET LOCAL bytea_output = 'hex';
 SET LOCAL lc_monetary = 'C'; SET LOCAL xmlbinary = 'base64'; SET LOCAL row_security = off;
-SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = '30s'; SET LOCAL quote_all_identifiers = off`;
+SET LOCAL statement_timeout = 0; SET LOCAL lock_timeout = '30s'; SET LOCAL quote_all_identifiers = off;
+SET LOCAL constraint_exclusion = off`;
 
 const COMMITTED = `
 SELECT external_id AS name, remote_lsn::text AS lsn FROM pg_catalog.pg_replication_origin_status
@@ -31,17 +40,20 @@ WHERE external_id LIKE 'pgmm\\_commit\\_%'`;
 export async function openSnapshots(targets: readonly Target[], database: string, waitMs: number): Promise<Snapshot[]> {
   const clients: pg.Client[] = [];
   try {
-    for (const target of targets) {
+    for (const target of [...targets, ...targets]) {
       const client = new pg.Client({ ...target.connection(database), application_name: 'pgmm verify' });
       client.on('error', () => undefined);
       clients.push(client);
       await connect(client, target, database);
+      await client.query(`SET search_path = ${OWN_SEARCH_PATH}; SET default_transaction_isolation = 'read committed'`);
     }
     const deadline = Date.now() + waitMs;
     for (;;) {
-      const snapshots = await Promise.all(clients.map((client, index) => open(client, targets[index].name)));
+      const snapshots = await Promise.all(
+        targets.map(({ name }, index) => open(name, clients[index], clients[targets.length + index])),
+      );
       if (agree(snapshots) || Date.now() >= deadline) return snapshots;
-      await Promise.all(clients.map((client) => client.query('ROLLBACK')));
+      await Promise.all(snapshots.map(({ client }) => client.query('ROLLBACK')));
       await sleep(100);
     }
   } catch (error) {
@@ -51,7 +63,8 @@ export async function openSnapshots(targets: readonly Target[], database: string
 }
 
 export async function closeSnapshots(snapshots: readonly Snapshot[]): Promise<void> {
-  await Promise.all(snapshots.map(({ client }) => client.end().catch(() => undefined)));
+  const clients = snapshots.flatMap(({ client, second }) => [client, second]);
+  await Promise.all(clients.map((client) => client.end().catch(() => undefined)));
 }
 
 /** Whether all nodes have committed up to the same place. */
@@ -74,10 +87,12 @@ async function connect(client: pg.Client, target: Target, database: string): Pro
   }
 }
 
-async function open(client: pg.Client, name: string): Promise<Snapshot> {
+async function open(name: string, client: pg.Client, second: pg.Client): Promise<Snapshot> {
   await client.query(`BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; ${SETTINGS}`);
   // The first query takes the snapshot.
   const { rows } = await client.query<{ name: string; lsn: string }>(COMMITTED);
   const positions = positionsByLanes(rows.map((row) => [row.name, toIndex(row.lsn)]));
-  return { name, client, committed: new CommitProgress([...positions.values()]) };
+  const [{ id }] = (await client.query<{ id: string }>('SELECT pg_export_snapshot() AS id')).rows;
+  const beginCopy = `BEGIN ISOLATION LEVEL REPEATABLE READ READ WRITE; SET TRANSACTION SNAPSHOT '${id}'; ${SETTINGS}`;
+  return { name, client, committed: new CommitProgress([...positions.values()]), second, beginCopy };
 }

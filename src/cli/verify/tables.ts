@@ -1,10 +1,8 @@
+import { queryRows, UnsafeTableError, type TableSource } from './read-table.ts';
 import type { Difference, RowDifference } from './report.ts';
 import type { Snapshot } from './snapshot.ts';
 
-interface Table {
-  readonly name: string;
-  /** `ROW(a, b)` with the columns by name, so that their order doesn't matter. */
-  readonly row: string;
+interface Table extends TableSource {
   readonly unlogged: boolean;
 }
 
@@ -26,7 +24,7 @@ const BUCKETS_READ = 16;
  * is in them, and what they are.
  */
 const TABLES = `
-SELECT format('%I.%I', n.nspname, c.relname) AS name, c.relpersistence = 'u' AS unlogged,
+SELECT format('%I.%I', n.nspname, c.relname) AS name, c.relpersistence = 'u' AS unlogged, c.relkind AS kind,
   'ROW(' || coalesce((
     SELECT string_agg(format('%I', a.attname), ', ' ORDER BY a.attname) FROM pg_attribute a
     WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
@@ -34,8 +32,8 @@ SELECT format('%I.%I', n.nspname, c.relname) AS name, c.relpersistence = 'u' AS 
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND (c.relkind = 'r' OR c.relispopulated)
   AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast', 'multimaster') AND n.nspname NOT LIKE 'pg\\_temp\\_%'
-UNION ALL SELECT 'pg_catalog.pg_largeobject', false, 'ROW(data, loid, pageno)'
-UNION ALL SELECT 'pg_catalog.pg_largeobject_metadata', false,
+UNION ALL SELECT 'pg_catalog.pg_largeobject', false, 'r', 'ROW(data, loid, pageno)'
+UNION ALL SELECT 'pg_catalog.pg_largeobject_metadata', false, 'r',
   'ROW(oid, pg_catalog.pg_get_userbyid(lomowner), lomacl, pg_catalog.obj_description(oid, ''pg_largeobject''))'
 ORDER BY 1`;
 
@@ -59,7 +57,11 @@ export async function compareTables(snapshots: readonly Snapshot[], rowLimit: nu
       notes.push(`${name} is unlogged: its rows are not replicated and not compared`);
       continue;
     }
-    const digests = await Promise.all(snapshots.map((snapshot, index) => digest(snapshot, versions[index])));
+    const digests = await digestAll(snapshots, versions);
+    if (digests instanceof UnsafeTableError) {
+      notes.push(digests.message);
+      continue;
+    }
     tables++;
     rows += digests[0].rows;
     if (new Set(digests.map(({ text }) => text)).size === 1) continue;
@@ -73,15 +75,36 @@ export async function compareTables(snapshots: readonly Snapshot[], rowLimit: nu
   return { tables, rows, differences, notes };
 }
 
+interface Digest {
+  readonly rows: number;
+  readonly text: string;
+}
+
+/** Waits for every node, also after a failure, because the next table uses the same connections. */
+async function digestAll(
+  snapshots: readonly Snapshot[],
+  tables: readonly Table[],
+): Promise<Digest[] | UnsafeTableError> {
+  const digests = snapshots.map((snapshot, index) => digest(snapshot, tables[index]));
+  await Promise.allSettled(digests);
+  try {
+    return await Promise.all(digests);
+  } catch (error) {
+    if (error instanceof UnsafeTableError) return error;
+    throw error;
+  }
+}
+
 /**
  * A sum doesn't depend on the order of rows, and unlike an exclusive-or it tells one row from three of the same. Two
  * sums of independent 64-bit hashes: equal by chance once in 2^128. The collation makes it the same on every server.
  */
-async function digest({ client }: Snapshot, { name, row }: Table): Promise<{ rows: number; text: string }> {
-  const { rows } = await client.query<{ rows: string; a: string; b: string }>(
-    `SELECT count(*) AS rows, coalesce(sum(hashtextextended(h.t, 0)::numeric), 0)::text AS a,
-       coalesce(sum(hashtextextended(h.t, 1)::numeric), 0)::text AS b
-     FROM (SELECT (${row})::text COLLATE "C" AS t FROM ONLY ${name}) h`,
+async function digest(snapshot: Snapshot, table: Table): Promise<Digest> {
+  const rows = await queryRows<'rows' | 'a' | 'b'>(
+    snapshot,
+    table,
+    `SELECT count(*)::text AS rows, coalesce(sum(hashtextextended(t, 0)::numeric), 0)::text AS a,
+       coalesce(sum(hashtextextended(t, 1)::numeric), 0)::text AS b FROM source`,
   );
   const [{ rows: count, a, b }] = rows;
   return { rows: Number(count), text: `${count} rows, digest ${a}/${b}` };
@@ -96,12 +119,13 @@ async function differingRows(
 ): Promise<RowDifference[]> {
   const buckets = Math.min(MAX_BUCKETS, 2 ** Math.ceil(Math.log2(Math.max(1, rowCount / BUCKET_ROWS))));
   const bucket = `(hashtextextended(t, 0) & ${buckets - 1})`;
-  const rowsOf = ({ name, row }: Table): string => `(SELECT (${row})::text COLLATE "C" AS t FROM ONLY ${name}) h`;
   const sums = await Promise.all(
-    snapshots.map(async ({ client }, index) => {
-      const { rows } = await client.query<{ bucket: string; sum: string }>(
+    snapshots.map(async (snapshot, index) => {
+      const rows = await queryRows<'bucket' | 'sum'>(
+        snapshot,
+        tables[index],
         `SELECT ${bucket}::text AS bucket, count(*) || '/' || sum(hashtextextended(t, 1)::numeric) AS sum
-         FROM ${rowsOf(tables[index])} GROUP BY 1`,
+         FROM source GROUP BY 1`,
       );
       return new Map(rows.map((row) => [row.bucket, row.sum]));
     }),
@@ -111,10 +135,11 @@ async function differingRows(
   const found: RowDifference[] = [];
   for (const key of differing.slice(0, BUCKETS_READ)) {
     const counts = await Promise.all(
-      snapshots.map(async ({ client }, index) => {
-        const { rows } = await client.query<{ t: string; count: string }>(
-          `SELECT t, count(*) AS count FROM ${rowsOf(tables[index])} WHERE ${bucket} = $1::bigint GROUP BY t`,
-          [key],
+      snapshots.map(async (snapshot, index) => {
+        const rows = await queryRows<'t' | 'count'>(
+          snapshot,
+          tables[index],
+          `SELECT t, count(*)::text AS count FROM source WHERE ${bucket} = ${BigInt(key)} GROUP BY t`,
         );
         return new Map(rows.map(({ t, count }) => [t, Number(count)]));
       }),

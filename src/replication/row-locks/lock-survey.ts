@@ -1,7 +1,8 @@
+import { LOCKED_ROWS_CURSOR } from '../../catalog/sql/locked-rows.ts';
 import type { Lsn } from '../../runtime/ids.ts';
 import { formatLsn, lsn, parseLsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { literal, quote } from '../../runtime/sql-text.ts';
+import { literal } from '../../runtime/sql-text.ts';
 import { Backend } from '../../wire/codes.ts';
 import { readDataRowBytes } from '../../wire/backend-messages.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
@@ -253,17 +254,16 @@ export class LockSurvey {
 
   #keys({ schema, table, columns }: LockedTable, places: readonly string[]): Promise<(Buffer | null)[][]> {
     const name = tableName({ schema, name: table });
-    // Where it is by now: under FOR KEY SHARE others may have changed the row, all but its key.
-    const sql = `SELECT ${columns.map(quote).join(', ')} FROM ONLY ${name}
-      WHERE ctid = ANY (ARRAY (SELECT pg_catalog.currtid2(${literal(name)}, t)
-        FROM pg_catalog.unnest('{${places.join(',')}}'::pg_catalog.tid[]) t))`;
+    const sql = `SELECT multimaster.open_locked_rows(${literal(name)}, ARRAY[${columns.map(literal).join(', ')}]::name[],
+      '{${places.join(',')}}'); FETCH ALL FROM ${LOCKED_ROWS_CURSOR}`;
     return new Promise((resolve, reject) => {
       const rows: (Buffer | null)[][] = [];
       this.#connection.request(new FrontendWriter(sql.length + 64).query(sql).take(), {
         message: (type, bytes, start, end) => {
           if (type === Backend.dataRow) rows.push(readDataRowBytes(bytes.subarray(start, end)));
         },
-        done: (error) => (error === undefined ? resolve(rows) : reject(error)),
+        // The first row is the function's result.
+        done: (error) => (error === undefined ? resolve(rows.slice(1)) : reject(error)),
       });
     });
   }
