@@ -385,6 +385,7 @@ export class Engine implements ConflictVictim {
     if (this.#context.transaction.stands) this.#answeredAt = performance.now();
     if (segment === this.#context.gate) this.#context.leaveGate();
     if (segment.ofClient || segment.status !== 'E') this.#context.ownFailure = undefined;
+    else this.#context.ownFailure ??= segment.failed;
     if (segment instanceof PassSegment && segment.retry) this.#retry = segment;
   }
 
@@ -405,7 +406,6 @@ export class Engine implements ConflictVictim {
     const { aborted, doomed } = context;
     const cause = sqlstate === '25P02' && segment.ofClient ? takeOwnFailure(context) : undefined;
     if (cause !== undefined) return cause;
-    if (!segment.ofClient && sqlstate !== '25P02' && doomed === undefined) context.ownFailure = Buffer.from(message);
     if (aborted !== undefined && (sqlstate === '57014' || segment === this.#padded)) {
       if (segment instanceof ClientSegment && segment.repeatable) {
         segment.withheld = true;

@@ -36,7 +36,13 @@ export function* refuseNext(context: Context, error: PgError): Procedure {
 /** Puts an open transaction into the failed state. */
 export function* failTransaction(context: Context, style: Style): Procedure {
   yield* settled(context);
-  if (context.link.status === 'T') yield* answered(context.injectFixed(style, FAIL));
+  if (context.link.status === 'T') yield* failBlock(context, style);
+}
+
+/** The caller has the error for the client. */
+function* failBlock(context: Context, style: Style): Procedure {
+  yield* answered(context.injectFixed(style, FAIL));
+  context.ownFailure = undefined;
 }
 
 /**
@@ -62,7 +68,7 @@ export function* failDoomed(context: Context): Procedure {
   const { doomed } = context;
   if (doomed === undefined || doomed.failed) return;
   doomed.failed = true;
-  yield* answered(context.injectFixed('extended', FAIL));
+  yield* failBlock(context, 'extended');
 }
 
 function* replaceBlock(context: Context): Procedure {
