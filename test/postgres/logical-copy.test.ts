@@ -52,7 +52,7 @@ CREATE FUNCTION witness(x int) RETURNS int IMMUTABLE LANGUAGE plpgsql SET work_m
   IF has_table_privilege('pg_authid', 'SELECT') THEN RAISE 'ran as a superuser'; END IF;
   RETURN x; END $$;
 CREATE DOMAIN checked AS int CHECK (witness(VALUE) > 0);
-CREATE TABLE indexed (id int PRIMARY KEY DEFAULT 1, d checked[] DEFAULT '{1}' CHECK (witness(id) > 0),
+CREATE TABLE indexed (id serial PRIMARY KEY, d checked[] DEFAULT '{1}' CHECK (witness(id) > 0),
   EXCLUDE (witness(id) WITH =));
 CREATE INDEX ON indexed ((id + witness(1))) WHERE cardinality('{1}'::checked[]) > 0;
 CREATE STATISTICS counted ON (id + witness(2)) FROM indexed;

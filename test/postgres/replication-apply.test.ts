@@ -1,6 +1,5 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest';
 import type pg from 'pg';
-import { JOBS } from '../../src/catalog/sql/jobs.ts';
 import { ApplyPool } from '../../src/replication/apply/apply-pool.ts';
 import type { ApplyResult } from '../../src/replication/apply/apply-session.ts';
 import { findBlockers } from '../../src/replication/apply/blockers.ts';
@@ -285,8 +284,6 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
   });
 
   it('runs DDL in its place between rows', async () => {
-    // Behind each schema statement the replay asks whether a job detaches a partition.
-    await pair.b.query(`CREATE SCHEMA multimaster; ${JOBS.install}`);
     await pair.both('CREATE TABLE ddl_a (id int PRIMARY KEY, v int); CREATE TABLE ddl_b (id int PRIMARY KEY)');
     const announce = (sql: string) => [
       `SELECT pg_logical_emit_message(true, 'pgmm:ddl', $m$${sql}$m$)`,
