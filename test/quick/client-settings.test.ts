@@ -8,7 +8,7 @@ describe('the settings and calls of an ordinary role', () => {
   let app: pg.Client;
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
+    c = await ReplayCluster.shared({ asSuperuser: true });
     await c.run('CREATE ROLE app', 'GRANT CREATE ON SCHEMA public TO app');
   });
   afterAll(() => c.stop());

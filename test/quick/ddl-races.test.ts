@@ -154,7 +154,7 @@ describe('two schema changes at once', () => {
   let sessions: pg.Client[];
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.shared();
+    cluster = await ReplayCluster.shared({ asSuperuser: true });
     server = await startPostgres();
     sessions = await Promise.all([server.connect(), server.connect()]);
   });

@@ -9,7 +9,7 @@ describe('confined transactions', () => {
   const nodes: pg.Client[] = [];
 
   beforeAll(async () => {
-    cluster = await SharedCluster.createDatabase();
+    cluster = await SharedCluster.createDatabase({ asSuperuser: true });
     for (const node of [1, 2]) {
       const client = new pg.Client({ connectionString: cluster.node(node).uri });
       await client.connect();

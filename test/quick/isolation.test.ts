@@ -28,7 +28,7 @@ describe('transactions on two nodes end as on one server', () => {
   let prepared: Scenario | undefined;
 
   beforeAll(async () => {
-    cluster = await SharedCluster.createDatabase();
+    cluster = await SharedCluster.createDatabase({ asSuperuser: true });
     server = await startPostgres({ settings: { deadlock_timeout: '50ms' } });
     one = await Target.connect([{ uri: server.uri(), postgresUri: server.uri() }]);
     three = await Target.connect([1, 2, 3].map((node) => cluster.node(node)));

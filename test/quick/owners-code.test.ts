@@ -28,7 +28,7 @@ describe("a table with an ordinary role's functions", () => {
   }
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
+    c = await ReplayCluster.shared({ asSuperuser: true });
     await c.on(1, 'CREATE ROLE coder LOGIN', 'GRANT CREATE ON SCHEMA public TO coder');
     [first, second] = [await connect(1), await connect(2)];
     await run(WITNESS, 'CREATE DOMAIN checked AS int CHECK (witness(VALUE) > 0)');

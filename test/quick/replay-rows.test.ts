@@ -14,7 +14,7 @@ describe('replay of rows', () => {
   let major: number;
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
+    c = await ReplayCluster.shared({ asSuperuser: true });
     const [[version]] = (await c.rows(`SELECT current_setting('server_version_num')::int / 10000`)) as [[string]];
     major = Number(version);
   });

@@ -6,7 +6,7 @@ describe('replay of schema changes', () => {
   let c: ReplayCluster<SharedCluster>;
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
+    c = await ReplayCluster.shared({ asSuperuser: true });
   });
   afterAll(() => c.stop());
 

@@ -6,7 +6,7 @@ describe('replay beside triggers', () => {
   let c: ReplayCluster<SharedCluster>;
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
+    c = await ReplayCluster.shared({ asSuperuser: true });
   });
   afterAll(() => c.stop());
 

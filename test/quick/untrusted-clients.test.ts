@@ -40,7 +40,7 @@ describe('an ordinary role that owns its database', () => {
   }
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
+    c = await ReplayCluster.shared({ asSuperuser: true });
     await c.on(1, 'CREATE ROLE app LOGIN', 'CREATE ROLE other');
     await c.on(1, `ALTER DATABASE ${c.cluster.database} OWNER TO app`);
     app = await connect(c.cluster.node(1).uri, 'app');

@@ -9,7 +9,7 @@ import { FrontendWriter } from '../../src/wire/frontend.ts';
 import { startCluster } from './cluster.ts';
 import type { ClusterOptions, TestCluster } from './cluster.ts';
 import type { RunningCluster } from './running-cluster.ts';
-import { SharedCluster } from './shared-cluster.ts';
+import { SharedCluster, type SharedOptions } from './shared-cluster.ts';
 import { waitFor } from './wait-for.ts';
 
 type Row = Record<string, unknown>;
@@ -39,8 +39,8 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
   }
 
   /** In a new database of the cluster that the files of test/quick share. */
-  static async shared(): Promise<ReplayCluster<SharedCluster>> {
-    return await ReplayCluster.#open(await SharedCluster.createDatabase());
+  static async shared(options?: SharedOptions): Promise<ReplayCluster<SharedCluster>> {
+    return await ReplayCluster.#open(await SharedCluster.createDatabase(options));
   }
 
   static async #open<Cluster extends RunningCluster>(cluster: Cluster): Promise<ReplayCluster<Cluster>> {
@@ -154,7 +154,7 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
     return await ServerConnection.connect({
       host,
       port: Number(port),
-      user: 'postgres',
+      user: this.cluster.role,
       database: this.cluster.database,
       applicationName: 'copy',
       settings: { ...UNPINNED, synchronous_commit: 'remote_apply' },

@@ -19,8 +19,11 @@ export abstract class RunningCluster {
   readonly dir: string;
   readonly nodes: number;
   readonly database: string;
+  /** The role in the `uri` of each node. */
+  readonly role: string;
 
-  protected constructor(dir: string, nodes: number, database: string) {
+  protected constructor(dir: string, nodes: number, database: string, role = 'postgres') {
+    this.role = role;
     this.dir = dir;
     this.nodes = nodes;
     this.database = database;
@@ -35,8 +38,9 @@ export abstract class RunningCluster {
     const { nodes } = JSON.parse(text) as { nodes: Omit<ClusterNode, 'postgresUri'>[] };
     const node = nodes.find((one) => one.id === id);
     if (node === undefined) throw new Error(`no node ${id} in ${text}`);
-    const uri = (port: number | string): string => `postgresql://postgres@127.0.0.1:${port}/${this.database}`;
-    return { ...node, uri: uri(new URL(node.uri).port), postgresUri: uri(node.postgresPort) };
+    const uri = (role: string, port: number | string): string =>
+      `postgresql://${role}@127.0.0.1:${port}/${this.database}`;
+    return { ...node, uri: uri(this.role, new URL(node.uri).port), postgresUri: uri('postgres', node.postgresPort) };
   }
 
   /** Where the witness shows its state. */

@@ -9,6 +9,11 @@ export const SHARED_CLUSTERS = 2;
 const NODES = 3;
 const IN_USE = 'in-use';
 
+export interface SharedOptions {
+  /** By default, clients connect as an ordinary role that owns the database. */
+  readonly asSuperuser?: boolean;
+}
+
 /** Returns true if this process is the one that marks the cluster as in use. */
 function claim(dir: string): boolean {
   try {
@@ -25,17 +30,20 @@ function claim(dir: string): boolean {
  * a cluster one after the other. A file may create roles; it must not stop a process or change a server's settings.
  */
 export class SharedCluster extends RunningCluster {
-  static async createDatabase(): Promise<SharedCluster> {
+  static async createDatabase({ asSuperuser = false }: SharedOptions = {}): Promise<SharedCluster> {
     const directories = process.env['PGMM_TEST_SHARED_CLUSTERS'];
     if (directories === undefined) throw new Error('only the files of test/quick can use a shared cluster');
     const dir = (JSON.parse(directories) as string[]).find(claim);
     if (dir === undefined) throw new Error('no shared cluster is free: an earlier file did not stop its own');
-    const cluster = new SharedCluster(dir, NODES, `test_${process.pid}`);
+    const cluster = new SharedCluster(dir, NODES, `test_${process.pid}`, asSuperuser ? 'postgres' : 'application');
     for (let id = 1; id <= NODES; id++) {
       const isReady = async (): Promise<boolean> => (await fetch(new URL('/readyz', cluster.node(id).metrics))).ok;
       await waitFor(`node ${id} of the shared cluster accepts writes`, isReady, { timeoutMs: 60_000 });
     }
-    await cluster.#administer((client) => client.query(`CREATE DATABASE ${cluster.database}`));
+    await cluster.#administer(async (client) => {
+      if (!asSuperuser) await client.query(`CREATE ROLE ${cluster.role} LOGIN`);
+      await client.query(`CREATE DATABASE ${cluster.database} OWNER ${cluster.role}`);
+    });
     return cluster;
   }
 
@@ -52,7 +60,7 @@ export class SharedCluster extends RunningCluster {
   }
 
   async #administer(work: (client: pg.Client) => Promise<unknown>): Promise<void> {
-    const connectionString = new URL('/postgres', this.node(1).uri).href;
+    const connectionString = `postgresql://postgres@${new URL(this.node(1).uri).host}/postgres`;
     const client = new pg.Client({ connectionString, options: '-c synchronous_commit=remote_apply' });
     await client.connect();
     try {
