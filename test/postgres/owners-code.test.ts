@@ -8,6 +8,8 @@ import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/post
 import { WITNESS } from './witness.ts';
 
 const INDEX = 'CREATE INDEX ON t ((a + witness(1)))';
+/** A session simplifies the expression of an index once, but this one for every query. */
+const STATISTICS = 'CREATE STATISTICS s ON (a + witness(1)) FROM t';
 const CLOSE =
   'ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; REVOKE ALL ON t FROM app; ' +
   'GRANT INSERT ON t TO app; CREATE POLICY adds ON t FOR INSERT WITH CHECK (true)';
@@ -146,7 +148,7 @@ describe.each(BOTH_VERSIONS)("a user's function does not run as a superuser, on 
 
   describe.each(['', `; ${CLOSE}`])('at COMMIT%s', (restriction) => {
     it('when long rows are refused', async () => {
-      await ddl(`${INDEX}${restriction}`);
+      await ddl(`${STATISTICS}${restriction}`);
       await app.query(`BEGIN; INSERT INTO t VALUES (2, repeat('x', 100))`);
       await app.query('SELECT multimaster.refuse_long_rows(100, 0), multimaster.refuse_catalog_writes()');
       await expect(app.query('SELECT multimaster.refuse_long_rows(99, 0)')).rejects.toMatchObject({ column: 'b' });
@@ -154,7 +156,7 @@ describe.each(BOTH_VERSIONS)("a user's function does not run as a superuser, on 
 
     it('when values of a new row type are refused', async () => {
       await app.query('BEGIN');
-      await ddl(`${INDEX}${restriction}; CREATE TYPE pair AS (a int); ALTER TABLE t ADD c pair`);
+      await ddl(`${STATISTICS}${restriction}; CREATE TYPE pair AS (a int); ALTER TABLE t ADD c pair`);
       await app.query('INSERT INTO t (a) VALUES (2); SELECT multimaster.refuse_locked_types()');
       await app.query('INSERT INTO t (a, c) VALUES (3, ROW(1))');
       await expect(app.query('SELECT multimaster.refuse_locked_types()')).rejects.toMatchObject({ column: 'c' });
@@ -211,7 +213,7 @@ describe.each(BOTH_VERSIONS)("a user's function does not run as a superuser, on 
     it.each([
       INDEX,
       `${INDEX}; ${CLOSE}`,
-      'CREATE STATISTICS s ON (a + witness(1)) FROM t',
+      STATISTICS,
       'CREATE MATERIALIZED VIEW m AS SELECT 1 AS a; CREATE INDEX ON m ((a + witness(1)))',
     ])('after %s', async (statements) => {
       await ddl(statements);

@@ -82,6 +82,13 @@ describe.each(BOTH_VERSIONS)("the proxy's connection, on $name", ({ postgresBin:
       await expect(planted).rejects.toMatchObject({ code: '42P03' });
     });
 
+    it('which cannot detach the session from its origin', async () => {
+      await proxy.query(`SELECT pg_replication_origin_create('replay'), pg_replication_origin_session_setup('replay')`);
+      await asApp('SET multimaster.proxy = on', `SELECT multimaster.release_origin('3')`);
+      expect(await value('SELECT pg_replication_origin_session_is_setup()')).toBe(true);
+      await proxy.query('SELECT pg_replication_origin_session_reset()');
+    });
+
     it('and rolls back what a question has written', async () => {
       expect(await value(`SELECT multimaster.ask_as('app', 'INSERT INTO public.t VALUES (7) RETURNING a')`)).toBe('7');
       expect(await value('SELECT count(*)::int FROM t')).toBe(0);

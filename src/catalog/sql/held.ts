@@ -109,11 +109,12 @@ BEGIN
 END
 $function$;
 
--- Answers what has become of the transaction.
+-- Answers what has become of the transaction. Null restores the value that the session began with, which is "on" for
+-- clients only, whatever a user's code has set since.
 CREATE OR REPLACE FUNCTION multimaster.release_origin(xid xid8) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF current_setting('multimaster.proxy', true) = 'on' AND pg_replication_origin_session_is_setup() THEN
+  IF set_config('multimaster.proxy', NULL, true) = 'on' AND pg_replication_origin_session_is_setup() THEN
     PERFORM pg_replication_origin_session_reset();
   END IF;
   RETURN pg_xact_status(xid);

@@ -66,6 +66,7 @@ export function planStartup(
   const isolation = parameters.get(ISOLATION) ?? takeSetting(inOptions.rest, ISOLATION).values.at(-1);
   const forServer = new Map(parameters);
   forServer.delete(READ_ONLY);
+  for (const name of parameters.keys()) if (name.toLowerCase() === PROXY) forServer.delete(name);
   forServer.set(
     'options',
     [inOptions.rest, `-c ${READ_ONLY}=on -c ${PROXY}=on${blocks ? ` -c ${SEQUENCES}=blocks` : ''}`].join(' ').trim(),

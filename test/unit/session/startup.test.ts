@@ -9,6 +9,11 @@ const plan = (parameters: Record<string, string>): StartupPlan =>
   );
 
 describe('the plan for a StartupMessage', () => {
+  it('drops a parameter that would override multimaster.proxy', () => {
+    const found = plan({ user: 'u', database: 'app', 'Multimaster.Proxy': 'off' });
+    expect(found.type === 'session' && [...found.parameters.keys()]).toEqual(['user', 'database', 'options']);
+  });
+
   it('runs sessions read-only by default, and keeps the client its own value', () => {
     const options = (found: StartupPlan): unknown =>
       found.type === 'session' && [found.parameters.get('options'), found.readOnly];
