@@ -1,5 +1,6 @@
-import { plainLiteral as literal } from '../runtime/sql-text.ts';
+import { plainLiteral as literal, quote } from '../runtime/sql-text.ts';
 import { readyForBounds } from '../sql/sequence-bounds.ts';
+import { storesRole } from '../sql/stores-role.ts';
 import { signed, verified } from './signature.ts';
 import { SLOT } from './sql/replay-as.ts';
 import { NEWER_SETTINGS, SEQUENCES } from './statement-settings.ts';
@@ -75,16 +76,35 @@ export function replayStatements(ddl: DdlStatement): string[] {
   const names = settings.map(([name]) => name).join(',');
   const values = settings.map((setting) => `(${setting.map(literal).join(', ')})`).join(', ');
   const exists = 'pg_catalog.current_setting(v.name, true) IS NOT NULL';
-  const statements = [...readyForBounds(ddl.statement).map((call) => `SELECT ${call}`), ddl.statement];
   return [
     `SELECT pg_catalog.set_config('${SEQUENCES}', ${literal(sequences)}, true)`,
     // One that this server does not have yet changes nothing here.
     `SELECT pg_catalog.set_config(v.name, v.setting, true) FROM (VALUES ${values}) v (name, setting) WHERE ${exists}`,
-    `SELECT FROM multimaster.run_as(${literal(ddl.role)}, ARRAY[${statements.map(literal).join(', ')}],
-      slot => pg_catalog.current_setting('${SLOT}'), session_role => ${literal(ddl.sessionRole)}, path => ${literal(path)})`,
-    'SELECT pg_catalog.pg_advisory_unlock_all()',
+    ...(storesRole(ddl.statement) ? unrestricted(ddl, path) : restricted(ddl, path)),
     // NULL stands for what the session began with.
     `SELECT pg_catalog.set_config(v.name, NULL, true) FROM pg_catalog.unnest(${literal(`{${names}}`)}::pg_catalog.text[]) v (name) WHERE ${exists}`,
     `SELECT pg_catalog.set_config('${SEQUENCES}', '', true)`,
+  ];
+}
+
+/** Runs the statement under the client's role, which its functions cannot leave (sql/run-as.ts). */
+function restricted({ statement, role, sessionRole }: DdlStatement, path: string): string[] {
+  const statements = [...readyForBounds(statement).map((call) => `SELECT ${call}`), statement];
+  return [
+    `SELECT FROM multimaster.run_as(${literal(role)}, ARRAY[${statements.map(literal).join(', ')}],
+      slot => pg_catalog.current_setting('${SLOT}'), session_role => ${literal(sessionRole)}, path => ${literal(path)})`,
+    'SELECT pg_catalog.pg_advisory_unlock_all()',
+  ];
+}
+
+/** Only for a statement that calls no function. */
+function unrestricted({ statement, role, sessionRole }: DdlStatement, path: string): string[] {
+  return [
+    `SET LOCAL SESSION AUTHORIZATION ${quote(sessionRole)}`,
+    `SET LOCAL ROLE ${quote(role)}`,
+    `SELECT pg_catalog.set_config('search_path', ${literal(path)}, true)`,
+    statement,
+    'SET LOCAL search_path TO DEFAULT',
+    'SET LOCAL SESSION AUTHORIZATION DEFAULT',
   ];
 }

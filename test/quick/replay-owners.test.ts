@@ -78,6 +78,14 @@ describe("replay does not give an ordinary role's functions the proxy's rights",
     expect(await count('altered')).toBe(2);
   });
 
+  it('and accepts the schema statements that store a role', async () => {
+    await run(`CREATE FUNCTION stored(a int) RETURNS int LANGUAGE sql SET role = owner AS 'SELECT 1'`);
+    await run('ALTER FUNCTION stored SET role = none', 'ALTER ROLE owner SET role = owner');
+    expect(await c.rows(`SELECT proconfig FROM pg_proc WHERE proname = 'stored'`)).toEqual([['{role=none}']]);
+    const withConstant = `CREATE FUNCTION stored(a checked[] = '{1}') RETURNS int LANGUAGE sql SET role = owner AS 'SELECT 1'`;
+    await expect(owner.query(withConstant)).rejects.toMatchObject({ code: '42501' });
+  });
+
   it('in the condition of a trigger, when the table is written or emptied', async () => {
     await run(`CREATE TABLE fired (a int);
       CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
