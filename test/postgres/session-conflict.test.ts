@@ -58,7 +58,9 @@ describe('a client whose transaction is in the way of another node', () => {
     /** Connects as a role that may not call the function. */
     async function without(name: string): Promise<pg.Client> {
       await admin.query(`REVOKE EXECUTE ON FUNCTION ${name} FROM PUBLIC`);
-      onTestFinished(async () => void (await admin.query(`GRANT EXECUTE ON FUNCTION ${name} TO PUBLIC`)));
+      onTestFinished(async () => {
+        await admin.query(`GRANT EXECUTE ON FUNCTION ${name} TO PUBLIC`);
+      });
       const client = await proxy.connect();
       onTestFinished(() => client.end());
       await client.query('SET ROLE app');

@@ -1,8 +1,9 @@
 import type { PgError } from '../../runtime/errors.ts';
+import { accessChecks, type TableLock } from './access-checks.ts';
 import type { RowCheck, StatementPipeline } from './pipeline.ts';
 import { RoleBatch, type RoleChoice, type TableSink } from './role-batch.ts';
 import type { Statement } from './statements.ts';
-import { accessChecks, needsOwner, type TableAccess, type TableLock } from './table-access.ts';
+import { needsOwner, type TableAccess } from './table-access.ts';
 
 /** The client that wrote a row, for a table whose code may depend on it. */
 export interface Writer {
