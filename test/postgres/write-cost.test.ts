@@ -86,7 +86,9 @@ describe('what a write costs', () => {
     expect(origin).toEqual(close({ ...client, 'app PREPARE TRANSACTION': 1, ...commit }));
     const replay = { 'pgmm apply BEGIN': 1, 'pgmm apply UPDATE ONLY': 1, 'pgmm apply PREPARE TRANSACTION': 1 };
     const note = { 'pgmm apply SELECT pg_catalog.pg_logical_emit_message': 1 };
-    for (const peer of peers) expect(peer).toEqual(close({ ...replay, ...note, ...commit }));
+    // Once for each table of a transaction: the proxy may still write it under its own role.
+    const check = { 'pgmm apply LOCK TABLE': 1, 'pgmm apply SELECT multimaster.check_role': 1 };
+    for (const peer of peers) expect(peer).toEqual(close({ ...check, ...replay, ...note, ...commit }));
   });
 
   /** What all nodes have sent to each other, by type; of the log, whose heartbeats go with time, nothing. */
