@@ -94,7 +94,7 @@ export class WorkerPool implements Listener {
     if (this.#isStopped) return;
     this.#isStopped = true;
     clearInterval(this.#looking);
-    this.#port.close();
+    await this.#port.close();
     for (const socket of this.#waiting.splice(0)) socket.destroy();
     await Promise.all([...this.#workers].map((worker) => this.#stopWorker(worker, drain)));
     this.#stamp.close();
@@ -208,7 +208,7 @@ export class WorkerPool implements Listener {
   async #stopWorker(worker: WorkerProcess, drain: number): Promise<void> {
     const limit = deadline(drain + STOP_MARGIN, 'it does not answer');
     try {
-      await Promise.race([worker.isReady && worker.channel.request('stop', drain), limit.passed]);
+      await Promise.race([worker.isReady && worker.stop(drain), limit.passed]);
     } catch (error) {
       this.#options.log.warn({ err: error, pid: worker.pid }, 'a worker did not end its sessions');
     }

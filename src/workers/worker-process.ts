@@ -39,6 +39,7 @@ export class WorkerProcess {
   /** Sockets on their way, by number. Closed here when they have arrived, or never will. */
   readonly #handed = new Map<number, Socket>();
   #lastHanded = 0;
+  #onAllArrived: (() => void) | undefined;
   #sockets = 0;
   #silence = 0;
   #isReady = false;
@@ -93,6 +94,13 @@ export class WorkerProcess {
     this.#child.send(this.#lastHanded, socket, { keepOpen: true });
   }
 
+  /** Ends its sessions. The request must not overtake a socket, which travels on another channel. */
+  async stop(drain: number): Promise<void> {
+    if (this.#handed.size > 0)
+      await Promise.race([new Promise<void>((resolve) => (this.#onAllArrived = resolve)), this.ended]);
+    await this.channel.request('stop', drain);
+  }
+
   /** Answers how often this was called since the worker last reported. */
   countSilence(): number {
     return this.#isReady ? ++this.#silence : 0;
@@ -112,6 +120,7 @@ export class WorkerProcess {
       accepted: (number) => {
         this.#handed.get(number)?.destroy();
         this.#handed.delete(number);
+        if (this.#handed.size === 0) this.#onAllArrived?.();
       },
       left: () => {
         this.#sockets--;

@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { lstatSync, rmSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import type { ListenOptions, Server, Socket } from 'node:net';
+import { setImmediate } from 'node:timers/promises';
 import { socketPath } from '../backend/connect.ts';
 
 export interface ClientAddress {
@@ -16,10 +17,16 @@ export interface ClientAddress {
  */
 const LONGEST_PATH = 103;
 
+/** Milliseconds. No connection is likely to arrive unnoticed during so short a turn of the event loop. */
+const SHORT_TURN = 0.2;
+/** Milliseconds after which the port closes even though clients keep connecting. */
+const CLOSE_LIMIT = 500;
+
 /** Where clients connect. Nothing is read of a socket before whoever accepts it asks for that. */
 export class ClientPort {
   readonly #accept: (socket: Socket) => void;
   readonly #servers: Server[] = [];
+  #accepted = 0;
 
   constructor(accept: (socket: Socket) => void) {
     this.#accept = accept;
@@ -40,7 +47,7 @@ export class ClientPort {
       if (await isLeftOver(path)) rmSync(path);
       await this.#listen({ path, readableAll: true, writableAll: true });
     } catch (error) {
-      this.close();
+      await this.close();
       throw new Error(`listen.socket_directory: cannot listen at ${path}: ${(error as Error).message}`, {
         cause: error,
       });
@@ -48,14 +55,27 @@ export class ClientPort {
   }
 
   async #listen(options: ListenOptions): Promise<Server> {
-    const server = createServer({ noDelay: true, pauseOnConnect: true }, this.#accept);
+    const server = createServer({ noDelay: true, pauseOnConnect: true }, (socket) => {
+      this.#accepted++;
+      this.#accept(socket);
+    });
     this.#servers.push(server);
     await once(server.listen(options), 'listening');
     return server;
   }
 
-  /** Connections that were accepted go on. */
-  close(): void {
+  /**
+   * Connections that were accepted stay open. The kernel resets those that are still in its queue, and libpq does not
+   * try its next host after a reset. So the port closes just after the event loop has found that queue empty.
+   */
+  async close(): Promise<void> {
+    const limit = performance.now() + CLOSE_LIMIT;
+    await setImmediate();
+    for (let isEmpty = false; !isEmpty && performance.now() < limit;) {
+      const [accepted, began] = [this.#accepted, performance.now()];
+      await setImmediate();
+      isEmpty = this.#accepted === accepted && performance.now() - began < SHORT_TURN;
+    }
     for (const server of this.#servers.splice(0)) server.close();
   }
 }

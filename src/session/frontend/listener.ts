@@ -38,9 +38,10 @@ export function createListener(options: ListenerOptions): Listener {
       await loadParser();
       return await port.open(options.listen);
     },
-    stop: (drain) => {
-      port.close();
-      return reception.stop(drain);
+    stop: async (drain) => {
+      reception.refuseNew();
+      await port.close();
+      await reception.stop(drain);
     },
     drain: (error) => reception.drain(error),
     renewTls: (tls) => reception.renewTls(tls),

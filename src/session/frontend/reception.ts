@@ -104,6 +104,7 @@ export class Reception {
   /** All that are open, and those of them that have no session. */
   readonly #sockets = new Set<Socket>();
   readonly #connecting = new Set<Socket>();
+  #shutdown: PgError | undefined;
 
   constructor(options: ReceptionOptions) {
     this.#options = options;
@@ -119,8 +120,14 @@ export class Reception {
     this.#secure = secureContext(tls);
   }
 
+  /** Tells clients that have no session yet to connect elsewhere. */
+  refuseNew(): void {
+    this.#shutdown = fatal('57P03', 'the database system is shutting down');
+  }
+
   /** See Listener. */
   async stop(drain: number): Promise<void> {
+    this.refuseNew();
     const closed = [...this.#sockets].map((socket) => new Promise((resolve) => socket.once('close', resolve)));
     this.drain(fatal('57P01', 'terminating connection because the proxy is shutting down'));
     const end = setTimeout(() => {
@@ -147,7 +154,8 @@ export class Reception {
 
   /** Whether the client was told that none is taken now. */
   #refuse(socket: Socket, hasRoom: (limit: number) => boolean): boolean {
-    const error = this.#options.closed?.() ?? (hasRoom(this.#limits.maxConnections) ? undefined : TOO_MANY_CLIENTS);
+    const closed = this.#shutdown ?? this.#options.closed?.();
+    const error = closed ?? (hasRoom(this.#limits.maxConnections) ? undefined : TOO_MANY_CLIENTS);
     if (error !== undefined) socket.end(errorResponse(error));
     return error !== undefined;
   }

@@ -1,9 +1,10 @@
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
+import { text } from 'node:stream/consumers';
 import pino from 'pino';
 import { describe, expect, it, onTestFinished } from 'vitest';
-import { createListener } from '../../../src/session/frontend/listener.ts';
+import { createListener, type Listener } from '../../../src/session/frontend/listener.ts';
 import { readyForQuery } from '../../../src/wire/backend-messages.ts';
 import { startupMessage } from '../../../src/wire/startup-packet.ts';
 import { send } from '../../postgres/session-raw.ts';
@@ -12,17 +13,13 @@ import { FakeServer } from './fake-server.ts';
 
 const HOST = '127.0.0.1';
 const PROTOCOL_3_0 = 196_608;
+const STARTUP = startupMessage(PROTOCOL_3_0, new Map([['user', 'app']]));
 
-/** An idle session between a client socket and a fake server. `logged` resolves when the client is disconnected. */
-async function openSession(): Promise<{ bench: Bench; client: Socket; backend: Socket; logged: Promise<unknown[]> }> {
-  const bench = new Bench();
-  const lines: unknown[] = [];
-  const server = createServer().listen(0, HOST);
-  await once(server, 'listening');
+function listenerFor(serverPort: number, bench: Bench, lines: unknown[]): Listener {
   const { commits, ddl, locks } = bench.options;
-  const listener = createListener({
+  return createListener({
     listen: { host: HOST, port: 0 },
-    server: { host: HOST, port: (server.address() as AddressInfo).port },
+    server: { host: HOST, port: serverPort },
     databases: { find: async (name) => name },
     doorkeeper: { judge: async () => ({ verdict: { type: 'admitted', proof: 'nothing' }, readOnly: false }) },
     commits,
@@ -32,13 +29,22 @@ async function openSession(): Promise<{ bench: Bench; client: Socket; backend: S
     safety: () => bench.names,
     log: pino({}, { write: (line) => void lines.push(JSON.parse(line)) }),
   });
+}
+
+/** An idle session between a client socket and a fake server. `logged` resolves when the client is disconnected. */
+async function openSession(): Promise<{ bench: Bench; client: Socket; backend: Socket; logged: Promise<unknown[]> }> {
+  const bench = new Bench();
+  const lines: unknown[] = [];
+  const server = createServer().listen(0, HOST);
+  await once(server, 'listening');
+  const listener = listenerFor((server.address() as AddressInfo).port, bench, lines);
   const client = connect(await listener.start(), HOST);
   onTestFinished(async () => {
     client.destroy();
     await listener.stop(0);
     server.close();
   });
-  client.write(startupMessage(PROTOCOL_3_0, new Map([['user', 'app']])));
+  client.write(STARTUP);
   const [backend] = (await once(server, 'connection')) as [Socket];
   await once(backend, 'data');
   const fake = new FakeServer();
@@ -55,6 +61,21 @@ async function openSession(): Promise<{ bench: Bench; client: Socket; backend: S
   await answered;
   return { bench, client, backend, logged: once(client, 'close').then(() => lines) };
 }
+
+describe('a listener that stops', () => {
+  it("answers 57P03 to the clients in the kernel's queue, so that libpq tries its next host", async () => {
+    const listener = listenerFor(1, new Bench(), []);
+    const port = await listener.start();
+    const clients = Array.from({ length: 5 }, () => connect(port, HOST));
+    const answers = Promise.all(clients.map((client) => text(client)));
+    // The sockets connect in this tick, and the event loop accepts them only later.
+    await new Promise((resolve) => process.nextTick(resolve));
+    const stopped = listener.stop(60_000);
+    for (const client of clients) client.write(STARTUP);
+    expect(await answers).toEqual(clients.map(() => expect.stringContaining('C57P03\0Mthe database system is shut')));
+    await stopped;
+  });
+});
 
 describe('an exception in a session', () => {
   it('is logged as a protocol violation if the client sends an impossible length', async () => {
