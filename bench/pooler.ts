@@ -65,7 +65,13 @@ async function measureReads(options: PoolerOptions, interrupts: Interrupts): Pro
   const { parts, nodes, postgresBin, workers } = options;
   const pgbench = await Pgbench.find(options.pgbench);
   if (parts.includes('queries')) console.log(pgbouncerVersion(options.pgbouncer));
-  const cluster = await startCluster({ nodes, postgresBin, relays: false, settings: { session: { workers } } });
+  const cluster = await startCluster({
+    asSuperuser: true,
+    nodes,
+    postgresBin,
+    relays: false,
+    settings: { session: { workers } },
+  });
   try {
     await cluster.ready();
     const { uri, pids, postgresPort } = cluster.node(1);

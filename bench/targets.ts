@@ -82,7 +82,7 @@ export async function startProxies(options: TargetOptions): Promise<ClusterTarge
   const { nodes, postgresBin, env, settings, main = MAIN } = options;
   if (!existsSync(main)) throw new BenchError(`${main} is missing, so there is nothing to measure: npm run build`);
   const ids = Array.from({ length: nodes }, (_, index) => index + 1);
-  const cluster = await startCluster({ nodes, postgresBin, relays: false, env, settings, main });
+  const cluster = await startCluster({ asSuperuser: true, nodes, postgresBin, relays: false, env, settings, main });
   const metrics = async (): Promise<string[]> => Promise.all(ids.map((id) => page(cluster.node(id).metrics)));
   const areWritable = async (): Promise<boolean> =>
     (await metrics()).every((text) => values(text, 'pgmm_writable').includes(1));

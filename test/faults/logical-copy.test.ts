@@ -83,6 +83,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     faults = makeTempDir('faults');
     const reclone = { mode: 'automatic', method: 'logical', max_rate: '12MB', keep_old: false };
     cluster = await startCluster({
+      asSuperuser: true,
       relays: false,
       postgresBin: installedBin,
       env: { PGMM_FAULT_DIR: faults },

@@ -17,7 +17,12 @@ let ownSettings: string;
 beforeAll(async () => {
   ownSettings = makeTempDir('settings');
   const databases = ['app', 'old'];
-  cluster = await startCluster({ relays: false, settings: { databases }, env: { PGMM_TEST_NODES: ownSettings } });
+  cluster = await startCluster({
+    asSuperuser: true,
+    relays: false,
+    settings: { databases },
+    env: { PGMM_TEST_NODES: ownSettings },
+  });
 });
 afterAll(async () => {
   await cluster.stop();

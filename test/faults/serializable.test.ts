@@ -14,7 +14,7 @@ describe('SERIALIZABLE', () => {
   const open: pg.Client[] = [];
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false })).ready();
+    cluster = await (await startCluster({ asSuperuser: true, relays: false })).ready();
     const client = await connect(1);
     await client.query(
       'CREATE TABLE notes (id int PRIMARY KEY); CREATE TABLE accounts (id int PRIMARY KEY, balance int); INSERT INTO accounts VALUES (1, 50), (2, 50)',

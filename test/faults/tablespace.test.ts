@@ -17,7 +17,7 @@ describe('tablespaces, of which each node has its own', () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false })).ready();
+    cluster = await (await startCluster({ asSuperuser: true, relays: false })).ready();
   });
   afterAll(() => cluster.stop());
 

@@ -14,7 +14,7 @@ describe('databases', () => {
   let cluster: ReplayCluster;
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start();
+    cluster = await ReplayCluster.start({ asSuperuser: true });
   });
 
   afterAll(() => cluster.stop());

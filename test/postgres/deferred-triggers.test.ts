@@ -14,7 +14,7 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
   let c: ReplayCluster;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ postgresBin, nodes: 2 });
+    c = await ReplayCluster.start({ asSuperuser: true, postgresBin, nodes: 2 });
     await c.run(`CREATE TYPE state AS ENUM ('a');
       CREATE FUNCTION relabel() RETURNS void LANGUAGE sql AS $$ UPDATE pg_enum SET enumlabel = 'z' $$;
       CREATE FUNCTION chance(int) RETURNS float IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1 * random(); END';

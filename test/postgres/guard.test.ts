@@ -46,7 +46,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
   };
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false, nodes: 2, postgresBin })).ready();
+    cluster = await (await startCluster({ asSuperuser: true, relays: false, nodes: 2, postgresBin })).ready();
     const admin = await connect(cluster.node(1).uri);
     await admin.query('CREATE ROLE app LOGIN CREATEROLE; GRANT CREATE ON SCHEMA public TO app');
     const app = await proxied();

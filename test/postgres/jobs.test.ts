@@ -11,7 +11,7 @@ describe('statements that take no transaction', () => {
   let cluster: ReplayCluster;
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start();
+    cluster = await ReplayCluster.start({ asSuperuser: true });
     await cluster.each(
       'CREATE TABLE job_t (id int PRIMARY KEY, a int)',
       'INSERT INTO job_t SELECT i, i % 10 FROM generate_series(1, 100) i',

@@ -6,7 +6,7 @@ describe('schema statements inside others', () => {
   let c: ReplayCluster;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start();
+    c = await ReplayCluster.start({ asSuperuser: true });
   });
   afterAll(() => c.stop());
 

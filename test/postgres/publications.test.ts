@@ -14,7 +14,7 @@ describe('a publication FOR ALL TABLES, read through a proxy', () => {
   beforeAll(async () => {
     [server, c] = await Promise.all([
       startPostgres({ bin: installedBin, settings: { fsync: 'off' } }),
-      ReplayCluster.start({ nodes: 2 }),
+      ReplayCluster.start({ asSuperuser: true, nodes: 2 }),
     ]);
     subscriber = await server.connect();
     await subscriber.query(TABLE);

@@ -16,7 +16,7 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
   let c: ReplayCluster;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ postgresBin });
+    c = await ReplayCluster.start({ asSuperuser: true, postgresBin });
     await c.each(...FUNCTIONS);
   });
   afterAll(() => c.stop());

@@ -40,7 +40,7 @@ describe('replay of extensions', () => {
   beforeAll(async () => {
     mkdirSync(join(dir, 'extension'));
     for (const [name, text] of Object.entries(FILES)) writeFileSync(join(dir, 'extension', name), text);
-    c = await ReplayCluster.start();
+    c = await ReplayCluster.start({ asSuperuser: true });
     for (const node of [1, 2, 3]) {
       const server = await onServer(node);
       const known = await server.query(`SELECT FROM pg_settings WHERE name = 'extension_control_path'`);

@@ -74,7 +74,13 @@ describe('a node with TLS on both sides of its proxy', () => {
     authority = await TestAuthority.create(folder);
     shared = await authority.issue(HOST);
     ssl = { ca: readFileSync(authority.file), host: HOST };
-    cluster = await startCluster({ nodes: 1, relays: false, settings: {}, env: { PGMM_TEST_NODES: folder } });
+    cluster = await startCluster({
+      asSuperuser: true,
+      nodes: 1,
+      relays: false,
+      settings: {},
+      env: { PGMM_TEST_NODES: folder },
+    });
     await cluster.ready();
     const port = cluster.node(1).postgresPort;
     const owner = await connect({ user: 'postgres' });

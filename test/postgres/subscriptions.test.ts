@@ -22,7 +22,7 @@ describe('a cluster that subscribes to an ordinary server', () => {
   beforeAll(async () => {
     [server, c] = await Promise.all([
       startPostgres({ bin: installedBin, settings: { fsync: 'off', wal_level: 'logical', DateStyle: 'German' } }),
-      ReplayCluster.start(),
+      ReplayCluster.start({ asSuperuser: true }),
     ]);
     publisher = await server.connect();
     conninfo = `host=127.0.0.1 port=${server.port} user=postgres`;

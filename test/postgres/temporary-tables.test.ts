@@ -8,7 +8,7 @@ describe('temporary tables', () => {
   let cluster: ReplayCluster;
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start();
+    cluster = await ReplayCluster.start({ asSuperuser: true });
     await cluster.run('CREATE TABLE kept (id int PRIMARY KEY, v text)');
   });
   afterAll(() => cluster.stop());

@@ -34,7 +34,13 @@ describe("a proxy's Unix-domain socket", () => {
   }
 
   beforeAll(async () => {
-    cluster = await startCluster({ nodes: 1, relays: false, settings: {}, env: { PGMM_TEST_NODES: folder } });
+    cluster = await startCluster({
+      asSuperuser: true,
+      nodes: 1,
+      relays: false,
+      settings: {},
+      env: { PGMM_TEST_NODES: folder },
+    });
     await cluster.ready();
     await waitFor('the node takes writes', () => isReady(cluster, 1), { timeoutMs: 60_000 });
     const owner = { host: '127.0.0.1', user: 'postgres' };

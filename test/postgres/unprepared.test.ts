@@ -30,7 +30,7 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
   let client: pg.Client;
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.start({ postgresBin, nodes: 2 });
+    cluster = await ReplayCluster.start({ asSuperuser: true, postgresBin, nodes: 2 });
     await cluster.run(SCHEMA);
   });
   afterAll(() => cluster.stop());

@@ -8,9 +8,9 @@ import { askRunning } from '../../src/cli/dev/control.ts';
 import type { PlaygroundStatus } from '../../src/cli/dev/control.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 import { freeFirstPort } from './free-ports.ts';
-import { copyDataDirectory } from './initdb.ts';
+import { copyDataDirectory, createOwner } from './initdb.ts';
 import { testedBin } from './postgres.ts';
-import { RunningCluster } from './running-cluster.ts';
+import { ORDINARY_ROLE, RunningCluster } from './running-cluster.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
 import { waitFor } from './wait-for.ts';
 
@@ -20,6 +20,8 @@ const READY_TIMEOUT_MS = 180_000;
 
 export interface ClusterOptions {
   readonly nodes?: number;
+  /** By default, clients connect as an ordinary role that owns the database. */
+  readonly asSuperuser?: boolean;
   /** One more node that only votes. */
   readonly witness?: boolean;
   /** The URL of a Redis with the third vote. */
@@ -49,8 +51,15 @@ export class TestCluster extends RunningCluster {
   readonly #onExit: () => void;
   #output = '';
 
-  private constructor(process: ChildProcess, dir: string, firstPort: number, nodes: number, ownsDir: boolean) {
-    super(dir, nodes, 'postgres');
+  private constructor(
+    process: ChildProcess,
+    dir: string,
+    firstPort: number,
+    nodes: number,
+    ownsDir: boolean,
+    role: string,
+  ) {
+    super(dir, nodes, 'postgres', role);
     this.firstPort = firstPort;
     this.#ownsDir = ownsDir;
     this.#process = process;
@@ -73,9 +82,12 @@ export class TestCluster extends RunningCluster {
     const bin = options.postgresBin ?? testedBin;
     args.push('--postgres-bin', bin);
     // The tests of the playground itself, which use stubs or their own directory, let it run initdb.
-    if (options.dir === undefined && options.stub !== true) {
-      for (let id = 1; id <= nodes; id++)
-        await copyDataDirectory(bin, new PlaygroundDirectory(dir).node(id).postgresData);
+    const isCopied = options.dir === undefined && options.stub !== true;
+    const role = isCopied && options.asSuperuser !== true ? ORDINARY_ROLE : 'postgres';
+    for (let id = 1; isCopied && id <= nodes; id++) {
+      const { postgresData } = new PlaygroundDirectory(dir).node(id);
+      await copyDataDirectory(bin, postgresData);
+      if (role === ORDINARY_ROLE) await createOwner(bin, postgresData, role);
     }
     if (options.witness === true) args.push('--witness');
     if (options.referee !== undefined) args.push('--referee', options.referee);
@@ -100,7 +112,7 @@ export class TestCluster extends RunningCluster {
       env: { ...process.env, ...(options.stub === true ? stub : {}), ...other, ...options.env },
       stdio: ['ignore', 'pipe', 'pipe'],
     });
-    return new TestCluster(child, dir, firstPort, nodes, options.dir === undefined);
+    return new TestCluster(child, dir, firstPort, nodes, options.dir === undefined, role);
   }
 
   /** All that `up` has printed. */

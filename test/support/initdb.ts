@@ -26,6 +26,16 @@ export async function copyDataDirectory(bin: string, dataDir: string): Promise<v
   await promisify(execFile)('cp', ['-Rp', template, dataDir]);
 }
 
+/** Creates an ordinary role that owns database `postgres`, in a server that is not running. */
+export async function createOwner(bin: string, dataDir: string, role: string): Promise<void> {
+  const user = runUser();
+  const { postgres } = await findBinaries({ bin, user, say: console.log });
+  const options = ['--single', '-F', '-c', 'exit_on_error=on', '-D', dataDir, 'postgres'];
+  const running = promisify(execFile)(postgres, options, { cwd: dataDir, uid: user?.uid, gid: user?.gid });
+  running.child.stdin?.end(`CREATE ROLE ${role} LOGIN\nALTER DATABASE postgres OWNER TO ${role}\n`);
+  await running;
+}
+
 async function createTemplate(bin: string, template: string): Promise<void> {
   const user = runUser();
   const binaries = await findBinaries({ bin, user, say: console.log });

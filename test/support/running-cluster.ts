@@ -3,6 +3,9 @@ import { devCommand } from '../../src/cli/dev.ts';
 import type { PlaygroundStatus } from '../../src/cli/dev/control.ts';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 
+/** The role of tests that need no superuser. */
+export const ORDINARY_ROLE = 'application';
+
 export interface ClusterNode {
   readonly id: number;
   /** Of the proxy; what an application would use. */
@@ -22,7 +25,7 @@ export abstract class RunningCluster {
   /** The role in the `uri` of each node. */
   readonly role: string;
 
-  protected constructor(dir: string, nodes: number, database: string, role = 'postgres') {
+  protected constructor(dir: string, nodes: number, database: string, role: string) {
     this.role = role;
     this.dir = dir;
     this.nodes = nodes;

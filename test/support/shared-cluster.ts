@@ -1,7 +1,7 @@
 import { mkdirSync, rmdirSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
-import { RunningCluster } from './running-cluster.ts';
+import { ORDINARY_ROLE, RunningCluster } from './running-cluster.ts';
 import { waitFor } from './wait-for.ts';
 
 /** The number of shared clusters, and of the files of test/quick that run at a time. */
@@ -35,7 +35,7 @@ export class SharedCluster extends RunningCluster {
     if (directories === undefined) throw new Error('only the files of test/quick can use a shared cluster');
     const dir = (JSON.parse(directories) as string[]).find(claim);
     if (dir === undefined) throw new Error('no shared cluster is free: an earlier file did not stop its own');
-    const cluster = new SharedCluster(dir, NODES, `test_${process.pid}`, asSuperuser ? 'postgres' : 'application');
+    const cluster = new SharedCluster(dir, NODES, `test_${process.pid}`, asSuperuser ? 'postgres' : ORDINARY_ROLE);
     for (let id = 1; id <= NODES; id++) {
       const isReady = async (): Promise<boolean> => (await fetch(new URL('/readyz', cluster.node(id).metrics))).ok;
       await waitFor(`node ${id} of the shared cluster accepts writes`, isReady, { timeoutMs: 60_000 });
