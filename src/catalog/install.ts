@@ -32,6 +32,7 @@ import { OWN_PRIVILEGES } from './sql/own-privileges.ts';
 import { OWN_TRIGGERS } from './sql/own-triggers.ts';
 import { OWNERS } from './sql/owners.ts';
 import { PINNED_SETTINGS } from './sql/pinned-settings.ts';
+import { PROXY_CALLS } from './sql/proxy-calls.ts';
 import { REFRESH } from './sql/refresh.ts';
 import { RENAMED_ROLES } from './sql/renamed-roles.ts';
 import { REPLAY_AS } from './sql/replay-as.ts';
@@ -41,7 +42,7 @@ import { ROW_SIZE } from './sql/row-size.ts';
 import { ROWS } from './sql/rows.ts';
 import { RUN_AS } from './sql/run-as.ts';
 import { SCHEMA } from './sql/schema.ts';
-import { SEAL } from './sql/seal.ts';
+import { ENSURE_SECRET, SEAL } from './sql/seal.ts';
 import { SECOND_RUN } from './sql/second-run.ts';
 import { SEQUENCE_BLOCKS } from './sql/sequence-blocks.ts';
 import { SEQUENCE_BOUNDS } from './sql/sequence-bounds.ts';
@@ -79,6 +80,7 @@ export const PUBLICATION = 'pgmm';
 export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SCHEMA,
   SEAL,
+  PROXY_CALLS,
   MESSAGES,
   IDENTITY,
   SEQUENCES,
@@ -191,6 +193,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     const login = (await findLoginTriggers(client)).at(0);
     if (login !== undefined) throw new CatalogError(`${login.why}: ${login.cure}`);
     await refuseFiringOnReplay(client);
+    await client.query(ENSURE_SECRET);
     if (installed?.fingerprint !== FINGERPRINT) await client.query(RELEASE_SQL + INSTALL_SQL);
     await client.query('SAVEPOINT test; SELECT multimaster.check_run_as(); ROLLBACK TO test; RELEASE test');
     await noteInstallation(client, options);
@@ -227,9 +230,8 @@ export async function forgetTemplate(client: ClientBase): Promise<void> {
  * Nothing of it does anything before `installCatalog`.
  */
 export async function createCatalog(client: ClientBase): Promise<void> {
-  await client.query(
-    `BEGIN; SET LOCAL session_replication_role = replica; SET LOCAL search_path = pg_catalog; ${INSTALL_SQL} COMMIT`,
-  );
+  const settings = 'SET LOCAL session_replication_role = replica; SET LOCAL search_path = pg_catalog';
+  await client.query(`BEGIN; ${settings}; ${ENSURE_SECRET} ${INSTALL_SQL} COMMIT`);
 }
 
 /** Removes everything again, and gives tables and sequences back the definitions that their owners gave them. */

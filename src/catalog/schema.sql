@@ -81,17 +81,15 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 $function$;
 
 -- ==== SEAL: install
-CREATE TABLE IF NOT EXISTS multimaster.seal (secret uuid NOT NULL);
--- Otherwise an earlier version does this by ALTER TABLE when it is installed, and waits for prepared schema changes.
-UPDATE pg_class SET relreplident = 'f' WHERE oid = to_regclass('multimaster.seal') AND relreplident <> 'f';
-COMMENT ON TABLE multimaster.seal IS 'The secret by which this node recognizes what its own proxy has written.';
-INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
-
--- PL/pgSQL keeps the plan for the session.
 CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  secret bytea := pg_read_binary_file('pgmm_secret', 0, 36);
 BEGIN
-  RETURN (SELECT encode(sha256(convert_to(s.secret || content || s.secret, 'UTF8')), 'hex') FROM multimaster.seal s LIMIT 1);
+  IF length(secret) < 36 THEN
+    RAISE data_corrupted USING MESSAGE = format('file "%s" is too short', 'pgmm_secret'), HINT = 'Restart the proxy.';
+  END IF;
+  RETURN encode(sha256(secret || convert_to(content, 'UTF8') || secret), 'hex');
 END
 $function$;
 
@@ -113,6 +111,15 @@ BEGIN
 END
 $function$;
 
+-- ==== PROXY_CALLS: install
+CREATE OR REPLACE FUNCTION multimaster.is_proxy_call(stack text) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF starts_with(current_query(), ';/*pgmm*/') AND strpos(stack, chr(10)) = 0 THEN RETURN true; END IF;
+  RETURN current_setting('is_superuser') = 'on' OR multimaster.get_sealed('marked_at_gate', statement_timestamp()) = 'on';
+END
+$function$;
+
 -- ==== MESSAGES: install
 CREATE OR REPLACE FUNCTION multimaster.emit_message(prefix text, content bytea) RETURNS pg_lsn
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -121,7 +128,18 @@ DECLARE
 BEGIN
   CASE prefix COLLATE "C"
     WHEN 'pgmm:gid' THEN is_allowed := pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0;
-    WHEN 'pgmm:ddl', 'pgmm:sequences', 'pgmm:end' THEN is_allowed := true;
+    WHEN 'pgmm:end' THEN is_allowed := true;
+    WHEN 'pgmm:ddl', 'pgmm:sequences' THEN
+      DECLARE
+    stack text;
+  BEGIN
+    GET DIAGNOSTICS stack = PG_CONTEXT;
+    IF NOT multimaster.is_proxy_call(stack) THEN
+      RAISE insufficient_privilege USING MESSAGE = 'permission denied for function emit_message',
+        DETAIL = 'Only the proxy can call it.';
+    END IF;
+  END;
+      is_allowed := true;
     WHEN 'pgmm:checked' THEN is_allowed := multimaster.is_origin();
     WHEN 'pgmm:unchecked' THEN is_allowed := NOT multimaster.is_origin();
     WHEN 'pgmm:may-skip' THEN
@@ -711,7 +729,8 @@ $function$;
 
 -- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing. The backend's own counters
 -- tell which sequences it has read lately, except for values that it had cached. "moved": a statement may have called setval(). "nodes": all with data.
-CREATE OR REPLACE FUNCTION multimaster.claim_values(moved boolean, nodes integer[]) RETURNS text
+-- "claimed": by claim_apart(), which the transaction's snapshot may not show.
+CREATE OR REPLACE FUNCTION multimaster.claim_values(moved boolean, nodes integer[], claimed oid[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   uncounted boolean := current_setting('track_counts') <> 'on';
@@ -726,11 +745,19 @@ DECLARE
   claims jsonb[];
 BEGIN
   IF touched IS NULL OR current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
+  DECLARE
+    stack text;
+  BEGIN
+    GET DIAGNOSTICS stack = PG_CONTEXT;
+    IF NOT multimaster.is_proxy_call(stack) THEN
+      RAISE insufficient_privilege USING MESSAGE = 'permission denied for function claim_values',
+        DETAIL = 'Only the proxy can call it.';
+    END IF;
+  END;
   -- The counters go back beyond this transaction for up to a second. A look at a sequence locks it, and PREPARE TRANSACTION refuses one with PostgreSQL's own temporary objects.
   IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
   FOREACH relation IN ARRAY touched LOOP
-    -- By claim_apart(), which the transaction's snapshot may not show.
-    CONTINUE WHEN relation::oid::text = ANY (string_to_array(current_setting('multimaster.claimed', true), ','));
+    CONTINUE WHEN relation::oid = ANY (claimed);
     claim := multimaster.claim(relation, moved, nodes);
     IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
   END LOOP;
@@ -933,6 +960,18 @@ DECLARE
   run multimaster.sequence_run;
   s pg_sequence;
 BEGIN
+  -- A replay calls it together with the statement, as the client's role.
+  IF multimaster.is_origin() THEN
+    DECLARE
+    stack text;
+  BEGIN
+    GET DIAGNOSTICS stack = PG_CONTEXT;
+    IF NOT multimaster.is_proxy_call(stack) THEN
+      RAISE insufficient_privilege USING MESSAGE = 'permission denied for function ready_for_bounds',
+        DETAIL = 'Only the proxy can call it.';
+    END IF;
+  END;
+  END IF;
   IF owner <> '' THEN
     relation := (
       SELECT d.objid FROM pg_depend d JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
@@ -1942,15 +1981,18 @@ DECLARE
   one record;
 BEGIN
   -- Not pg_partition_tree(), which locks what the statement has left alone.
-  PERFORM multimaster.keep_from_replay(t.oid, t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated') FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
+  PERFORM multimaster.keep_from_replay(t.oid, t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated'
+  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows')) FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
   AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't'
-  WHERE (t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated' OR coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false)) AND t.tgrelid = ANY (ARRAY(
+  WHERE (t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated'
+  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows') OR coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false)) AND t.tgrelid = ANY (ARRAY(
     WITH RECURSIVE family (member) AS (
       SELECT relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
     SELECT member FROM family));
   FOR one IN
     SELECT 'TRIGGER' AS kind, t.tgname AS name, t.tgenabled AS mode FROM pg_trigger t
-    WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated' AND t.tgisinternal AND NOT EXISTS (
+    WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated'
+  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows') AND t.tgisinternal AND NOT EXISTS (
   SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))
     UNION ALL
     SELECT 'RULE', r.rulename, r.ev_enabled FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R')
@@ -1973,7 +2015,8 @@ BEGIN
 SELECT pg_catalog.format('trigger %I of table %s', t.tgname, c.oid::pg_catalog.regclass) AS what,
   pg_catalog.format('ALTER TABLE %s ENABLE TRIGGER %I', c.oid::pg_catalog.regclass, t.tgname) AS cure
 FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
-WHERE t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated' AND t.tgisinternal AND c.relpersistence <> 't' AND NOT EXISTS (
+WHERE t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated'
+  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows') AND t.tgisinternal AND c.relpersistence <> 't' AND NOT EXISTS (
   SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))
 UNION ALL
 SELECT pg_catalog.format('rule %I of table %s', r.rulename, c.oid::pg_catalog.regclass),
@@ -1995,7 +2038,8 @@ CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.keep_from_replay(t.oid, true) FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
-  AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' WHERE t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated' AND NOT coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false);
+  AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' WHERE t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated'
+  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows') AND NOT coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false);
 END
 $function$;
 
@@ -3078,8 +3122,19 @@ $function$;
 
 -- After an announced EXPLAIN ANALYZE CREATE TABLE AS, which fires no event trigger where it runs.
 CREATE OR REPLACE FUNCTION multimaster.settle_new_tables() RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT multimaster.fix_identity(c.oid), multimaster.fix_guard(c.oid) FROM multimaster.unsettled_tables() c
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  DECLARE
+    stack text;
+  BEGIN
+    GET DIAGNOSTICS stack = PG_CONTEXT;
+    IF NOT multimaster.is_proxy_call(stack) THEN
+      RAISE insufficient_privilege USING MESSAGE = 'permission denied for function settle_new_tables',
+        DETAIL = 'Only the proxy can call it.';
+    END IF;
+  END;
+  PERFORM multimaster.fix_identity(c.oid), multimaster.fix_guard(c.oid) FROM multimaster.unsettled_tables() c;
+END
 $function$;
 
 -- Before a transaction ends: what of that kind nobody has announced.
@@ -3890,6 +3945,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   token text;
   posted text[];
+  statement text;
 BEGIN
   LOOP
     BEGIN
@@ -3900,7 +3956,11 @@ BEGIN
       FOR look IN 1..200 LOOP
         PERFORM pg_sleep(0.001);
         posted := string_to_array(pg_read_file('pg_stat_tmp/pgmm_mailbox_' || mailbox, 0, (pg_stat_file('pg_stat_tmp/pgmm_mailbox_' || mailbox, true)).size, true), ' ');
-        IF posted[1] = token AND posted[3] = token THEN RETURN convert_from(decode(posted[2], 'hex'), 'UTF8'); END IF;
+        IF posted[1] = token AND posted[3] = token THEN
+          statement := convert_from(decode(posted[2], 'hex'), 'UTF8');
+          PERFORM multimaster.set_sealed('marked_at_gate', statement_timestamp(), CASE WHEN starts_with(statement, ';/*pgmm*/') THEN 'on' ELSE '' END);
+          RETURN statement;
+        END IF;
       END LOOP;
       -- A backend notices that its proxy is gone only when it says something. This also repeats what a cancel request has cut short.
       RAISE INFO '% % %', event, token, encode(convert_to(answer, 'UTF8'), 'hex') USING ERRCODE = 'PGMM1';
@@ -3976,6 +4036,15 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.copy_procedure(original oid, name text, source text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET check_function_bodies = off AS $function$
 BEGIN
+  DECLARE
+    stack text;
+  BEGIN
+    GET DIAGNOSTICS stack = PG_CONTEXT;
+    IF NOT multimaster.is_proxy_call(stack) THEN
+      RAISE insufficient_privilege USING MESSAGE = 'permission denied for function copy_procedure',
+        DETAIL = 'Only the proxy can call it.';
+    END IF;
+  END;
   PERFORM multimaster.execute_quietly(format('CREATE PROCEDURE pg_temp.%I(%s) LANGUAGE plpgsql AS %L; GRANT EXECUTE ON PROCEDURE pg_temp.%1$I(%2$s) TO PUBLIC',
     name, pg_get_function_identity_arguments(original), source));
   -- Not as text: reading a constant may run the CHECK of a domain, here with a superuser's rights.
@@ -3999,11 +4068,21 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.create_cursor_table(number int, types oid[], modifiers int[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
 DECLARE
-  name text := format('%I.pgmm_cursor_%s', multimaster.enter_temporary_schema(), number);
+  name text;
   columns text := (
     SELECT string_agg(format('"%s" %s', c.n, format_type(c.type, c.modifier)), ', ' ORDER BY c.n)
     FROM unnest(types, modifiers) WITH ORDINALITY c (type, modifier, n));
 BEGIN
+  DECLARE
+    stack text;
+  BEGIN
+    GET DIAGNOSTICS stack = PG_CONTEXT;
+    IF NOT multimaster.is_proxy_call(stack) THEN
+      RAISE insufficient_privilege USING MESSAGE = 'permission denied for function create_cursor_table',
+        DETAIL = 'Only the proxy can call it.';
+    END IF;
+  END;
+  name := format('%I.pgmm_cursor_%s', multimaster.enter_temporary_schema(), number);
   PERFORM multimaster.execute_quietly(
     format('DROP TABLE IF EXISTS %s; CREATE UNLOGGED TABLE %1$s (%s, place bigint); GRANT SELECT, INSERT ON %1$s TO PUBLIC', name, columns));
   PERFORM multimaster.leave_temporary_schema();
@@ -4026,7 +4105,7 @@ END
 $function$;
 
 -- As the client, whose query runs to its end here. Answers the cursor's position among the rows that are kept.
-CREATE OR REPLACE FUNCTION multimaster.keep_cursor(kept refcursor, scrolls boolean, number int, types oid[], modifiers int[]) RETURNS bigint
+CREATE OR REPLACE FUNCTION multimaster.keep_cursor(kept refcursor, scrolls boolean, number int, columns text) RETURNS bigint
 LANGUAGE plpgsql AS $function$
 DECLARE
   is_on_row boolean := false;
@@ -4039,7 +4118,7 @@ BEGIN
     GET DIAGNOSTICS before = ROW_COUNT;
   END IF;
   EXECUTE pg_catalog.format('INSERT INTO pg_temp.pgmm_cursor_%s SELECT * FROM ROWS FROM (multimaster.fetch_all(%L) AS (%s)) WITH ORDINALITY',
-    number, kept, multimaster.create_cursor_table(number, types, modifiers));
+    number, kept, columns);
   CLOSE kept;
   RETURN CASE WHEN is_on_row OR before OPERATOR(pg_catalog.>) 0 THEN before OPERATOR(pg_catalog.+) 1 ELSE 0 END;
 END
@@ -5658,11 +5737,18 @@ $function$;
 
 -- The proxy's own functions may: the line after the first says who runs the statement.
 CREATE OR REPLACE FUNCTION multimaster.on_own_rows() RETURNS trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
+  messages text := current_setting('lc_messages');
   context text;
 BEGIN
+  IF NOT pg_has_role(10::oid, 'USAGE') THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied for table %s', tg_table_name);
+  END IF;
+  -- Only a superuser can set it.
+  context := set_config('lc_messages', 'C', true);
   GET DIAGNOSTICS context = PG_CONTEXT;
+  messages := set_config('lc_messages', messages, true);
   IF context !~ '\n(PL/pgSQL function multimaster\.|SQL function "[a-z_]+" statement)' THEN
     PERFORM multimaster.refuse_own(tg_op);
   END IF;
@@ -5674,13 +5760,23 @@ DO $do$
 DECLARE
   own regclass;
 BEGIN
+  CREATE TABLE multimaster.model ();
   FOR own IN
     SELECT c.oid FROM pg_class c WHERE c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 'r'
       AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_own')
   LOOP
     EXECUTE format('CREATE TRIGGER multimaster_own BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
-      'WHEN (pg_catalog.current_setting(''multimaster.proxy'', true) = ''on'') EXECUTE FUNCTION multimaster.on_own_rows()', own);
+      'WHEN (%s) EXECUTE FUNCTION multimaster.on_own_rows()', own, $when$NOT pg_has_role(10::oid, 'USAGE')
+  OR current_setting('multimaster.proxy', true) = 'on' AND current_setting('session_replication_role') <> 'replica'$when$);
   END LOOP;
+  -- ALTER TABLE would wait for prepared transactions, which can end only after the installation.
+  WITH changed AS (
+    UPDATE pg_trigger t SET tgqual = model.tgqual, tgenabled = 'A' FROM pg_trigger model
+    WHERE model.tgrelid = 'multimaster.model'::regclass AND t.tgfoid = model.tgfoid
+      AND (t.tgenabled <> 'A' OR t.tgqual::text <> model.tgqual::text) AND t.oid <> model.oid
+    RETURNING t.tgrelid)
+  UPDATE pg_class c SET relhastriggers = true FROM changed WHERE c.oid = changed.tgrelid;
+  DROP TABLE multimaster.model;
 END
 $do$;
 
@@ -5817,7 +5913,7 @@ GRANT EXECUTE ON FUNCTION multimaster.emit_message(text, bytea) TO PUBLIC;
 
 -- ==== SEQUENCE_BLOCKS: grants
 -- Every session calls this at COMMIT.
-GRANT EXECUTE ON FUNCTION multimaster.claim_values(boolean, integer[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.claim_values(boolean, integer[], oid[]) TO PUBLIC;
 
 -- ==== SEQUENCE_BOUNDS: grants
 -- A client's session calls this before a schema statement.
@@ -5901,7 +5997,7 @@ GRANT EXECUTE ON FUNCTION multimaster.drop_copied_procedures() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.create_cursor_table(int, oid[], int[]) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.drop_cursor_table(int) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;
-GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, oid[], int[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, text) TO PUBLIC;
 
 -- ==== USER_EVENT_TRIGGERS: grants
 GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers(bigint) TO PUBLIC;

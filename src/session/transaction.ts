@@ -42,6 +42,8 @@ export class Transaction {
   homeTerm: LogIndex | undefined;
   /** Its client has said PREPARE TRANSACTION. */
   parkAs: ClientName | undefined;
+  /** The sequences whose values another transaction has claimed for it. */
+  claimedApart: readonly number[] | undefined;
   /** It has a transaction id only in order to be parked. */
   onlyReads = false;
   /** See sql/renames.ts. */

@@ -43,6 +43,14 @@ const byObject =
   (node: Node): StatementKind =>
     OBJECTS[text(node, key)] ?? DDL;
 
+/** A schema statement that the event triggers describe. The client may have set what says that it was announced. */
+const UNANNOUNCED: StatementKind = {
+  type: 'write',
+  certain: true,
+  copyIn: false,
+  prelude: `SET LOCAL multimaster.ddl = ''`,
+};
+
 type Rule = StatementKind | ((node: Node) => StatementKind);
 
 /**
@@ -142,7 +150,7 @@ export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   AlterUserMappingStmt: DDL,
   DropUserMappingStmt: DDL,
   /** Not announced: see catalog/sql/imported-tables.ts. */
-  ImportForeignSchemaStmt: WRITE,
+  ImportForeignSchemaStmt: UNANNOUNCED,
 };
 
 /** See catalog/sql/refresh.ts. */
@@ -208,7 +216,7 @@ function createFromQuery(node: Node): StatementKind {
 export function fillTable(into: Node, query: Node): StatementKind {
   if (isTemporary(child(into, 'rel'))) return TEMPORARY;
   const isOfClient = 'ExecuteStmt' in query || descendants(query, 'ParamRef').next().done !== true;
-  return isOfClient ? WRITE : DDL;
+  return isOfClient ? UNANNOUNCED : DDL;
 }
 
 function alterTable(node: Node): StatementKind {

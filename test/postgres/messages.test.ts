@@ -69,7 +69,7 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
     },
   );
 
-  it("are refused by the session's function unless they are signed, true or without effect", async () => {
+  it("are refused by the session's function unless they are true or without effect", async () => {
     const accepted: string[] = [];
     for (const prefix of Object.values(prefixes)) {
       const error = await app.query(`SELECT multimaster.emit_message($1, '')`, [prefix]).then(
@@ -78,7 +78,7 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
       );
       expect(error ?? DENIED).toMatchObject(DENIED);
     }
-    const written = ['pgmm:checked', 'pgmm:ddl', 'pgmm:end', 'pgmm:gid', 'pgmm:sequences'];
+    const written = ['pgmm:checked', 'pgmm:end', 'pgmm:gid'];
     expect(accepted.sort()).toEqual([...written, 'pgmm:may-skip'].sort());
     expect((await emitted()).map(([prefix]) => prefix).sort()).toEqual(written);
   });

@@ -62,7 +62,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
   ...group(
     'The session calls it to keep a cursor WITH HOLD.',
     'fetch_all(text)',
-    'keep_cursor(refcursor,boolean,integer,oid[],integer[])',
+    'keep_cursor(refcursor,boolean,integer,text)',
   ),
   ...group('The index of a role table calls it, as that role.', 'run_as_inside()', 'run_as_key(integer)'),
   'await_job(text,boolean)': 'The session calls it to wait for a job.',
@@ -132,17 +132,18 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'tell_shared_objects(text,text)': "It accepts only a sealed argument, and sends the caller's own changes.",
 };
 
-/** These are SECURITY DEFINER, and still allow something that one server does not. docs/security.md names each kind. */
-export const KNOWN_GAPS: Readonly<Record<string, string>> = {
-  ...group(
-    'A direct call changes, on this node only, a sequence that the caller uses or owns.',
-    'claim_values(boolean,integer[])',
-    'ready_for_bounds(regclass,text)',
-  ),
-  'copy_procedure(oid,text,text)': 'It creates a temporary procedure without TEMPORARY or USAGE on plpgsql.',
-  'create_cursor_table(integer,oid[],integer[])': 'It creates a temporary table without TEMPORARY or USAGE on types.',
-  'emit_message(text,bytea)': 'Only peers check signatures, so a false one commits while no peer is a member.',
-  'settle_new_tables()': 'A direct call keeps a table that EXPLAIN ANALYZE has created from the other nodes.',
-  'show_own_triggers(regclass)': "A direct call lets a table's owner disable the proxy's triggers on it.",
-  'tell_checksums()': 'It sends checksums of generated columns from a setting that the caller can change.',
+/** These are SECURITY DEFINER, and refuse every caller but the proxy (src/catalog/sql/proxy-calls.ts). */
+export const PROXY_ONLY: Readonly<Record<string, string>> = {
+  'claim_values(boolean,integer[],oid[])': 'The session must send its result to the other nodes.',
+  'copy_procedure(oid,text,text)': 'It needs neither TEMPORARY nor USAGE on plpgsql, as CALL does not.',
+  'create_cursor_table(integer,oid[],integer[])': 'It needs no TEMPORARY, as a cursor does not.',
+  'emit_message(text,bytea)': 'For other callers it emits only what is true or without effect.',
+  'ready_for_bounds(regclass,text)': 'ALTER SEQUENCE must follow it.',
+  'settle_new_tables()': 'The session must have announced the table.',
+};
+
+/** These are SECURITY DEFINER, and let a role disable a check for mistakes in tables that it owns or writes. */
+export const WEAKEN_CHECKS: Readonly<Record<string, string>> = {
+  'show_own_triggers(regclass)': "A table's owner can disable the guard, which only catches direct connections.",
+  'tell_checksums()': 'A writer can skip the comparison that finds a function wrongly declared IMMUTABLE.',
 };

@@ -5,7 +5,7 @@ import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
-import { AS_CALLER, HARMLESS, KNOWN_GAPS, READABLE } from './open-objects.ts';
+import { AS_CALLER, HARMLESS, PROXY_ONLY, READABLE, WEAKEN_CHECKS } from './open-objects.ts';
 
 const OPTIONS = { nodeId: 1, stride: 16 };
 const DENIED = { code: '42501' };
@@ -65,7 +65,7 @@ describe.each(BOTH_VERSIONS)('an ordinary role, on $name', ({ postgresBin: bin }
 
     it('can call only the functions that open-objects.ts gives a reason for', async () => {
       expect(await callable(false)).toEqual(namesOf(AS_CALLER));
-      expect(await callable(true)).toEqual(namesOf(HARMLESS, KNOWN_GAPS));
+      expect(await callable(true)).toEqual(namesOf(HARMLESS, PROXY_ONLY, WEAKEN_CHECKS));
     });
 
     it('can read only the views that open-objects.ts gives a reason for, and can change nothing', async () => {
@@ -78,21 +78,49 @@ describe.each(BOTH_VERSIONS)('an ordinary role, on $name', ({ postgresBin: bin }
       const unprotected = `SELECT relname FROM pg_class
         WHERE relnamespace = ${IN_SCHEMA} AND relkind = 'r' AND NOT row_security_active(oid)`;
       expect(await column(staff, unprotected)).toEqual([]);
-      expect(await column(staff, 'SELECT secret FROM multimaster.seal')).toEqual([]);
-      await staff.query('DELETE FROM multimaster.installation');
-      expect(await column(admin, 'SELECT node_id FROM multimaster.installation')).toEqual([1]);
+      expect(await column(staff, 'SELECT node_id FROM multimaster.installation')).toEqual([]);
+      await expect(staff.query('DELETE FROM multimaster.installation')).rejects.toMatchObject(DENIED);
       const forged = staff.query(`INSERT INTO multimaster.replayed_statement VALUES ('SELECT')`);
       await expect(forged).rejects.toMatchObject(DENIED);
     });
 
+    it('writes no row and does not find the secret if it has BYPASSRLS too', async () => {
+      const locally = (sql: string) =>
+        admin.query(`BEGIN; SET LOCAL session_replication_role = replica; ${sql}; COMMIT`);
+      await locally('CREATE ROLE backup LOGIN BYPASSRLS IN ROLE pg_read_all_data, pg_write_all_data');
+      const backup = await server.connect({ user: 'backup' });
+      const [secret] = await column(admin, `SELECT left(pg_read_file('pgmm_secret'), 36)`);
+      const tables = `SELECT oid::regclass FROM pg_class WHERE relnamespace = ${IN_SCHEMA} AND relkind = 'r'`;
+      for (const table of (await column(backup, tables)) as string[]) {
+        expect((await column(backup, `SELECT t::text FROM ${table} t`)).join()).not.toContain(secret);
+        await expect(backup.query(`INSERT INTO ${table} DEFAULT VALUES`), table).rejects.toMatchObject(DENIED);
+      }
+      await backup.end();
+      const inReplay = locally('SET LOCAL ROLE backup; DELETE FROM multimaster.job');
+      await expect(inReplay).rejects.toMatchObject(DENIED);
+      await admin.query('ROLLBACK');
+    });
+
+    it('gets no seal from an emptied secret, which the next start replaces', async () => {
+      const [directory] = await column(admin, 'SHOW data_directory');
+      await admin.query(`COPY (SELECT WHERE false) TO '${String(directory)}/pgmm_secret'`);
+      await expect(admin.query(`SELECT multimaster.seal_of('')`)).rejects.toMatchObject({ code: 'XX001' });
+      await installCatalog(admin, OPTIONS);
+      expect(await column(admin, `SELECT length(multimaster.seal_of(''))`)).toEqual([64]);
+    });
+
     it('is locked out by an upgrade, while a prepared transaction holds a lock on a table', async () => {
       await admin.query(`UPDATE pg_class SET relrowsecurity = false WHERE relnamespace = ${IN_SCHEMA};
+        UPDATE pg_trigger SET tgenabled = 'D' WHERE tgname = 'multimaster_own';
         UPDATE multimaster.installation SET fingerprint = 'earlier'`);
-      expect(await column(staff, 'SELECT secret FROM multimaster.seal')).toHaveLength(1);
-      await admin.query(`BEGIN; SELECT FROM multimaster.seal, multimaster.begun; PREPARE TRANSACTION 'in doubt'`);
+      expect(await column(staff, 'SELECT node_id FROM multimaster.installation')).toHaveLength(1);
+      await admin.query(
+        `BEGIN; LOCK multimaster.statement IN ROW EXCLUSIVE MODE; TABLE multimaster.installation; PREPARE TRANSACTION 'in doubt'`,
+      );
       await installCatalog(admin, OPTIONS);
       await admin.query(`ROLLBACK PREPARED 'in doubt'`);
-      expect(await column(staff, 'SELECT secret FROM multimaster.seal')).toEqual([]);
+      expect(await column(staff, 'SELECT node_id FROM multimaster.installation')).toEqual([]);
+      await expect(staff.query('DELETE FROM multimaster.statement')).rejects.toMatchObject(DENIED);
     });
 
     it.skipIf(bin === undefined)('does not keep a member of pg_read_all_data from running pg_dump', async () => {

@@ -1,6 +1,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
+import { PROXY_MARK } from '../../src/catalog/sql/proxy-calls.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import type { SharedCluster } from '../support/shared-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -64,6 +65,35 @@ describe('an ordinary role that owns its database', () => {
     expect(await emit('pgmm:group', 'a b c', false)).toMatchObject(DENIED);
     expect(await emit('outbox', 'hello')).toBeUndefined();
     expect(await c.rows('SELECT count(*) FROM t')).toEqual([['1']]);
+  });
+
+  it.each([
+    `claim_values(true, '{1}', '{}')`,
+    `copy_procedure(0, 'p', 'BEGIN END')`,
+    `create_cursor_table(0, '{23}', '{-1}')`,
+    `emit_message('pgmm:ddl', '')`,
+    `emit_message('pgmm:sequences', '')`,
+    `ready_for_bounds('t_id_seq', '')`,
+    'settle_new_tables()',
+  ])("cannot call %s, not even with the proxy's mark", async (call) => {
+    const marked = `${PROXY_MARK}SELECT nextval('t_id_seq'), multimaster.${call}`;
+    for (const sql of [marked, `SAVEPOINT s${marked}`, `DO $$ BEGIN EXECUTE $q$${marked}$q$; END $$`])
+      expect(await refusal(sql), sql).toMatchObject({ ...DENIED, detail: 'Only the proxy can call it.' });
+    await expect(app.query({ name: call, text: marked })).rejects.toMatchObject(DENIED);
+  });
+
+  it('cannot keep a table from the other nodes by claiming that it was announced', async () => {
+    await app.query('PREPARE one AS SELECT 1 AS a');
+    expect(await refusal(`SET LOCAL multimaster.ddl = 'x'`, 'CREATE TABLE executed AS EXECUTE one')).toBeUndefined();
+    expect(await c.rows('TABLE executed')).toEqual([['1']]);
+  });
+
+  it('cannot switch off the check of foreign keys on the other nodes by the text of a function', async () => {
+    await app.query(`CREATE TABLE owners (id int PRIMARY KEY); CREATE TABLE pets (owner int REFERENCES owners);
+      INSERT INTO owners VALUES (1); CREATE FUNCTION mention() RETURNS text AS $$ SELECT 'session_replication_role' $$ LANGUAGE sql`);
+    await onlyOnPeer('DELETE FROM owners');
+    expect(await refusal('INSERT INTO pets VALUES (1)')).toMatchObject({ code: '23503' });
+    await onlyOnPeer('INSERT INTO owners VALUES (1)');
   });
 
   it("uses every feature for which the session emits a message under the client's role", async () => {

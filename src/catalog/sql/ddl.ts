@@ -29,7 +29,7 @@ const MAY_LOSE_STACK = `tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CRE
  * The proxy says by `multimaster.of_temporary` that a statement about to come names temporary tables only.
  *
  * A client can set `multimaster.ddl` and `multimaster.of_temporary` too. So they count only for a top-level statement,
- * before which the proxy overwrites them, unless it sends the statement as a plain write (`fillTable` in sql/ddl.ts).
+ * before which the proxy overwrites them.
  * The stack is sealed (seal.ts), and a statement that ends without its entry is refused.
  *
  * None of this runs under session_replication_role = replica, which is how DDL is replayed; keeping identities and

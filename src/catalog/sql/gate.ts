@@ -1,4 +1,6 @@
 import type { CatalogModule } from '../module.ts';
+import { PROXY_MARK, requireProxy } from './proxy-calls.ts';
+import { setSealed } from './seal.ts';
 
 /** The cursor whose query PostgreSQL runs at each COMMIT of a procedure. */
 export const GATE_CURSOR = 'multimaster gate';
@@ -30,6 +32,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   token text;
   posted text[];
+  statement text;
 BEGIN
   LOOP
     BEGIN
@@ -40,7 +43,11 @@ BEGIN
       FOR look IN 1..200 LOOP
         PERFORM pg_sleep(0.001);
         posted := string_to_array(pg_read_file(${MAILBOX}, 0, (pg_stat_file(${MAILBOX}, true)).size, true), ' ');
-        IF posted[1] = token AND posted[3] = token THEN RETURN convert_from(decode(posted[2], 'hex'), 'UTF8'); END IF;
+        IF posted[1] = token AND posted[3] = token THEN
+          statement := convert_from(decode(posted[2], 'hex'), 'UTF8');
+          PERFORM ${setSealed('marked_at_gate', `CASE WHEN starts_with(statement, '${PROXY_MARK}') THEN 'on' ELSE '' END`)};
+          RETURN statement;
+        END IF;
       END LOOP;
       -- A backend notices that its proxy is gone only when it says something. This also repeats what a cancel request has cut short.
       RAISE INFO '% % %', event, token, encode(convert_to(answer, 'UTF8'), 'hex') USING ERRCODE = '${GATE_SQLSTATE}';
@@ -116,6 +123,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.copy_procedure(original oid, name text, source text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET check_function_bodies = off AS $function$
 BEGIN
+  ${requireProxy('copy_procedure')}
   PERFORM multimaster.execute_quietly(format('CREATE PROCEDURE pg_temp.%I(%s) LANGUAGE plpgsql AS %L; GRANT EXECUTE ON PROCEDURE pg_temp.%1$I(%2$s) TO PUBLIC',
     name, pg_get_function_identity_arguments(original), source));
   -- Not as text: reading a constant may run the CHECK of a domain, here with a superuser's rights.

@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { requireProxy } from './proxy-calls.ts';
 
 /** The rows of cursors WITH HOLD, on their way over a PREPARE TRANSACTION (session/features/kept-cursors.ts). */
 export const KEPT_CURSORS: CatalogModule = {
@@ -7,11 +8,13 @@ export const KEPT_CURSORS: CatalogModule = {
 CREATE OR REPLACE FUNCTION multimaster.create_cursor_table(number int, types oid[], modifiers int[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
 DECLARE
-  name text := format('%I.pgmm_cursor_%s', multimaster.enter_temporary_schema(), number);
+  name text;
   columns text := (
     SELECT string_agg(format('"%s" %s', c.n, format_type(c.type, c.modifier)), ', ' ORDER BY c.n)
     FROM unnest(types, modifiers) WITH ORDINALITY c (type, modifier, n));
 BEGIN
+  ${requireProxy('create_cursor_table')}
+  name := format('%I.pgmm_cursor_%s', multimaster.enter_temporary_schema(), number);
   PERFORM multimaster.execute_quietly(
     format('DROP TABLE IF EXISTS %s; CREATE UNLOGGED TABLE %1$s (%s, place bigint); GRANT SELECT, INSERT ON %1$s TO PUBLIC', name, columns));
   PERFORM multimaster.leave_temporary_schema();
@@ -34,7 +37,7 @@ END
 $function$;
 
 -- As the client, whose query runs to its end here. Answers the cursor's position among the rows that are kept.
-CREATE OR REPLACE FUNCTION multimaster.keep_cursor(kept refcursor, scrolls boolean, number int, types oid[], modifiers int[]) RETURNS bigint
+CREATE OR REPLACE FUNCTION multimaster.keep_cursor(kept refcursor, scrolls boolean, number int, columns text) RETURNS bigint
 LANGUAGE plpgsql AS $function$
 DECLARE
   is_on_row boolean := false;
@@ -47,7 +50,7 @@ BEGIN
     GET DIAGNOSTICS before = ROW_COUNT;
   END IF;
   EXECUTE pg_catalog.format('INSERT INTO pg_temp.pgmm_cursor_%s SELECT * FROM ROWS FROM (multimaster.fetch_all(%L) AS (%s)) WITH ORDINALITY',
-    number, kept, multimaster.create_cursor_table(number, types, modifiers));
+    number, kept, columns);
   CLOSE kept;
   RETURN CASE WHEN is_on_row OR before OPERATOR(pg_catalog.>) 0 THEN before OPERATOR(pg_catalog.+) 1 ELSE 0 END;
 END
@@ -57,6 +60,6 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.create_cursor_table(int, oid[], int[]) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.drop_cursor_table(int) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;
-GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, oid[], int[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, text) TO PUBLIC;
 `,
 };

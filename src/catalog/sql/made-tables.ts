@@ -1,5 +1,6 @@
 import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
+import { requireProxy } from './proxy-calls.ts';
 
 /**
  * Tables that a query has made which the other nodes can't run: it has the client's parameters, a prepared statement's
@@ -52,8 +53,11 @@ $function$;
 
 -- After an announced EXPLAIN ANALYZE CREATE TABLE AS, which fires no event trigger where it runs.
 CREATE OR REPLACE FUNCTION multimaster.settle_new_tables() RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT multimaster.fix_identity(c.oid), multimaster.fix_guard(c.oid) FROM multimaster.unsettled_tables() c
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  ${requireProxy('settle_new_tables')}
+  PERFORM multimaster.fix_identity(c.oid), multimaster.fix_guard(c.oid) FROM multimaster.unsettled_tables() c;
+END
 $function$;
 
 -- Before a transaction ends: what of that kind nobody has announced.

@@ -9,6 +9,7 @@ import {
   UNCHECKED_PREFIX,
 } from '../../postgres/message-prefixes.ts';
 import type { CatalogModule } from '../module.ts';
+import { requireProxy } from './proxy-calls.ts';
 
 /** The role that the session has logged in as or has set, whichever function is running. */
 export const OUTER_ROLE = `coalesce(nullif(current_setting('role'), 'none')::name, session_user)`;
@@ -54,7 +55,7 @@ const copyGrants = (from: string, to: string): string => `
  * user's view may keep them when schema multimaster is gone.
  *
  * A session emits its messages under the client's role, through `multimaster.emit_message`. A client can call that too,
- * so it emits only what is true, signed or without effect.
+ * so for a client it emits only what is true or without effect.
  */
 export const MESSAGES: CatalogModule = {
   install: `
@@ -65,7 +66,10 @@ DECLARE
 BEGIN
   CASE prefix COLLATE "C"
     WHEN '${GID_PREFIX}' THEN is_allowed := ${MAY_NAME_TRANSACTION};
-    WHEN '${DDL_PREFIX}', '${SEQUENCES_PREFIX}', '${END_PREFIX}' THEN is_allowed := true;
+    WHEN '${END_PREFIX}' THEN is_allowed := true;
+    WHEN '${DDL_PREFIX}', '${SEQUENCES_PREFIX}' THEN
+      ${requireProxy('emit_message')}
+      is_allowed := true;
     WHEN '${CHECKED_PREFIX}' THEN is_allowed := multimaster.is_origin();
     WHEN '${UNCHECKED_PREFIX}' THEN is_allowed := NOT multimaster.is_origin();
     WHEN '${MAY_SKIP_PREFIX}' THEN

@@ -33,12 +33,17 @@ const UNCLAIMED = `
   CROSS JOIN LATERAL (SELECT coalesce(o.privileges::text[], '{}'), coalesce(i.initprivs::text[], '{}')) p (now, before)
   WHERE NOT m.is_member OR NOT (p.now @> p.before AND p.now <@ p.before)`;
 
+/** Whether the current role has the privileges of the bootstrap superuser, as every superuser has. */
+const IS_SUPERUSER = `pg_has_role(10::oid, 'USAGE')`;
+/** Row security does not stop a member of pg_write_all_data that has BYPASSRLS. */
+const NEEDS_CHECK = `NOT ${IS_SUPERUSER}
+  OR current_setting('multimaster.proxy', true) = 'on' AND current_setting('session_replication_role') <> 'replica'`;
+
 /**
  * Own objects belong to extension plpgsql. So PostgreSQL refuses to drop them, whoever asks and with CASCADE too, and
  * no dump has them. A publication can't be made a member by a command, but is treated as one all the same.
  *
- * What a member lets be done to it is refused by an event trigger and, for the rows of tables, by a trigger that only
- * sessions of the proxy's clients meet.
+ * What a member lets be done to it is refused by an event trigger and, for the rows of tables, by a trigger.
  */
 export const OWN_OBJECTS: CatalogModule = {
   install: `
@@ -95,11 +100,18 @@ $function$;
 
 -- The proxy's own functions may: the line after the first says who runs the statement.
 CREATE OR REPLACE FUNCTION multimaster.on_own_rows() RETURNS trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
+  messages text := current_setting('lc_messages');
   context text;
 BEGIN
+  IF NOT ${IS_SUPERUSER} THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied for table %s', tg_table_name);
+  END IF;
+  -- Only a superuser can set it.
+  context := set_config('lc_messages', 'C', true);
   GET DIAGNOSTICS context = PG_CONTEXT;
+  messages := set_config('lc_messages', messages, true);
   IF context !~ '\\n(PL/pgSQL function multimaster\\.|SQL function "[a-z_]+" statement)' THEN
     PERFORM multimaster.refuse_own(tg_op);
   END IF;
@@ -111,13 +123,22 @@ DO $do$
 DECLARE
   own regclass;
 BEGIN
+  CREATE TABLE multimaster.model ();
   FOR own IN
     SELECT c.oid FROM pg_class c WHERE c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 'r'
       AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_own')
   LOOP
     EXECUTE format('CREATE TRIGGER multimaster_own BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
-      'WHEN (pg_catalog.current_setting(''multimaster.proxy'', true) = ''on'') EXECUTE FUNCTION multimaster.on_own_rows()', own);
+      'WHEN (%s) EXECUTE FUNCTION multimaster.on_own_rows()', own, $when$${NEEDS_CHECK}$when$);
   END LOOP;
+  -- ALTER TABLE would wait for prepared transactions, which can end only after the installation.
+  WITH changed AS (
+    UPDATE pg_trigger t SET tgqual = model.tgqual, tgenabled = 'A' FROM pg_trigger model
+    WHERE model.tgrelid = 'multimaster.model'::regclass AND t.tgfoid = model.tgfoid
+      AND (t.tgenabled <> 'A' OR t.tgqual::text <> model.tgqual::text) AND t.oid <> model.oid
+    RETURNING t.tgrelid)
+  UPDATE pg_class c SET relhastriggers = true FROM changed WHERE c.oid = changed.tgrelid;
+  DROP TABLE multimaster.model;
 END
 $do$;
 `,

@@ -6,6 +6,7 @@ const TRANSACTION = 'transaction_timestamp()';
 /** The settings `multimaster.*` that only the proxy's functions may write, and how long a value of each is valid. */
 const LIFETIMES = {
   ddl_stack: STATEMENT,
+  marked_at_gate: STATEMENT,
   passing_functions: STATEMENT,
   rewritten: STATEMENT,
   ddl_texts: TRANSACTION,
@@ -25,6 +26,26 @@ export const setSealed = (name: SealedSetting, value: string): string =>
 
 const SEAL_OF_SETTING = `multimaster.seal_of(concat_ws(' ', 'setting', name, pg_backend_pid(), extract(epoch FROM since), value))`;
 
+/** In the data directory. No table would do: a role with BYPASSRLS and pg_read_all_data can read them all. */
+const FILE = `'pgmm_secret'`;
+/** The length of a UUID. */
+const SECRET_BYTES = 36;
+const HAS_SECRET = `coalesce((pg_stat_file(${FILE}, true)).size >= ${SECRET_BYTES}, false)`;
+
+/** Runs at each start, because a power failure may have emptied the file. The databases of a server share it. */
+export const ENSURE_SECRET = `
+DO $do$
+BEGIN
+  IF NOT ${HAS_SECRET} THEN
+    LOCK TABLE pg_tablespace IN SHARE UPDATE EXCLUSIVE MODE;
+    IF NOT ${HAS_SECRET} THEN
+      EXECUTE format('COPY (SELECT gen_random_uuid()) TO %L', current_setting('data_directory') || '/' || ${FILE});
+    END IF;
+  END IF;
+END
+$do$;
+`;
+
 /**
  * A seal is a hash of a text and of a secret that only superusers can read. It proves that the proxy or one of its
  * functions wrote the text.
@@ -35,17 +56,15 @@ const SEAL_OF_SETTING = `multimaster.seal_of(concat_ws(' ', 'setting', name, pg_
  */
 export const SEAL: CatalogModule = {
   install: `
-CREATE TABLE IF NOT EXISTS multimaster.seal (secret uuid NOT NULL);
--- Otherwise an earlier version does this by ALTER TABLE when it is installed, and waits for prepared schema changes.
-UPDATE pg_class SET relreplident = 'f' WHERE oid = to_regclass('multimaster.seal') AND relreplident <> 'f';
-COMMENT ON TABLE multimaster.seal IS 'The secret by which this node recognizes what its own proxy has written.';
-INSERT INTO multimaster.seal SELECT gen_random_uuid() WHERE NOT EXISTS (SELECT FROM multimaster.seal);
-
--- PL/pgSQL keeps the plan for the session.
 CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  secret bytea := pg_read_binary_file(${FILE}, 0, ${SECRET_BYTES});
 BEGIN
-  RETURN (SELECT encode(sha256(convert_to(s.secret || content || s.secret, 'UTF8')), 'hex') FROM multimaster.seal s LIMIT 1);
+  IF length(secret) < ${SECRET_BYTES} THEN
+    RAISE data_corrupted USING MESSAGE = format('file "%s" is too short', ${FILE}), HINT = 'Restart the proxy.';
+  END IF;
+  RETURN encode(sha256(secret || convert_to(content, 'UTF8') || secret), 'hex');
 END
 $function$;
 

@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { requireProxy } from './proxy-calls.ts';
 
 /**
  * Sequences in blocks: a sequence is what its owner declared, and which node hands out which of its values stands in a
@@ -266,7 +267,8 @@ $function$;
 
 -- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing. The backend's own counters
 -- tell which sequences it has read lately, except for values that it had cached. "moved": a statement may have called setval(). "nodes": all with data.
-CREATE OR REPLACE FUNCTION multimaster.claim_values(moved boolean, nodes integer[]) RETURNS text
+-- "claimed": by claim_apart(), which the transaction's snapshot may not show.
+CREATE OR REPLACE FUNCTION multimaster.claim_values(moved boolean, nodes integer[], claimed oid[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   uncounted boolean := current_setting('track_counts') <> 'on';
@@ -281,11 +283,11 @@ DECLARE
   claims jsonb[];
 BEGIN
   IF touched IS NULL OR current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
+  ${requireProxy('claim_values')}
   -- The counters go back beyond this transaction for up to a second. A look at a sequence locks it, and PREPARE TRANSACTION refuses one with PostgreSQL's own temporary objects.
   IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
   FOREACH relation IN ARRAY touched LOOP
-    -- By claim_apart(), which the transaction's snapshot may not show.
-    CONTINUE WHEN relation::oid::text = ANY (string_to_array(current_setting('multimaster.claimed', true), ','));
+    CONTINUE WHEN relation::oid = ANY (claimed);
     claim := multimaster.claim(relation, moved, nodes);
     IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
   END LOOP;
@@ -481,6 +483,6 @@ $function$;
 `,
   grants: `
 -- Every session calls this at COMMIT.
-GRANT EXECUTE ON FUNCTION multimaster.claim_values(boolean, integer[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.claim_values(boolean, integer[], oid[]) TO PUBLIC;
 `,
 };

@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { requireProxy } from './proxy-calls.ts';
 import { getSealed, setSealed } from './seal.ts';
 
 /**
@@ -17,6 +18,10 @@ DECLARE
   run multimaster.sequence_run;
   s pg_sequence;
 BEGIN
+  -- A replay calls it together with the statement, as the client's role.
+  IF multimaster.is_origin() THEN
+    ${requireProxy('ready_for_bounds')}
+  END IF;
   IF owner <> '' THEN
     relation := (
       SELECT d.objid FROM pg_depend d JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid

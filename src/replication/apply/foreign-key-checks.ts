@@ -172,9 +172,13 @@ export class ForeignKeyChecks {
 
 const SKIPS_CHECKS = `SELECT FROM pg_catalog.pg_proc p
   WHERE p.oid >= 16384 AND p.pronamespace IS DISTINCT FROM pg_catalog.to_regnamespace('multimaster')
-    AND pg_catalog.concat(p.prosrc, p.proconfig) ~* 'session_replication_role' LIMIT 1`;
+    AND pg_catalog.concat(p.prosrc, p.proconfig) ~* 'session_replication_role'
+    AND pg_catalog.has_parameter_privilege(p.proowner, 'session_replication_role', 'SET') LIMIT 1`;
 
-/** Whether some function can switch the checks off and on again, which the origin's session neither sees nor tells. */
+/**
+ * Whether some function can switch the checks off and on again, which the origin's session neither sees nor reports.
+ * Only those count whose owner may do so.
+ */
 export async function functionsMaySkipChecks(connection: ServerConnection): Promise<boolean> {
   return (await connection.query(SKIPS_CHECKS)).length > 0;
 }

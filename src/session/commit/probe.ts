@@ -1,3 +1,4 @@
+import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
 import type { CommitLevel } from '../../ports/commit-level.ts';
 import type { HeldLock } from '../../ports/locks.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -164,7 +165,7 @@ export function sendFullProbe(
     SET_READ_ONLY,
     ...(mayHoldHiddenLocks(context) ? [`pg_catalog.concat(${literal(LOCKS_MARK)}, ${heldExpression()})`] : []),
   ];
-  return context.inject(style, `SELECT ${columns.join(', ')}`);
+  return context.inject(style, `${PROXY_MARK}SELECT ${columns.join(', ')}`);
 }
 
 const READ_ONLY: ProbeResult = { type: 'read-only', advisoryLocks: undefined };

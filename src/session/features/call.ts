@@ -1,3 +1,4 @@
+import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
 import { quote, textOf } from '../../runtime/sql-text.ts';
 import { GrammarFailure } from '../../sql/grammar.ts';
 import { ProcedureText, type Gating } from '../../sql/procedure-text.ts';
@@ -132,7 +133,8 @@ function nameCopies({ procedures }: CommittingCall, mailbox: number): { gating: 
   const gating: Gating = { mailbox, copyOf: (written) => copyNames.get(written) };
   const copies = [...named].flatMap(([name, overloads]) =>
     overloads.map(
-      ({ id, text }) => `SELECT multimaster.copy_procedure(${id}, ${textOf(name)}, ${textOf(text.gatedBody(gating))})`,
+      ({ id, text }) =>
+        `${PROXY_MARK}SELECT multimaster.copy_procedure(${id}, ${textOf(name)}, ${textOf(text.gatedBody(gating))})`,
     ),
   );
   return { gating, copies };

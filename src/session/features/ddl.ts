@@ -1,6 +1,7 @@
 import { answered, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { ORDINAL_STEP } from '../../catalog/ddl-message.ts';
+import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from '../../catalog/statement-settings.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -113,14 +114,14 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   // What functions and DO blocks have changed before it unseen goes first: afterwards nobody could tell any more.
   const announced = context.inject(
     style,
-    `SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
+    `${PROXY_MARK}SELECT ${[WITH_TRIGGERS, 'multimaster.refuse_catalog_writes()', noteRoles, ...readyForBounds(ddl.statement)].join(', ')}, multimaster.tell_owners(), CASE WHEN multimaster.changed_shared_objects(${context.transaction.sharedRows ?? 'NULL'}) THEN true ELSE ${announcement} IS NULL OR ${letThrough} IS NULL END`,
   );
   yield* answered(announced);
   if (announced.failed !== undefined) return failureOf(context, announced.failed);
   if (announced.rows[0].at(-1) === 't') {
     const error = yield* tellSharedObjects(context, style);
     if (error !== undefined) return failureOf(context, error);
-    const late = context.inject(style, `SELECT ${announcement}, ${letThrough}`);
+    const late = context.inject(style, `${PROXY_MARK}SELECT ${announcement}, ${letThrough}`);
     yield* answered(late);
     if (late.failed !== undefined) return failureOf(context, late.failed);
   }
@@ -144,7 +145,7 @@ const END_SQL = `SELECT multimaster.shared_rows(), pg_catalog.pg_stat_force_next
 
 /** No event trigger tells of what it makes. */
 const EXPLAIN = /^explain\b/i;
-const SETTLE_SQL = 'SELECT multimaster.settle_new_tables()';
+const SETTLE_SQL = `${PROXY_MARK}SELECT multimaster.settle_new_tables()`;
 
 /**
  * After it: not every schema statement fires an event trigger, and the next one must be announced anew. And the other

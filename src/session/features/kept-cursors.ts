@@ -1,3 +1,4 @@
+import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, quote } from '../../runtime/sql-text.ts';
 import { noticeResponse, readRowDescription } from '../../wire/backend-messages.ts';
@@ -38,10 +39,9 @@ export function* keepCursors(context: Context, style: Style): Procedure<readonly
     if (described.failed !== undefined) return described.failed;
     const columns = readRowDescription(described.description);
     const shape = `'{${columns.map(({ type }) => type).join()}}', '{${columns.map(({ modifier }) => modifier).join()}}'`;
-    const stored = context.inject(
-      style,
-      `SELECT multimaster.keep_cursor(${plainLiteral(name)}, ${scrolls === 't'}, ${number}, ${shape})`,
-    );
+    const table = `multimaster.create_cursor_table(${number}, ${shape})`;
+    const keep = `multimaster.keep_cursor(${plainLiteral(name)}, ${scrolls === 't'}, ${number}, ${table})`;
+    const stored = context.inject(style, `${PROXY_MARK}SELECT ${keep}`);
     yield* answered(stored);
     if (stored.failed !== undefined) return stored.failed;
     const options = `${binary === 't' ? 'BINARY ' : ''}${scrolls === 't' ? '' : 'NO '}SCROLL`;

@@ -1,3 +1,4 @@
+import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { errorResponse, readErrorFields } from '../../wire/backend-messages.ts';
 import { answered } from '../context.ts';
@@ -35,10 +36,10 @@ export function readClaims(answer: string | null): SequenceClaims | undefined {
 }
 
 /** The question of the probe; undefined where nobody would tell the others. */
-export function claimExpression({ ddl, setsSequences }: Context): string | undefined {
-  return ddl.sequences === undefined
-    ? undefined
-    : `multimaster.claim_values(${setsSequences}, '{${ddl.sequences.nodes.join(',')}}')`;
+export function claimExpression({ ddl, setsSequences, transaction }: Context): string | undefined {
+  if (ddl.sequences === undefined) return undefined;
+  const [nodes, claimed] = [ddl.sequences.nodes.join(), transaction.claimedApart?.join() ?? ''];
+  return `multimaster.claim_values(${setsSequences}, '{${nodes}}', '{${claimed}}')`;
 }
 
 /** Acts on the claims that the probe found. Returns the ErrorResponse if the transaction has been rolled back. */
@@ -67,7 +68,7 @@ function* sendClaims(context: Context, style: Style, claims: string): Procedure<
   const hex = Buffer.from(content).toString('hex');
   const told = context.inject(
     style,
-    `SELECT multimaster.emit_message('pgmm:sequences', pg_catalog.decode('${hex}', 'hex'))`,
+    `${PROXY_MARK}SELECT multimaster.emit_message('pgmm:sequences', pg_catalog.decode('${hex}', 'hex'))`,
   );
   yield* answered(told);
   return told.failed;

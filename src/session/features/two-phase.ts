@@ -38,19 +38,18 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   const [hexName, hexRole, wrote, unclaimed] = asked.rows[0];
   transaction.parkAs = { name: fromHex(hexName ?? ''), owner: fromHex(hexRole ?? '') };
   transaction.onlyReads = wrote === 'f';
-  if (unclaimed !== null && !context.setsSequences) yield* claimApart(context, style, unclaimed.split(',').map(Number));
+  if (unclaimed !== null && !context.setsSequences) yield* claimApart(context, unclaimed.split(',').map(Number));
   return yield* commitTransaction(context, style, sendProbe(context, style));
 }
 
 /** A claim in the transaction itself would keep this node's other users of the sequence waiting while it is parked. */
-function* claimApart(context: Context, style: Style, relations: readonly number[]): Procedure {
+function* claimApart(context: Context, relations: readonly number[]): Procedure {
   const { sequences } = context.ddl;
   if (sequences === undefined) return;
   const claimed: number[] = [];
   for (const relation of relations)
     if (yield* awaited(context, sequences.claim(context.database, relation))) claimed.push(relation);
-  // A failure fails the transaction, which the next question finds.
-  yield* answered(context.inject(style, `SET LOCAL multimaster.claimed = '${claimed.join()}'`));
+  context.transaction.claimedApart = claimed;
 }
 
 const SESSION_SQL = `(SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolname OPERATOR(pg_catalog.=) current_user),

@@ -155,7 +155,8 @@ function isMisread({ link }: ClassifyState, { kind, start, end }: Statement, tex
 function isExecutable(state: ClassifyState, { executes }: Statement): boolean {
   if (executes === undefined) return true;
   const { kind } = state.backend.statements.find(executes);
-  return kind.type === 'write' || kind.type === 'show-read-only' || (isHarmlessLocal(kind) && !changesReads(kind));
+  if (kind.type === 'write') return kind.prelude === undefined;
+  return kind.type === 'show-read-only' || (isHarmlessLocal(kind) && !changesReads(kind));
 }
 
 function summarise(statements: readonly Statement[], text: Buffer): Classified {

@@ -10,6 +10,7 @@ import { classify } from './classify.ts';
 import type { Classification, Classified, Plain } from './classify.ts';
 import { isExtended, isStatement, lookAhead, runsSomething } from './look-ahead.ts';
 import { announceParse } from './parse-message.ts';
+import { eraseProxyMark } from './proxy-mark.ts';
 import { Batch, repeatableBatch } from './batch.ts';
 import { commitQuery } from '../commit/explicit.ts';
 import { repeated } from './repeated.ts';
@@ -178,6 +179,7 @@ export class Dispatcher {
     let query: Classification | undefined = this.#classified?.message === taken ? this.#classified.query : undefined;
     this.#classified = undefined;
     if (query === undefined) {
+      eraseProxyMark(bytes, start + 5, end - 1);
       query = classify(context, bytes, start + 5, end - 1);
       recordText(context, query, bytes, start + 5, end - 1);
     }

@@ -4,6 +4,7 @@ import type { ParsedText } from './classify.ts';
 import { parseMessage } from '../backend/injected.ts';
 import { isPersistent, isPersistentText, isRepeatable } from './repeatable.ts';
 import { asksPrepared } from './prepared-view.ts';
+import { eraseProxyMark } from './proxy-mark.ts';
 import { UNKNOWN, type Prepared } from '../backend/statements.ts';
 import { readParse } from '../../wire/frontend-fields.ts';
 import type { ParseFields } from '../../wire/frontend-fields.ts';
@@ -28,6 +29,7 @@ export interface Announced {
 export function announceParse(context: Context, bytes: Buffer, start: number, end: number): Announced | undefined {
   const fields = readParse(bytes, start, end);
   if (fields === undefined) return { prepared: UNKNOWN, replacement: undefined };
+  eraseProxyMark(bytes, fields.textStart, fields.textEnd);
   const query = classify(context, bytes, fields.textStart, fields.textEnd);
   recordText(context, query, bytes, fields.textStart, fields.textEnd);
   return query.type === 'later' ? undefined : announce(context, bytes, { start, end, fields }, asParsed(query));

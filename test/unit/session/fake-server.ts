@@ -1,3 +1,4 @@
+import { PROXY_MARK } from '../../../src/catalog/sql/proxy-calls.ts';
 import {
   commandComplete,
   errorResponse,
@@ -10,6 +11,9 @@ import { ClientStream } from '../../../src/wire/client-stream.ts';
 import { Frontend } from '../../../src/wire/codes.ts';
 import type { TransactionStatus } from '../../../src/wire/codes.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
+
+/** PostgreSQL ignores the empty statement and the comment. */
+const withoutMark = (sql: string): string => sql.replace(PROXY_MARK, '');
 
 const empty = (type: string): Buffer => message(type);
 
@@ -145,7 +149,8 @@ export class FakeServer {
     return out;
   }
 
-  #query(sql: string): Buffer[] {
+  #query(text: string): Buffer[] {
+    const sql = withoutMark(text);
     const out: Buffer[] = [];
     // A block has semicolons of its own.
     const statements = sql.startsWith('DO ') ? [sql] : sql.split(';').map((part) => part.trim());
@@ -172,7 +177,8 @@ export class FakeServer {
     return [commandComplete(tag)];
   }
 
-  #run(sql: string): Buffer[] {
+  #run(text: string): Buffer[] {
+    const sql = withoutMark(text);
     if (!sql.includes('multimaster.read_level')) this.executed.push(sql.replace(/'pgmm:gid', '[^']*'/, 'gid'));
     return this.#holds(sql) ? [] : this.#carryOut(sql);
   }

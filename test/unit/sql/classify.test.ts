@@ -185,8 +185,9 @@ const MAY_WRITE = [
   ],
 ];
 
+const UNANNOUNCED = ['import foreign schema s from server s into p', 'create table t as execute p', 'select $1 into t'];
+
 const WRITES = [
-  'import foreign schema s from server s into p',
   ...['insert into t values (1)', 'update t set a = 1', 'delete from t', "copy t from '/file'"],
   ...['merge into t using s on true when matched then do nothing', 'explain analyze insert into t values (1)'],
 ];
@@ -224,6 +225,10 @@ describe('what becomes of a statement', () => {
   it('knows that TRUNCATE locks the whole table', () => {
     expect(kindOf('truncate t')).toEqual({ type: 'write', certain: true, copyIn: false, locksTable: true });
   });
+
+  it.each(UNANNOUNCED)('is left to the event triggers, whatever the client has set: %s', (sql) =>
+    expect(kindOf(sql)).toMatchObject({ type: 'write', prelude: `SET LOCAL multimaster.ddl = ''` }),
+  );
 
   it.each(WRITES)('writes: %s', (sql) => {
     expect(kindOf(sql)).toEqual({ type: 'write', certain: true, copyIn: false });
@@ -293,7 +298,7 @@ describe('what becomes of a statement', () => {
 
   it('is decided for every row of the table by one of these examples', () => {
     const seen = new Set(
-      [...REPLAYED, ...REFUSED, ...LOCAL, ...JOBS, ...WRITES, ...INSTEAD.map(([sql]) => sql)].map(
+      [...REPLAYED, ...REFUSED, ...LOCAL, ...JOBS, ...UNANNOUNCED, ...WRITES, ...INSTEAD.map(([sql]) => sql)].map(
         (sql) => parse(sql)?.[0]?.name,
       ),
     );
