@@ -30,7 +30,7 @@ export async function copyDataDirectory(bin: string, dataDir: string): Promise<v
 export async function createOwner(bin: string, dataDir: string, role: string): Promise<void> {
   const user = runUser();
   const { postgres } = await findBinaries({ bin, user, say: console.log });
-  const options = ['--single', '-F', '-c', 'exit_on_error=on', '-D', dataDir, 'postgres'];
+  const options = ['--single', '-F', '--exit-on-error=on', '--config-file=/dev/null', '-D', dataDir, 'postgres'];
   const running = promisify(execFile)(postgres, options, { cwd: dataDir, uid: user?.uid, gid: user?.gid });
   running.child.stdin?.end(`CREATE ROLE ${role} LOGIN\nALTER DATABASE postgres OWNER TO ${role}\n`);
   await running;
