@@ -27,7 +27,7 @@ export interface AdminOptions {
 }
 
 /** Load balancers ask these without a token, and an invitation has a proof of its own. */
-const ALWAYS_OPEN = ['/healthz', '/readyz', '/lag', '/invitation'];
+const ALWAYS_OPEN = ['/healthz', '/readyz', '/writer', '/lag', '/invitation'];
 
 /**
  * Status and metrics over HTTP, for people, monitoring and load balancers.
@@ -38,6 +38,7 @@ const ALWAYS_OPEN = ['/healthz', '/readyz', '/lag', '/invitation'];
  *   /lag?max= 200 if this node's PostgreSQL is at most so many log entries behind, else 503: send readers elsewhere
  *   /healthz  200 while the process serves: restart it otherwise
  *   /readyz   200 if writes are accepted here, else 503 with the reasons: send clients elsewhere
+ *   /writer   200 if, moreover, this node holds the write lease: for sending all clients to one node
  *   /invitation  for `pgmm join`, which knows the cluster's secret: the settings that all nodes share
  *   POST /nodes  for the same, with `admin.join: automatic`: adds a node. Nothing else changes anything
  */
@@ -131,6 +132,12 @@ export class AdminServer {
         sendJson(response, writable ? 200 : 503, { ready: writable, node, reasons });
         return;
       }
+      case '/writer': {
+        const { writable, holdsLease = false, node } = source.readiness();
+        const isWriter = writable && holdsLease;
+        sendJson(response, isWriter ? 200 : 503, { writer: isWriter, node });
+        return;
+      }
       case '/invitation': {
         const invitation = this.#options.invitations?.invite(query);
         if (invitation === undefined) send(response, 403, 'text/plain', "only for who knows the cluster's secret\n");
@@ -145,7 +152,7 @@ export class AdminServer {
           response,
           404,
           'text/plain',
-          'not found: there are /, /status, /metrics, /healthz, /readyz and /lag?max=N\n',
+          'not found: there are /, /status, /metrics, /healthz, /readyz, /writer and /lag?max=N\n',
         );
     }
   }

@@ -26,6 +26,8 @@ export const CONFLICTS = [
 ] as const;
 export type Conflict = (typeof CONFLICTS)[number];
 
+const LEASE_EVENTS = ['acquired', 'revoked', 'deadlock', 'missed'] as const;
+
 export const DIRECTIONS = ['client_to_server', 'server_to_client', 'to_peer', 'from_peer'] as const;
 export type Direction = (typeof DIRECTIONS)[number];
 
@@ -90,6 +92,10 @@ export class Metrics {
   readonly refereeUp: Gauge<'server'>;
   readonly refereeSeconds: Histogram;
   readonly waitingForTurn: Gauge;
+  readonly leaseHeld: Gauge;
+  readonly leaseWaiting: Gauge;
+  readonly leaseWaits: Histogram;
+  readonly leaseEvents: Readonly<Record<(typeof LEASE_EVENTS)[number], CounterChild>>;
   readonly recloneBytes: Gauge;
   readonly catchUpRemaining: Gauge;
   readonly catchUpSeconds: Gauge;
@@ -177,6 +183,17 @@ export class Metrics {
     this.refereeUp = gauge('referee_up', '1 if the referee can vote, as seen by this node.', ['server']);
     this.refereeSeconds = histogram('referee_seconds', 'Response time of the referee.', LATENCY);
     this.waitingForTurn = gauge('waiting_for_turn', 'Clients that lost a conflict and are waiting to retry.');
+    this.leaseHeld = gauge('lease_held', '1 if this node holds the write lease.');
+    this.leaseWaiting = gauge('lease_waiting', 'Transactions that are waiting for the write lease.');
+    this.leaseWaits = histogram('lease_wait_seconds', 'Time that transactions waited for the write lease.', LATENCY);
+    const leaseEvents = counter(
+      'lease_events_total',
+      'The lease came to this node (acquired); a transaction outlasted it (revoked), was ended by a deadlock between ' +
+        'nodes (deadlock), or ran without it (missed).',
+      ['event'],
+    );
+    this.leaseEvents = children(LEASE_EVENTS, (event) => leaseEvents.labels({ event }));
+    for (const fresh of Object.values(this.leaseEvents)) fresh.inc(0);
     this.recloneBytes = gauge('reclone_bytes', "Bytes received of a copy of another node's data.");
     this.catchUpRemaining = gauge('catch_up_entries', 'Entries of the log that a returning node has yet to commit.');
     this.catchUpSeconds = gauge(

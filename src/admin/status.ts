@@ -3,6 +3,7 @@ import type { ClusterEvent } from './events.ts';
 import type { Totals } from './metrics.ts';
 import type { LockStatus } from '../commit/core/advisory-locks.ts';
 import type { LinkProtection } from '../cluster/links/peer-links.ts';
+import type { LeaseStatus } from '../cluster/clients/lease-tickets.ts';
 import type { InDoubt } from '../cluster/in-doubt.ts';
 import type { RefereeStatus } from '../consensus/referee/referee.ts';
 import type { Bypasses } from '../cluster/bypass-record.ts';
@@ -47,6 +48,8 @@ export interface ClusterStatus {
    */
   readonly insecurePeers?: readonly number[];
   readonly inDoubt: readonly InDoubt[];
+  /** Not said by witnesses and earlier versions. */
+  readonly lease?: LeaseStatus;
   /**
    * That clients of this node have lost since `startedAt`, by table, most first. Not said by witnesses and earlier
    * versions.
@@ -133,4 +136,4 @@ export interface StatusSource {
 }
 
 /** Whether writes are accepted here, and why not. */
-export type Readiness = Pick<ClusterStatus, 'node' | 'writable' | 'reasons'>;
+export type Readiness = Pick<ClusterStatus, 'node' | 'writable' | 'reasons'> & { readonly holdsLease?: boolean };

@@ -3915,6 +3915,13 @@ CREATE OR REPLACE VIEW multimaster.transactions AS
   SELECT d.gid, d.origin, d.database, d.state, d.age, d.waits_for FROM multimaster.in_doubt() d;
 COMMENT ON VIEW multimaster.transactions IS 'transactions that are neither committed nor rolled back on this node';
 
+CREATE OR REPLACE VIEW multimaster.lease AS
+  SELECT (a.lease ->> 'holder')::integer AS holder, t.pid, t.gid, t.state, t.seconds * interval '1 second' AS age
+  FROM (SELECT multimaster.answers() -> 'cluster' -> 'lease') a (lease)
+  LEFT JOIN LATERAL pg_catalog.jsonb_to_recordset(a.lease -> 'transactions')
+    t (pid integer, gid text, state text, seconds float8) ON true;
+COMMENT ON VIEW multimaster.lease IS 'who holds the write lease, and the transactions here that wait for it or have outlasted it';
+
 CREATE OR REPLACE VIEW multimaster.conflicts AS
   SELECT c."table", c.count, c.last
   FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'conflicts') c ("table" text, count bigint, last timestamptz);
@@ -5980,6 +5987,7 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_owners() TO PUBLIC;
 -- ==== CLUSTER_VIEWS: grants
 GRANT SELECT ON multimaster.nodes TO PUBLIC;
 GRANT SELECT ON multimaster.transactions TO PUBLIC;
+GRANT SELECT ON multimaster.lease TO PUBLIC;
 GRANT SELECT ON multimaster.conflicts TO PUBLIC;
 GRANT SELECT ON multimaster.events TO PUBLIC;
 GRANT SELECT ON multimaster.settings TO PUBLIC;

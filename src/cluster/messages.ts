@@ -26,8 +26,8 @@ export type PeerMessage =
     }
   | { readonly t: 'fetch'; readonly gid: Gid; readonly offset: number; readonly limit: number }
   | { readonly t: 'vote'; readonly gid: Gid; readonly epoch: Epoch; readonly error?: ErrorReport | undefined }
-  /** The replay of a large transaction gets on with its work. */
-  | { readonly t: 'progress'; readonly gid: Gid }
+  /** The replay of a large transaction gets on with its work. With `isBlocked`, it waits for a table lock instead. */
+  | { readonly t: 'progress'; readonly gid: Gid; readonly isBlocked?: boolean }
   /** The sender does not have this transaction under way any more, as of its log index `asOf`. */
   | { readonly t: 'not-active'; readonly gid: Gid; readonly asOf: LogIndex }
   /** Which of these, all begun at the receiver, are not under way any more? */
@@ -55,6 +55,7 @@ export type PeerMessage =
       readonly slow: boolean;
     }
   | { readonly t: 'committed'; readonly index: LogIndex }
+  | LeaseMessage
   | StandingMessage
   /** To the leader: this voter has a new memory, and asks that its voice may count. */
   | { readonly t: 'let-in'; readonly memory: string }
@@ -84,6 +85,26 @@ export type PeerMessage =
       readonly from: number;
       readonly limit: number;
     } & Partial<CopyRequest>);
+
+/** See core/write-lease.ts and core/long-transactions.ts. Sent from protocol version 7 on. */
+export type LeaseMessage =
+  /** To all members, repeatedly: transactions of the sender wait for the lease, which it knows to be in this term. */
+  | { readonly t: 'want-lease'; readonly term: LogIndex; readonly isUrgent: boolean }
+  /** Take these locks for an open transaction, once everything up to `dependsOn` is committed. */
+  | {
+      readonly t: 'stand-in';
+      readonly gid: Gid;
+      readonly database: string;
+      readonly dependsOn: LogIndex;
+      readonly locks: Uint8Array;
+    }
+  | { readonly t: 'stand-in-ready'; readonly gid: Gid }
+  /** The sender's transactions that still need their stand-ins, and for whom its transactions wait. */
+  | {
+      readonly t: 'long-transactions';
+      readonly gids: readonly Gid[];
+      readonly waits: readonly (readonly [waiter: Gid, holder: Gid])[];
+    };
 
 /** Which kind of copy a node wants, and for what. Earlier versions say nothing of it and want a physical one. */
 export interface CopyRequest {

@@ -194,6 +194,13 @@ export class ClusterNode implements LocalNode {
       case 'locks-lost':
       case 'confirm-locks':
         return commits?.perform(effect);
+      case 'lease-granted':
+      case 'lease-revoked':
+      case 'lease-deadlock':
+      case 'list-locks':
+      case 'hold-locks':
+      case 'drop-locks':
+        return commits?.lease.perform(effect);
       case 'wake':
         clearTimeout(this.#alarm);
         if (effect.after !== undefined) this.#alarm = setTimeout(() => this.step({ type: 'wake' }), effect.after);
@@ -280,6 +287,9 @@ export class ClusterNode implements LocalNode {
         this.#options.commits?.voted(message.gid, from, message.error === undefined);
         if (message.error === undefined) break;
         message = { ...message, error: this.#refused(from, message.gid, message.error) };
+        break;
+      case 'progress':
+        if (message.isBlocked === true) this.#options.commits?.blocked(message.gid);
         break;
       case 'propose':
         faultPoint('leader.proposal.received');

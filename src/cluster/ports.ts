@@ -1,6 +1,7 @@
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { RecordSource } from '../replication/apply/apply-session.ts';
+import type { StandIns } from '../replication/apply/stand-ins.ts';
 import type { Notifications } from '../replication/notifications.ts';
 import type { HybridClock } from '../runtime/hybrid-clock.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
@@ -8,6 +9,12 @@ import type { HeldTransaction } from '../ports/commits.ts';
 import type { NodeCore } from './core/node-core.ts';
 import type { NodeEvent } from './core/types.ts';
 import type { BulkMessage, Chunk, CloneMessage, CopyRequest, HistoryMessage, PeerMessage } from './messages.ts';
+
+/** The locks of a transaction that is still running. */
+export interface OpenLocks {
+  /** Returns them as records of a transaction's changes, or undefined if they are the same as at the last call. */
+  list(): Promise<Uint8Array | undefined>;
+}
 
 /** This node's PostgreSQL, as the cluster node uses it. Results come back as events of the node core. */
 export interface Replica {
@@ -26,6 +33,9 @@ export interface Replica {
   overruleBackend(pid: number, error: ErrorReport): Promise<boolean>;
   /** Backends that wait for a lock, with their blockers (0: a prepared transaction). Empty while PostgreSQL is down. */
   lockWaits(): Promise<ReadonlyMap<number, readonly number[]>>;
+  readonly standIns: Pick<StandIns, 'hold' | 'drop' | 'gidOf'>;
+  /** To be called before the backend's transaction writes. */
+  openLocks(database: string, backend: number): OpenLocks;
   /** An own transaction is about to be prepared in this database, whose changes have to be read then. */
   expectWrite(database: string): void;
   notificationsOf(database: string): Pick<Notifications, 'holdBack' | 'release' | 'delivery'>;

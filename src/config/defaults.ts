@@ -29,7 +29,7 @@ export const DEFAULTS = {
   /**
    * Strict: no reader on any node sees a commit before an earlier one. Four share most of what fsyncs can be shared.
    */
-  commit: { decision_timeout: '30s', order: 'strict', committers: 4 },
+  commit: { decision_timeout: '30s', visible: 'everywhere', order: 'strict', committers: 4 },
   /**
    * Local: the reason to have a copy on every node. The wait: as long as a member may take to vote, after which it is
    * none. Outside the cluster: most applications would rather read what was true seconds ago than nothing.
@@ -45,6 +45,8 @@ export const DEFAULTS = {
    * them.
    */
   apply: { sessions: 8, statement_cache: 200, conflict_check_after: '2ms' },
+  /** A move costs about one commit. Most transactions of applications take less than a second, even under load. */
+  lease: { enabled: true, slice: '40ms', patience: '1s' },
   /** Turns rarely take more than 100 ms; a client that waits longer has an idle one before it. */
   conflicts: { retry_patience: '2s' },
   spool: { memory: '64MB', inline: '256kB' },

@@ -85,6 +85,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'commit.decision_timeout':
     'How long COMMIT waits for a decision before it fails with 08007. A transaction that still lacks votes is rolled ' +
     'back, and the silent members are excluded, so keep this above `member.vote_timeout`.',
+  'commit.visible':
+    'Where a transaction is visible when COMMIT returns, with `synchronous_commit = on`: on every member, or on the ' +
+    "client's node. See docs/reference/reads.md.",
   'commit.order':
     '`strict` commits in log order. `relaxed` commits several transactions at once, and a reader can briefly see a ' +
     'later commit before an earlier one. See docs/how-to/tuning.md.',
@@ -110,9 +113,19 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'How long a replay waits before the proxy checks what blocks it. The interval grows to 50ms while no blocker is ' +
     'found.',
 
+  'lease.enabled':
+    'Whether transactions wait for the write lease instead of failing with 40001. This is the default of the setting ' +
+    '`multimaster.write_lease`. See docs/reference/isolation.md.',
+  'lease.slice':
+    'How long the node that holds the write lease admits transactions while another node waits. A longer time ' +
+    'raises throughput and latency.',
+  'lease.patience':
+    'How long the holder then waits for its next transaction to finish, before the lease moves on without the ' +
+    'remaining ones. An idle transaction delays the other nodes once by this time.',
+
   'conflicts.retry_patience':
-    'Clients that lost a conflict retry one at a time, and none waits longer than this. `0s` lets all retry at once, ' +
-    'which lowers throughput on contended rows.',
+    'Without the lease, clients that lost a conflict retry one at a time, and wait at most this long. `0s` lets all ' +
+    'retry at once, which lowers throughput on contended rows.',
 
   'spool.memory': 'Memory for decoded transactions that await replay. Decoding pauses while it is full.',
   'spool.inline': 'Larger transactions go to a file in `data_dir`. At most `memory`.',

@@ -166,6 +166,7 @@ export const configSchema = group({
   member: group({ vote_timeout: duration('100ms', '1h').prefault(DEFAULTS.member.vote_timeout) }).prefault({}),
   commit: group({
     decision_timeout: duration('100ms', '1h').prefault(DEFAULTS.commit.decision_timeout),
+    visible: choice(['everywhere', 'here']).default(DEFAULTS.commit.visible),
     order: choice(['strict', 'relaxed']).default(DEFAULTS.commit.order),
     committers: integer(2, 32).default(DEFAULTS.commit.committers),
   }).prefault({}),
@@ -180,6 +181,11 @@ export const configSchema = group({
     sessions: integer(1, 256).default(DEFAULTS.apply.sessions),
     statement_cache: integer(0, 100_000).default(DEFAULTS.apply.statement_cache),
     conflict_check_after: duration('1ms', '1min').prefault(DEFAULTS.apply.conflict_check_after),
+  }).prefault({}),
+  lease: group({
+    enabled: boolean().default(DEFAULTS.lease.enabled),
+    slice: duration('1ms', '1min').prefault(DEFAULTS.lease.slice),
+    patience: duration('10ms', '1min').prefault(DEFAULTS.lease.patience),
   }).prefault({}),
   conflicts: group({
     retry_patience: duration('0s', '1min').prefault(DEFAULTS.conflicts.retry_patience),

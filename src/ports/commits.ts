@@ -16,6 +16,12 @@ export type CommitOutcome =
   /** The decision could not be learned; the error is 08007 with the gid in DETAIL. */
   | { readonly type: 'unknown'; readonly error: PgError };
 
+/** A limit for a wait: milliseconds, and the client's error. */
+export interface Timeout {
+  readonly after: number;
+  readonly error: PgError;
+}
+
 /** A transaction that is handed to the coordinator. */
 export interface CommitRequest {
   readonly gid: Gid;
@@ -27,11 +33,15 @@ export interface CommitRequest {
   readonly held?: HeldTransaction | undefined;
   /** The client's name for a client-prepared transaction. The outcome `committed` then means that it is prepared. */
   readonly parkAs?: ClientName | undefined;
+  /** How long its replay may wait for a table lock. */
+  readonly timeout?: Timeout | undefined;
 }
 
 export interface Commits {
   readonly reads: Reads;
   readonly lease: Lease;
+  /** What `synchronous_commit = on` means. */
+  readonly usualLevel: CommitLevel;
   /** Undefined where advisory locks are each node's own. */
   readonly advisoryLocks?: ClusterLocks | undefined;
   /** Undefined when writes can be coordinated now; otherwise why not, ready to be sent (57P03-like). */
@@ -44,9 +54,10 @@ export interface Commits {
   /**
    * Names a transaction that is about to be asked whether it wrote. A name that is not used after all costs nothing.
    * `senior`: the name under which this session lost a conflict and has not committed since. Its priority is kept, so
-   * that who retries wins in the end (as in wound-wait: Rosenkrantz, Stearns, Lewis, 1978).
+   * that who retries wins in the end (as in wound-wait: Rosenkrantz, Stearns, Lewis, 1978). `isLeased`: it takes
+   * the write lease, and so has priority over all that do not.
    */
-  allocate(database: string, senior?: Gid): Gid;
+  allocate(database: string, senior?: Gid, isLeased?: boolean): Gid;
   /**
    * A client that lost a conflict is about to try again: when `granted`, its transaction may begin (commit/turns.ts).
    * `wake` is called when that comes later. Undefined when the loss is too long ago to count.
@@ -120,6 +131,8 @@ export interface PendingCommit {
    */
   readonly known?: Promise<void>;
   prepared(error: PgError | undefined): void;
+  /** The client has canceled it, which takes effect only if a replay waits for a table lock. */
+  interrupt(error: PgError): void;
   /** The session that held it is gone. */
   lost(error: PgError): void;
   readonly outcome: Promise<CommitOutcome>;

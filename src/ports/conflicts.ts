@@ -4,8 +4,8 @@ import type { Gid } from '../runtime/ids.ts';
 /** A client's transaction that another node's transaction may have to overrule. */
 export interface ConflictVictim {
   /**
-   * The name of the transaction in progress, where it does not give way to every other but to older ones only: while it
-   * runs a statement that locks whole tables. Undefined for every other transaction that is not prepared.
+   * The name of the transaction in progress, where it does not give way to every other but to older ones only: when it
+   * has taken the write lease, or while it runs a statement that locks whole tables. Undefined for every other transaction that is not prepared.
    */
   readonly precedence: Gid | undefined;
   /**

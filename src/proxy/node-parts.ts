@@ -98,6 +98,12 @@ function createCommits(
     get readTimeout() {
       return reads.waitTimeout;
     },
+    get usualLevel() {
+      return config.commit.visible === 'everywhere' ? 'remote_apply' : 'on';
+    },
+    get usesLease() {
+      return config.lease.enabled;
+    },
     retryPatience: conflicts.retryPatience,
     lockConnection:
       advisoryLocks === 'cluster'
@@ -166,6 +172,13 @@ export function createObserver(
     conflict: (kind, table) => {
       metrics.conflicts[kind].inc();
       if (table !== undefined) conflicts.add(table);
+    },
+    lease: {
+      waited: (seconds, isHeld) => {
+        metrics.leaseWaits.observe(seconds);
+        if (!isHeld) metrics.leaseEvents.missed.inc();
+      },
+      event: (event) => metrics.leaseEvents[event].inc(),
     },
     decided: (transactions) => metrics.groupSize.observe(transactions),
     replayed: (rows, seconds) => {

@@ -68,6 +68,7 @@ export function nodeSettings(config: Config, wasMember: (node: NodeId) => boolea
     voteTimeout: member.voteTimeout,
     decisionTimeout: commit.decisionTimeout,
     resendAfter: 500,
+    lease: config.lease,
   };
 }
 

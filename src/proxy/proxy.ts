@@ -308,6 +308,7 @@ export class Proxy {
     services.every(Math.max(heartbeat.interval, 500), () => this.#status.sample());
     services.every(500, () => {
       this.#maintenance.look();
+      if (this.#maintenance.since !== null) this.#node.step({ type: 'lease-yield' });
       this.#nodes.look();
     });
     services.every(1000, () => void this.#noteIdentity());
@@ -383,6 +384,7 @@ export class Proxy {
       },
       isAbandoned: (gid) => parseGid(gid)?.cluster === cluster.name && this.#node.core.isAbandoned(gid),
       victim: (pid) => victims.get(pid),
+      waitsForAdvisoryLock: (pid) => this.#commits.advisoryLocks?.isWaiting(pid) === true,
       events,
     });
   }

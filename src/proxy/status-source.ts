@@ -75,7 +75,7 @@ export class NodeStatusSource implements StatusSource {
   readiness(): Readiness {
     const { config, commits, maintenance } = this.#parts;
     const reasons = [maintenance.reason, commits.unwritable].filter((reason) => reason !== undefined);
-    return { node: config.node, writable: reasons.length === 0, reasons };
+    return { node: config.node, writable: reasons.length === 0, reasons, holdsLease: commits.lease.isHeld };
   }
 
   /**
@@ -100,10 +100,13 @@ export class NodeStatusSource implements StatusSource {
   status(): ClusterStatus {
     const { config, node, raft, replica, listener } = this.#parts;
     const { role, term, leader, lastIndex, commitIndex } = raft.status;
+    const { writable, reasons } = this.readiness();
     return {
       version: VERSION,
       cluster: config.cluster.name,
-      ...this.readiness(),
+      node: config.node,
+      writable,
+      reasons,
       role: role === 'leader' ? 'leader' : role === 'follower' ? 'follower' : 'candidate',
       term,
       leader,
@@ -116,6 +119,7 @@ export class NodeStatusSource implements StatusSource {
       voicelessPeers: node.voiceless,
       insecurePeers: dataNodes(config).flatMap(({ id }) => (node.isInsecure(id) ? [id] : [])),
       inDoubt: this.#parts.commits.inDoubt(),
+      lease: this.#parts.commits.lease.status,
       conflicts: this.#parts.conflicts.list,
       jobs: this.#parts.jobs.status,
       advisoryLocks: node.core.logState.locks.list(SHOWN_LOCKS),
@@ -135,10 +139,11 @@ export class NodeStatusSource implements StatusSource {
 
   /** For the views in PostgreSQL (catalog/sql/cluster-views.ts). */
   overview(): object {
-    const { config, raft, conflicts, events } = this.#parts;
+    const { config, raft, conflicts, events, commits } = this.#parts;
     const { leader } = raft.status;
     const nodes = dataNodes(config).map((other) => ({ ...this.#node(other), leads: other.id === leader }));
-    return { nodes, conflicts: conflicts.list, events: events.list, settings: shownSettings(config) };
+    const lease = commits.lease.status;
+    return { nodes, lease, conflicts: conflicts.list, events: events.list, settings: shownSettings(config) };
   }
 
   #node({ id, client }: Config['nodes'][number]): NodeStatus {
@@ -212,6 +217,8 @@ export class NodeStatusSource implements StatusSource {
     metrics.applyQueue.set(queued);
     metrics.applyBusy.set(busy);
     metrics.waitingForTurn.set(commits.turns.waiting);
+    metrics.leaseHeld.set(commits.lease.isHeld ? 1 : 0);
+    metrics.leaseWaiting.set(commits.lease.status.transactions.filter(({ state }) => state === 'waiting').length);
     metrics.spoolMemory.set(spool.usage.memory);
     metrics.spoolDisk.set(spool.usage.disk);
     if (referee !== undefined) {

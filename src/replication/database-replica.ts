@@ -8,7 +8,7 @@ import { parseLsn, ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } fr
 import type { Logger } from '../runtime/log.ts';
 import { literal } from '../runtime/sql-text.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
-import { ApplyPool } from './apply/apply-pool.ts';
+import { ApplyPool, type ApplyPoolOptions } from './apply/apply-pool.ts';
 import type { ApplyResult } from './apply/apply-session.ts';
 import { LockQueries } from './apply/lock-queries.ts';
 import { SignedStatements } from './apply/signed-statements.ts';
@@ -37,6 +37,7 @@ import { LiveReader } from './decode/live-reader.ts';
 import type { Notifications } from './notifications.ts';
 import { OpenJobs } from './databases/open-jobs.ts';
 import { LockCompletion } from './row-locks/lock-completion.ts';
+import type { SurveyedDatabase } from './row-locks/open-locks.ts';
 import { spoolingDecoder } from './decode/spooling-decoder.ts';
 import type { TransactionSpool } from './decode/spool.ts';
 import { refuseOwnStandby } from './slots/standby-names.ts';
@@ -62,6 +63,7 @@ export interface DatabaseReplicaOptions {
   readonly spool: TransactionSpool;
   readonly notifications: Notifications;
   readonly held: HeldTransactions;
+  readonly standIns: ApplyPoolOptions['standIns'];
   /** Where notes about slots are kept. */
   readonly directory: string;
   readonly handedOut: () => LogIndex;
@@ -143,12 +145,7 @@ export class DatabaseReplica {
       log,
     });
     this.#locks = new LockCompletion({
-      connection: {
-        ...server,
-        database,
-        applicationName: `${APPLICATION_NAME} lock survey`,
-        settings: { default_transaction_read_only: 'off' },
-      },
+      connection: this.#surveyConnection,
       slot: () => this.#slots.live,
       connected: (connection) => this.#keep(connection),
       key,
@@ -272,6 +269,16 @@ export class DatabaseReplica {
     return this.#spare;
   }
 
+  get #surveyConnection(): ConnectionOptions {
+    const { server, database } = this.#options;
+    const settings = { default_transaction_read_only: 'off' };
+    return { ...server, database, applicationName: `${APPLICATION_NAME} lock survey`, settings };
+  }
+
+  get surveyed(): SurveyedDatabase {
+    return { connection: this.#surveyConnection, slot: this.#slots.live, flushWal: () => this.flushWal() };
+  }
+
   async flushWal(): Promise<void> {
     await this.#control.ask(FLUSH);
   }
@@ -336,6 +343,7 @@ export class DatabaseReplica {
     this.#pool = await ApplyPool.connect({
       connection: { ...server, database, applicationName: `${APPLICATION_NAME} apply` },
       sessions: apply.sessions,
+      standIns: this.#options.standIns,
       atFirst: this.#isFrugal ? 1 : apply.sessions,
       statementCache: apply.statementCache,
       originPrefix: applyOrigins(oid),

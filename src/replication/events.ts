@@ -5,7 +5,12 @@ import type { UnseenWal } from './slots/slots.ts';
 
 /** What blocks a replay: a backend whose transaction may be aborted, or another transaction of the cluster. */
 export type Blocker =
-  | { readonly type: 'backend'; readonly pid: number; readonly precedence?: Gid | undefined }
+  | {
+      readonly type: 'backend';
+      readonly pid: number;
+      readonly precedence?: Gid | undefined;
+      readonly isAwaited?: boolean;
+    }
   | { readonly type: 'transaction'; readonly gid: Gid; readonly between: readonly number[] };
 
 /**

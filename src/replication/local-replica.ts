@@ -3,10 +3,10 @@ import { CommitProgress, type LanePositions } from '../commit/core/commit-progre
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { parseGid } from '../commit/gid.ts';
-import type { Gid, LogIndex, Lsn, NodeId } from '../runtime/ids.ts';
+import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
-import type { RecordSource } from './apply/apply-session.ts';
+import type { ApplySession, RecordSource } from './apply/apply-session.ts';
 import { BackendsInTheWay } from './apply/backends-in-the-way.ts';
 import { CommitHolds, type HeldLook } from './commit/commit-holds.ts';
 import { furthest } from './commit/commit-origins.ts';
@@ -24,6 +24,8 @@ import { ProvenCommits } from './commit/proven-commits.ts';
 import { Replays } from './apply/replays.ts';
 import { Rollbacks } from './commit/rollbacks.ts';
 import type { LocalReplicaOptions } from './replica-options.ts';
+import { StandIns } from './apply/stand-ins.ts';
+import { OpenTransactionLocks } from './row-locks/open-locks.ts';
 
 /** The commit state of PostgreSQL. Everything up to `committed` is committed, and what `progress` lists. */
 interface Recovered extends Found {
@@ -38,6 +40,7 @@ const STOP_LIMIT = 5000;
  * the Connector has reconnected, the commit state is recovered from PostgreSQL.
  */
 export class LocalReplica {
+  readonly standIns: StandIns;
   readonly #options: LocalReplicaOptions;
   readonly #committer: Committer;
   readonly #connector: Connector;
@@ -62,6 +65,8 @@ export class LocalReplica {
 
   constructor(options: LocalReplicaOptions) {
     this.#options = options;
+    this.standIns = new StandIns((database) => this.#connectStandIn(database), options.log);
+    const victim: LocalReplicaOptions['victim'] = (pid) => options.victim(pid) ?? this.standIns.victim(pid);
     this.#connector = new Connector(options, this.#databases, {
       commits: this.#requests.commits,
       databaseOptions: (known, generation) => this.#databaseOptions(known, generation),
@@ -101,7 +106,8 @@ export class LocalReplica {
     this.#replays = new Replays({
       node: options.database.node,
       conflictCheckAfter: options.conflictCheckAfter,
-      victim: options.victim,
+      victim,
+      mayBeAwaited: (pid) => options.victim(pid) !== undefined && !options.waitsForAdvisoryLock(pid),
       events: options.events,
       log: options.log,
       open: this.#requests.replays,
@@ -138,7 +144,7 @@ export class LocalReplica {
     });
     this.#inTheWay = new BackendsInTheWay({
       databases: () => this.#databases.values(),
-      victim: options.victim,
+      victim,
       log: options.log,
     });
   }
@@ -216,6 +222,7 @@ export class LocalReplica {
       spool,
       notifications: this.notificationsOf(key),
       held: this.#held,
+      standIns: this.standIns,
       log,
       committed: () => this.#commits.last,
       own: this.#own,
@@ -427,6 +434,18 @@ export class LocalReplica {
     }
   }
 
+  async #connectStandIn(database: string): Promise<ApplySession> {
+    await this.#databases.lost.need(database);
+    const replica = this.#databases.get(database);
+    if (replica === undefined) throw new Error(`database "${database}" is not in use now`);
+    return await replica.pool.connectStandIn();
+  }
+
+  openLocks(database: string, backend: number): OpenTransactionLocks {
+    const from = this.lastKnown(database)?.received ?? ZERO_LSN;
+    return new OpenTransactionLocks(() => this.#databases.get(database)?.surveyed, backend, from);
+  }
+
   overruleBackend(pid: number, error: ErrorReport): Promise<boolean> {
     return this.#inTheWay.overrule(pid, error);
   }
@@ -537,6 +556,7 @@ export class LocalReplica {
     this.#connector.stop();
     this.#housekeeping.stop();
     this.#replays.stop();
+    this.standIns.dropAll();
     this.#history.stop();
     const late = deadline(STOP_LIMIT, 'PostgreSQL does not answer');
     try {

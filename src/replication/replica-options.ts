@@ -44,4 +44,5 @@ export interface LocalReplicaOptions {
   /** True for an own prepared transaction that no session waits for, and that the log can no longer commit. */
   readonly isAbandoned: (gid: Gid) => boolean;
   readonly victim: (pid: number) => ConflictVictim | undefined;
+  readonly waitsForAdvisoryLock: (pid: number) => boolean;
 }

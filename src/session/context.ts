@@ -11,7 +11,7 @@ import type { Gate } from './features/gate.ts';
 import { fixedStatement, statement } from './backend/injected.ts';
 import type { Style } from './backend/injected.ts';
 import type { ClientOutbox } from './frontend/client-outbox.ts';
-import type { Commits, LockCarrier } from '../ports/commits.ts';
+import type { Commits, LockCarrier, PendingCommit } from '../ports/commits.ts';
 import type { DdlAnnouncer, JobWait, Mailbox } from '../ports/schema.ts';
 import type { Backend } from './backend/backend.ts';
 import { ReadState } from './features/read-state.ts';
@@ -124,6 +124,10 @@ export class Context implements ContextParts {
   doomed: Doomed | undefined;
   /** PREPARE TRANSACTION has been sent and the outcome is not known: nothing may stop the session now. */
   committing = false;
+  /** That transaction, as the coordinator has it. */
+  pending: PendingCommit | undefined;
+  /** The statement in progress can be run again after a conflict, so it needs no write lease. */
+  runsAhead = false;
   /** That transaction, where the session holds it open meanwhile. */
   held: Gid | undefined;
   /** The client's statement that runs, where it ends transactions itself, and its mailbox. */
@@ -179,6 +183,11 @@ export class Context implements ContextParts {
 
   get advisory(): SessionLocks {
     return (this.advisoryIfUsed ??= new SessionLocks(this.commits.advisoryLocks, this.database, this.onLost));
+  }
+
+  /** True if the session's transactions wait for the write lease, instead of failing in conflicts. */
+  get usesLease(): boolean {
+    return (this.reads.usesLease ?? this.commits.lease.isDefault) && this.commits.lease.isAvailable;
   }
 
   /** True if the backend may have released advisory locks that the cluster still grants to this session. */
@@ -240,7 +249,8 @@ export class Context implements ContextParts {
   }
 
   forgetTransaction(): void {
-    const { revealed, gid } = this.transaction;
+    const { revealed, gid, lease } = this.transaction;
+    lease?.end();
     if (revealed && gid !== undefined) this.commits.withdraw(gid);
     this.link.undoReadOnly();
     this.advisoryIfUsed?.transactionEnded();
@@ -291,7 +301,7 @@ export class Context implements ContextParts {
   }
 
   transactionName(): Gid {
-    this.transaction.gid ??= this.commits.allocate(this.database, this.#senior);
+    this.transaction.gid ??= this.commits.allocate(this.database, this.#senior, this.transaction.isLeased);
     return this.transaction.gid;
   }
 
@@ -308,15 +318,10 @@ export class Context implements ContextParts {
 
   /** Before a transaction of a client that lost its last one. Undefined where there is nothing to wait for. */
   takeTurn(): Turn | undefined {
-    if (this.#senior === undefined || this.#turn !== undefined) return undefined;
+    if (this.#senior === undefined || this.#turn !== undefined || this.usesLease) return undefined;
     this.#turn = this.commits.turn(this.#senior, this.wake);
     if (this.#turn === undefined) this.#senior = undefined;
     return this.#turn;
-  }
-
-  /** Until this node takes SERIALIZABLE transactions, where the client's next one is. */
-  awaitHome(): { readonly granted: boolean } | undefined {
-    return this.isSerializable ? this.commits.lease.request(this.wake) : undefined;
   }
 
   endTurn(how: TurnEnd): void {
@@ -396,20 +401,6 @@ export function needsHome(
   begin: { readonly serializable: boolean | undefined },
 ): boolean {
   return begin.serializable ?? isSerializable;
-}
-
-const isWaitedFor = ({ cancelled, terminated }: Context): boolean => !cancelled && !terminated;
-
-/** Before such a block. */
-export function* atHome(context: Context): Procedure {
-  context.isSerializable = true;
-  const home = context.awaitHome();
-  context.cancelled = false;
-  context.waitsToRepeat = true;
-  // A cancel request ends the wait; the server has nothing that it could end.
-  while (home?.granted === false && isWaitedFor(context)) yield;
-  context.waitsToRepeat = false;
-  context.link.idleAt = performance.now();
 }
 
 export const CANCELLED = new PgError('57014', 'canceling statement due to user request');

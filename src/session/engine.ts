@@ -9,7 +9,7 @@ import type { Authentication } from './access/authentication.ts';
 import { INPUT_TOO_LARGE } from './access/limits.ts';
 import { LOCKS_LOST } from './features/advisory-locks/session-locks.ts';
 import { settleLocks } from './features/advisory-locks/taking.ts';
-import { Context } from './context.ts';
+import { CANCELLED, Context } from './context.ts';
 import type { Procedure, SessionHooks } from './context.ts';
 import { COPY_FAIL } from './backend/injected.ts';
 import { Dispatcher } from './query/dispatch.ts';
@@ -112,7 +112,7 @@ export class Engine implements ConflictVictim {
       link: this.#link,
       stream: this.#stream,
       wake: () => this.#wake(),
-      fail: (error) => this.abort(error),
+      fail: (error) => this.#abort(error),
     });
     this.#context.isSerializable = options.serializable === true;
     this.#dispatcher = new Dispatcher(this.#context, options.retryBytes);
@@ -220,7 +220,10 @@ export class Engine implements ConflictVictim {
   cancel(): boolean {
     const context = this.#context;
     context.cancelled = true;
-    if (context.committing) return true;
+    if (context.committing) {
+      context.pending?.interrupt(CANCELLED);
+      return true;
+    }
     if (context.job !== undefined) {
       context.job.cancel();
       return true;
@@ -235,13 +238,20 @@ export class Engine implements ConflictVictim {
   }
 
   get precedence(): Gid | undefined {
-    const { stands, gid } = this.#context.transaction;
+    const { stands, gid, isLeased } = this.#context.transaction;
+    if (isLeased && this.#context.aborted === undefined) return gid;
     if (!stands || this.#link.status !== 'T') return undefined;
     const runs = this.#procedure !== undefined || this.#link.queue.length > 0;
     return runs || performance.now() - this.#answeredAt < STANDS_IDLE ? gid : undefined;
   }
 
   abort(error: PgError): boolean {
+    const { lease, hasRun } = this.#context.transaction;
+    // A transaction that waits before its first statement has no locks, so the request was meant for an earlier one.
+    return (lease?.state !== 'waiting' || hasRun) && this.#abort(error);
+  }
+
+  #abort(error: PgError): boolean {
     const context = this.#context;
     const link = this.#link;
     if (context.committing || context.aborted !== undefined || context.doomed !== undefined) return false;
@@ -346,10 +356,13 @@ export class Engine implements ConflictVictim {
     if (this.#link.status === 'I') {
       context.doomed = undefined;
       if (!this.#hasTurn) context.endTurn('other');
-      if (context.transaction.revealed || context.transaction.stands) context.forgetTransaction();
+      const { revealed, stands, lease, isReadOnly } = context.transaction;
+      if (revealed || stands || lease !== undefined || isReadOnly) context.forgetTransaction();
       context.advisoryIfUsed?.transactionEnded();
       context.advisoryIfUsed?.unfollow();
     }
+    // Without savepoints, PostgreSQL releases the locks of a failed transaction at once.
+    if (this.#link.status === 'E' && !context.transaction.savepoints) context.transaction.lease?.end();
     if (context.hasLocksToSettle && this.#link.status !== 'E' && !context.backend.isLost)
       return settleLocks(context, 'extended');
     if (context.duplicateIn !== undefined && this.#link.status === 'I' && !context.backend.isLost)

@@ -1,4 +1,5 @@
 import type { ClientName } from '../commit/core/types.ts';
+import type { LeaseTicket } from '../ports/lease.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
 import { Confinement } from './commit/fast-path.ts';
 import type { InjectedSegment } from './backend/segments.ts';
@@ -38,6 +39,12 @@ export class Transaction {
   maySkipChecks = false;
   /** It locks whole tables; see `ConflictVictim.precedence`. */
   stands = false;
+  /** Set once it has asked for the write lease. */
+  lease: LeaseTicket | undefined;
+  /** It has the priority of the lease, which a session that does not use the lease lacks even if SERIALIZABLE. */
+  isLeased = false;
+  /** Its BEGIN or a SET TRANSACTION says READ ONLY. */
+  isReadOnly = false;
   /** What `Lease.admit` said of it. */
   homeTerm: LogIndex | undefined;
   /** Its client has said PREPARE TRANSACTION. */

@@ -85,7 +85,7 @@ const RULES: Readonly<Partial<Record<string, Rule>>> = {
   ReindexStmt: (node) => asJob(reindexJob(node)),
 };
 
-const READ_SETTINGS = /\bmultimaster\.read_(?:level|after)\b/i;
+const READ_SETTINGS = /\bmultimaster\.(?:read_level|read_after|write_lease)\b/i;
 
 /**
  * The statements of a query string; undefined when PostgreSQL's grammar refuses it. `hidden` tells where advisory locks

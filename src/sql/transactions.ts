@@ -112,6 +112,7 @@ function classifySetting(node: Node): StatementKind {
   if (name === 'transaction_read_only') return MAYBE;
   if (name === 'session_replication_role') return CHECK_SETTING;
   if (name === 'multimaster.read_after') return READ_SETTING;
+  if (name === 'multimaster.write_lease') return classifyWriteLease(kind, list(node, 'args').map(constant).join());
   if (name === 'multimaster.read_level') return classifyReadLevel(kind, list(node, 'args').map(constant).join());
   if (name !== 'default_transaction_read_only' || flag(node, 'is_local')) return SETTING;
   if (kind === 'VAR_RESET') return { type: 'set-read-only', value: 'reset', tag: 'RESET', sql: undefined };
@@ -135,11 +136,18 @@ const READ_LEVELS = ['local', 'session', 'strict'];
 
 /** PostgreSQL takes any value for a setting that it does not know. */
 function classifyReadLevel(kind: string, value: string): StatementKind {
-  if (kind !== 'VAR_SET_VALUE' || value === '' || READ_LEVELS.includes(value.toLowerCase())) return READ_SETTING;
-  return {
-    type: 'unsupported',
-    sqlstate: '22023',
-    reason: `invalid value for parameter "multimaster.read_level": "${value}"`,
-    hint: `Available values: ${READ_LEVELS.join(', ')}.`,
-  };
+  const isValid = kind !== 'VAR_SET_VALUE' || value === '' || READ_LEVELS.includes(value.toLowerCase());
+  return isValid ? READ_SETTING : invalidValue('multimaster.read_level', value, READ_LEVELS);
 }
+
+function classifyWriteLease(kind: string, value: string): StatementKind {
+  const isValid = kind !== 'VAR_SET_VALUE' || value === '' || readBoolean(value) !== undefined;
+  return isValid ? READ_SETTING : invalidValue('multimaster.write_lease', value, ['on', 'off']);
+}
+
+const invalidValue = (name: string, value: string, values: readonly string[]): StatementKind => ({
+  type: 'unsupported',
+  sqlstate: '22023',
+  reason: `invalid value for parameter "${name}": "${value}"`,
+  hint: `Available values: ${values.join(', ')}.`,
+});

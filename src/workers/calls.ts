@@ -8,7 +8,8 @@ import type { Places } from '../session/access/limits.ts';
 import type { ListenerTls } from '../session/frontend/client-tls.ts';
 import type { SessionEvent, Traffic } from '../session/context.ts';
 import type { CommitLevel } from '../ports/commit-level.ts';
-import type { CommitOutcome, Commits, LentOrigin, LockCarrier } from '../ports/commits.ts';
+import type { CommitOutcome, Commits, LentOrigin, LockCarrier, Timeout } from '../ports/commits.ts';
+import type { LeaseRequest, TicketState } from '../ports/lease.ts';
 import type { AcquireOptions, HeldLock, LockWait } from '../ports/locks.ts';
 import type { Reads, ReadNeeds } from '../ports/reads.ts';
 import type { AnnouncedDdl, JobWait, Sequences, SharedObjects } from '../ports/schema.ts';
@@ -38,6 +39,7 @@ export interface Standing {
   readonly isReadable: boolean;
   readonly epoch: Epoch;
   readonly canHold: boolean;
+  readonly hasLease: boolean;
   readonly inBlocks: boolean;
 }
 
@@ -75,6 +77,7 @@ export interface Begin {
   /** Of a transaction that its session holds. */
   readonly xid: bigint | undefined;
   readonly parkAs: ClientName | undefined;
+  readonly timeout: Timeout | undefined;
 }
 
 export interface LifeCalls {
@@ -123,7 +126,9 @@ export interface CommitCalls
   reserveNames(count: number): number;
   /** `after`: see machine-clock.ts. */
   admitSerializable(after: number): LogIndex | PgError;
-  awaitHome(): Promise<void>;
+  /** The states of the ticket come by `leaseChanged`. */
+  requestLease(request: LeaseRequest): void;
+  useTicket(gid: Gid, action: 'renew' | 'hurry' | 'end'): void;
   awaitTurn(turn: number, senior: Gid): Promise<void>;
   endTurn(turn: number, how: TurnEnd): void;
   awaitRead(read: number, needs: ReadNeeds): Promise<'ready' | PgError>;
@@ -131,6 +136,7 @@ export interface CommitCalls
   /** Answered when PREPARE TRANSACTION may be sent. */
   begin(begin: Begin): News;
   prepared(gid: Gid, error: PgError | undefined): void;
+  interrupt(gid: Gid, error: PgError): void;
   lost(gid: Gid, error: PgError): void;
   /** See HeldTransaction.confirm. */
   stillHeld(gid: Gid, question: number): void;
@@ -185,6 +191,7 @@ export interface WorkerCalls {
   stop(drain: number): Promise<void>;
   cancel(pid: number, key: Buffer): Promise<void>;
   abort(pid: number, error: PgError): boolean | Promise<boolean>;
+  leaseChanged(gid: Gid, state: TicketState): void;
   decided(gid: Gid, outcome: CommitOutcome): void;
   confirmHeld(gid: Gid, question: number): void;
   commitHeld(gid: Gid, origin: LentOrigin): Promise<void>;

@@ -15,6 +15,7 @@ import { foreignKeys } from './workloads/foreign-key.ts';
 import { listAppend } from './workloads/list-append.ts';
 import { monotonic } from './workloads/monotonic.ts';
 import { bank, counters, uniqueRace, writeSkew } from './workloads/small.ts';
+import { withoutLease } from '../support/running-cluster.ts';
 
 /** PGMM_CONSISTENCY_SEED chooses the transactions and faults, PGMM_CONSISTENCY_ROUNDS the faults at each level. */
 const SEED = seedFrom('PGMM_CONSISTENCY_SEED');
@@ -59,7 +60,8 @@ describe(`consistency under faults, seed ${SEED}`, () => {
     cluster = await (await startCluster()).ready();
     target = {
       name: 'cluster',
-      uris: () => NODES.map((node) => cluster.node(node).uri),
+      // The clients of node 3 do without the write lease, so that both modes meet the faults, and each other.
+      uris: () => NODES.map((node) => (node === 3 ? withoutLease : String)(cluster.node(node).uri)),
       tellsOutcomes: true,
       order: 'strict',
     };

@@ -11,6 +11,7 @@ import { foreignKeys } from './workloads/foreign-key.ts';
 import { listAppend } from './workloads/list-append.ts';
 import { monotonic } from './workloads/monotonic.ts';
 import { bank, counters, uniqueRace, writeSkew } from './workloads/small.ts';
+import { withoutLease } from '../support/running-cluster.ts';
 
 /**
  * PGMM_CONSISTENCY_SEED tries other transactions, _SECONDS more of them in each run, _ORDER nodes that commit in the
@@ -78,6 +79,16 @@ describe(`consistency, seed ${SEED}`, () => {
         seed: SEED,
         seconds: target === control ? CONTROL_SECONDS : SECONDS,
       });
+      console.log(result.line);
+      expect(result.forbidden).toEqual([]);
+      expect(result.transactions).toBeGreaterThan(0);
+    }
+  });
+
+  it.each(LEVELS)('all workloads at once in %s, without the write lease', async (level) => {
+    const target = { ...three, uris: () => three.uris().map(withoutLease) };
+    const options = { level, seed: SEED, seconds: 2 * SECONDS, sessions: NODES.length };
+    for (const result of await runWorkloads(target, TOGETHER, options)) {
       console.log(result.line);
       expect(result.forbidden).toEqual([]);
       expect(result.transactions).toBeGreaterThan(0);

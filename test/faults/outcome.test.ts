@@ -10,7 +10,7 @@ describe('the outcome of a transaction', () => {
   const clients: pg.Client[] = [];
 
   beforeAll(async () => {
-    cluster = await (await startCluster()).ready();
+    cluster = await (await startCluster({ withoutLease: true })).ready();
     for (const node of [1, 2, 3]) clients.push(await connect(node));
     await clients[0].query('CREATE TABLE t (id int PRIMARY KEY)');
   });

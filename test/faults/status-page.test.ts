@@ -52,7 +52,7 @@ describe.runIf(has('chromium'))('the status page in Chromium', () => {
   }
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false })).ready();
+    cluster = await (await startCluster({ withoutLease: true, relays: false })).ready();
     clients = [1, 2].map((node) => new pg.Client(cluster.node(node).uri));
     for (const client of clients) await client.connect();
     await clients[0].query('SET synchronous_commit = remote_apply');

@@ -2,6 +2,7 @@ import { readFileSync, readdirSync } from 'node:fs';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { NO_LEASE } from '../support/running-cluster.ts';
 
 /** Megabytes that one transaction changes. */
 const SIZE = Number(process.env['PGMM_TEST_LARGE_MB'] ?? 100);
@@ -116,7 +117,7 @@ describe(`replay of ${SIZE} MB in one transaction`, () => {
 
   it('leaves nothing of one that lost a conflict', { timeout: TIMEOUT }, async () => {
     const client = await c.connect(1);
-    await client.query('BEGIN');
+    await client.query(`BEGIN; ${NO_LEASE}`);
     await client.query(
       `INSERT INTO large SELECT -i, 0, repeat('l', 180) FROM generate_series(3000000, ${3_000_000 + ROWS / 4}) i`,
     );

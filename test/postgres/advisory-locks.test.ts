@@ -6,6 +6,7 @@ import type { TestCluster } from '../support/cluster.ts';
 import { installedBin } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { NO_LEASE } from '../support/running-cluster.ts';
 
 const FAILOVER = { timeoutMs: 60_000 };
 
@@ -374,7 +375,7 @@ describe.each([
       async (protocol) => {
         const [a, b, c] = [await connect(1), await connect(2), await connect(3)];
         await a.query('SELECT pg_advisory_lock(85)');
-        await b.query('BEGIN');
+        await b.query(`BEGIN; ${NO_LEASE}`);
         await b.query('UPDATE t SET n = n + 1 WHERE id = 1');
         const waiting = begin(
           protocol === 'simple' ? b.query('SELECT pg_advisory_lock(85)') : b.query('SELECT pg_advisory_lock($1)', [85]),

@@ -88,6 +88,7 @@ it('its members are committed by idle apply sessions, all at the time of the dec
     connection: options,
     sessions: 2,
     statementCache: 1,
+    standIns: { take: () => undefined, forget: () => undefined },
     originPrefix: 'pgmm_apply_1_',
     holdOrigin: (session, origin) => holdOrigin(session, control, origin),
     statements: { ddl: unused, nestedDdl: unused, sequences: unused },

@@ -71,7 +71,7 @@ describe('commit levels', () => {
   let next = 0;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ asSuperuser: true })).ready();
+    cluster = await (await startCluster({ asSuperuser: true, settings: { commit: { visible: 'here' } } })).ready();
     admin = await connect(2);
     onNode1 = await connect(1);
     const options = '-c multimaster.read_level=strict';

@@ -2,6 +2,7 @@ import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { TestCluster } from '../support/cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { NO_LEASE } from '../support/running-cluster.ts';
 
 /** All that a node has of them, pages and holes as they are. */
 const OBJECTS = `
@@ -23,7 +24,7 @@ describe('large objects', () => {
   };
 
   beforeAll(async () => {
-    cluster = await TestCluster.start();
+    cluster = await TestCluster.start({ asSuperuser: true });
     await cluster.ready();
     nodes = [];
     servers = [];
@@ -132,6 +133,7 @@ describe('large objects', () => {
     await nodes[0].query(`SELECT lo_from_bytea(1350, decode(repeat('ab', 4096), 'hex'))`);
     await sameOnAll();
     await nodes[0].query('BEGIN ISOLATION LEVEL REPEATABLE READ');
+    await nodes[0].query(NO_LEASE);
     await nodes[0].query('SELECT lo_truncate(lo_open(1350, 131072), 100)');
     await nodes[1].query(`SELECT lo_put(1350, 4096, 'more')`);
     await waitFor('the other write to be replayed', async () => {

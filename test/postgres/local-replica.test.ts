@@ -58,6 +58,7 @@ describe('the local PostgreSQL', () => {
       admission: { examine: () => Promise.resolve(), adopt: () => Promise.resolve() },
       isOwn: (gid) => parseGid(gid)?.epoch === OWN_EPOCH,
       isAbandoned: () => false,
+      waitsForAdvisoryLock: () => false,
       victim: nothing,
       events: {
         up: nothing,

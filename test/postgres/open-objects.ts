@@ -10,6 +10,7 @@ export const READABLE: Readonly<Record<string, string>> = group(
   'The view shows the status that the proxy puts into a setting of the session. It reads no table.',
   'conflicts',
   'events',
+  'lease',
   'nodes',
   'settings',
   'transactions',

@@ -14,7 +14,7 @@ describe('read levels of a cluster', () => {
   const clients: pg.Client[] = [];
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ asSuperuser: true })).ready();
+    cluster = await (await startCluster({ asSuperuser: true, settings: { commit: { visible: 'here' } } })).ready();
     for (const node of [1, 2, 3]) clients.push(await connect(node));
     await clients[0].query('CREATE TABLE t (id int PRIMARY KEY, n int)');
     await clients[0].query('SET synchronous_commit = remote_apply');

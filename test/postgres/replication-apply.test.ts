@@ -365,6 +365,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         connection: pair.connection(pair.target),
         sessions: 3,
         statementCache: 50,
+        standIns: { take: () => undefined, forget: () => undefined },
         originPrefix: 'pgmm_pool_',
         holdOrigin: (connection, name) => holdOrigin(connection, pair.control, name),
         statements: {

@@ -65,7 +65,7 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
   let c: ReplayCluster;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ asSuperuser: true, postgresBin });
+    c = await ReplayCluster.start({ withoutLease: true, asSuperuser: true, postgresBin });
     await c.run(
       'CREATE TABLE t (id int PRIMARY KEY, v int DEFAULT 0)',
       'CREATE TABLE child (id int, parent int REFERENCES t)',

@@ -72,7 +72,13 @@ class LocalCommits implements Commits {
   /** By the name of a transaction, the one whose priority it should have. */
   readonly seniors = new Map<Gid, Gid | undefined>();
   readonly reads = new HeldReads();
-  readonly lease: Lease = { admit: () => this.refusingSerializable ?? logIndex(1), request: () => undefined };
+  readonly usualLevel = 'on';
+  readonly lease: Lease = {
+    isDefault: true,
+    isAvailable: false,
+    admit: () => this.refusingSerializable ?? logIndex(1),
+    request: () => ({ state: 'granted', renew: () => undefined, hurry: () => undefined, end: () => undefined }),
+  };
   turns: Pick<Turns, 'enter'> = new Turns(60_000);
   refusing: PgError | undefined;
   refusingReads: PgError | undefined;
@@ -142,7 +148,7 @@ class LocalCommits implements Commits {
         settle({ type: 'aborted', error });
       }
     };
-    return { prepared, lost: () => undefined, outcome };
+    return { prepared, interrupt: () => undefined, lost: () => undefined, outcome };
   }
 
   async #finish(gid: Gid): Promise<CommitOutcome> {

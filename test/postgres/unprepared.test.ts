@@ -4,6 +4,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { NO_LEASE } from '../support/running-cluster.ts';
 
 const SCHEMA = `
 CREATE TABLE t (id int PRIMARY KEY, v text, parent int REFERENCES t DEFERRABLE INITIALLY DEFERRED);
@@ -195,6 +196,7 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
     });
 
     it('lose a conflict with 40001, and are not run again', async () => {
+      await run(NO_LEASE);
       const lost = fails(
         `DO $$ BEGIN INSERT INTO t VALUES (1); COMMIT; UPDATE t SET v = 'lost'; PERFORM pg_sleep(600); END $$`,
         '40001',
@@ -204,6 +206,7 @@ describe.each(BOTH_VERSIONS)('what PostgreSQL does not prepare, on $name', ({ po
       await cluster.on(2, `UPDATE t SET v = 'won'`);
       await lost;
       expect(await cluster.rows('SELECT v FROM t')).toEqual([['won']]);
+      await run('RESET multimaster.write_lease');
       await run('CALL one(2)');
     });
 

@@ -8,6 +8,7 @@ import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { workerOf, workersOf } from '../support/workers.ts';
+import { NO_LEASE } from '../support/running-cluster.ts';
 
 const PATIENT = { timeoutMs: 60_000 };
 const MAX_CONNECTIONS = 8;
@@ -152,7 +153,7 @@ test("another node's transaction overrules one in a worker", async () => {
   const [client, id] = [await connect(), ++lastId];
   await client.query(`INSERT INTO t VALUES (${id}, 0)`);
   await settledIds();
-  await client.query(`BEGIN; UPDATE t SET n = 1 WHERE id = ${id}`);
+  await client.query(`BEGIN; ${NO_LEASE}; UPDATE t SET n = 1 WHERE id = ${id}`);
   await column(cluster.node(2).uri, `UPDATE t SET n = 2 WHERE id = ${id}`);
   await expect(client.query('COMMIT')).rejects.toMatchObject({ code: '40001' });
 });

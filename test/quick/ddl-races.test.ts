@@ -4,6 +4,7 @@ import { ReplayCluster } from '../support/replay-cluster.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import type { SharedCluster } from '../support/shared-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
+import { NO_LEASE } from '../support/running-cluster.ts';
 
 /** How often each pair runs at once on two nodes, other ones each time: who is first differs. */
 const ROUNDS = Number(process.env['PGMM_DDL_ROUNDS'] ?? 2);
@@ -221,7 +222,7 @@ describe('two schema changes at once', () => {
     const [one, other] = [cluster.client(1), cluster.client(2)];
     await runAll(one, CLEAN);
     const create = 'CREATE TABLE race_new (id serial PRIMARY KEY, v int UNIQUE)';
-    await runAll(other, ['BEGIN', create]);
+    await runAll(other, ['BEGIN', NO_LEASE, create]);
     // The other one stands in its way for as long as its client looks busy.
     await waitFor('one gets through', async () => (await endOf(one.query(create))) === DONE);
     expect(await endOf(other.query('COMMIT'))).toBe('40001');

@@ -1,5 +1,5 @@
 import type { CoordinatorOutcome } from '../../src/commit/core/coordinator.ts';
-import { HOME_MOVES, PARKED_SINCE } from '../../src/commit/core/protocol-version.ts';
+import { HOME_MOVES, LEASE_SINCE, PARKED_SINCE } from '../../src/commit/core/protocol-version.ts';
 import { PgError } from '../../src/runtime/errors.ts';
 import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import type { Tx, Write } from './locks.ts';
@@ -53,6 +53,7 @@ class Client {
   /** What it will run again, and how often it has lost since it began to. */
   #again: readonly Statement[] | undefined;
   #losses = 0;
+  #isLeased = false;
   committing = false;
   busy = false;
 
@@ -99,20 +100,26 @@ class Client {
     this.#overruled = this.committing = false;
     this.#stands = stands;
     this.#again = stands ? statements : undefined;
-    this.#gid = stands ? this.#node.allocate(this.#senior) : undefined;
+    const { core, world } = this.#node;
+    const hasLease = core.refusal === undefined && core.logState.version >= LEASE_SINCE && world.settings.leased > 0;
+    this.#isLeased = hasLease && (stands || world.rng.chance(world.settings.leased));
+    this.#gid = stands || this.#isLeased ? this.#node.allocate(this.#senior, this.#isLeased) : undefined;
     this.busy = true;
     this.#life++;
     this.#everywhere = this.#node.world.rng.chance(this.#node.world.settings.everywhere);
     this.#serializable = undefined;
-    if (!stands && this.#node.world.rng.chance(this.#node.world.settings.serializable)) this.#beginSerializable();
-    this.#run(statements, 0);
-  }
-
-  /** Some wait until their node takes them, others learn at COMMIT that it did not. */
-  #beginSerializable(): void {
-    const { core, home, now } = this.#node;
-    if (!home.isHere) this.#node.feed({ type: 'want-home' });
-    this.#serializable = { since: now, seen: core.committed };
+    const isSerializable = !stands && world.rng.chance(world.settings.serializable);
+    const life = this.#life;
+    const run = (): void => {
+      if (life !== this.#life) return;
+      if (isSerializable) this.#serializable = { since: this.#node.now, seen: core.committed };
+      this.#run(statements, 0);
+    };
+    // Some SERIALIZABLE ones do not wait, and learn at COMMIT that another node has the lease.
+    const waits = this.#isLeased || (isSerializable && core.refusal === undefined && world.rng.chance(0.7));
+    if (!waits) return run();
+    this.#gid ??= this.#node.allocate(this.#senior);
+    this.#node.leases.enter(this.#gid, run);
   }
 
   #run(statements: readonly Statement[], position: number): void {
@@ -155,10 +162,7 @@ class Client {
     if (core.refusal !== undefined || !replica.isUp) return this.#failed('57P03');
     const serializable = this.#serializable;
     const term = serializable && this.#node.home.admit(serializable.since, core.logState.version >= HOME_MOVES);
-    if (term instanceof PgError) {
-      this.#node.feed({ type: 'want-home' });
-      return this.#failed(term.sqlstate);
-    }
+    if (term instanceof PgError) return this.#failed(term.sqlstate);
     const gid = this.#gid ?? this.#node.allocate(this.#senior);
     this.#gid = gid;
     this.committing = true;
@@ -265,7 +269,9 @@ class Client {
 
   /** See ConflictVictim.precedence. */
   get precedence(): Gid | undefined {
-    return this.#stands && this.busy && !this.committing && !this.#overruled ? this.#gid : undefined;
+    return (this.#stands || this.#isLeased) && this.busy && !this.committing && !this.#overruled
+      ? this.#gid
+      : undefined;
   }
 
   #end(): void {
@@ -275,6 +281,7 @@ class Client {
     const isHeld = this.#gid !== undefined && replica.isHeld(this.#gid);
     if (backend !== undefined && !isHeld)
       this.#node.world.loop.in(postgres.process, 0.2, () => postgres.hangUp(backend));
+    if (this.#gid !== undefined) this.#node.leases.leave(this.#gid);
     this.busy = this.committing = this.#answered = false;
     this.#gid = undefined;
     this.think();

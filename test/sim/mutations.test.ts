@@ -12,6 +12,10 @@ const SAMPLE: readonly (readonly [name: string, rule: string])[] = [
   ['overrules what locks whole tables like any other', 'starvation'],
   ['blames members for what they have not heard of', 'blame'],
   ['upgrades the log before all nodes can read it', 'readable log'],
+  ['admits transactions after the slice', 'lease starvation'],
+  ['hands the lease over without stand-ins', 'lease'],
+  ['finds no deadlock between nodes', 'liveness'],
+  ['keeps the stand-ins of a dead node', 'liveness'],
 ];
 
 test('every deliberate fault names text that is there, once', () => {

@@ -1,3 +1,4 @@
+import { LEASE_MUTATIONS } from './lease-mutations.ts';
 import { PARKED_MUTATIONS } from './parked-mutations.ts';
 
 /** A deliberate fault: pieces of source text and what to put in their place. */
@@ -34,6 +35,7 @@ const HOME = 'src/cluster/clients/serializable-home.ts';
 /** Each must be caught by some seed, or explained: a fault that nothing notices is a gap in the checks. */
 export const MUTATIONS: readonly Mutation[] = [
   ...PARKED_MUTATIONS,
+  ...LEASE_MUTATIONS,
   {
     name: 'proposes what may have taken the rows of a session that is gone',
     edits: [[COORDINATOR, 'return [...this.#held].some((held) => held !== t && held.order < order);', 'return false;']],

@@ -6,6 +6,7 @@ import type { LogSnapshot } from '../../src/commit/core/log-state.ts';
 import { FIRST_VERSION, GROUPS_SINCE, PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../src/commit/core/types.ts';
 import { formatGid, parseGid } from '../../src/commit/gid.ts';
+import { priorityOf } from '../../src/commit/seniority.ts';
 import type { Message } from '../../src/consensus/core/messages.ts';
 import type { Founders, Memory } from '../../src/consensus/core/standing.ts';
 import { RaftCore } from '../../src/consensus/core/raft-core.ts';
@@ -13,6 +14,7 @@ import { DEFAULT_LIMITS, type Effects, type RaftEvent } from '../../src/consensu
 import { HybridClock } from '../../src/runtime/hybrid-clock.ts';
 import { nodeId, type Gid, type NodeId } from '../../src/runtime/ids.ts';
 import { Clients } from './clients.ts';
+import { LeaseClients } from './lease-clients.ts';
 import { LockClients } from './lock-clients.ts';
 import type { Tx } from './locks.ts';
 import { Process } from './loop.ts';
@@ -43,6 +45,7 @@ export class SimNode implements Endpoint {
   readonly storage: RaftStorage;
   readonly clients: Clients;
   readonly locks: LockClients;
+  readonly leases: LeaseClients;
   core!: NodeCore;
   home!: SerializableHome;
   raft!: RaftCore;
@@ -93,6 +96,7 @@ export class SimNode implements Endpoint {
     );
     this.clients = new Clients(this);
     this.locks = new LockClients(this);
+    this.leases = new LeaseClients(this);
   }
 
   /** For a run that does not get on: what everything here waits for. */
@@ -182,6 +186,7 @@ export class SimNode implements Endpoint {
       minimumMembers,
       recentCommits,
       groups,
+      lease: settings.lease,
       version: this.version,
     };
     const snapshot = restored.snapshot === null ? undefined : (decode(restored.snapshot.state) as LogSnapshot);
@@ -216,6 +221,7 @@ export class SimNode implements Endpoint {
     this.postgres.orphan(this.run);
     this.clients.lost();
     this.locks.lost();
+    this.leases.lost();
     this.world.network.reset(this.id);
   }
 
@@ -243,6 +249,7 @@ export class SimNode implements Endpoint {
       };
       for (const to of this.world.nodeIds) this.send(to, { t: 'beat', ...beat });
       this.feed({ type: 'tick', now: this.now, wall: this.wall });
+      this.leases.reportWaits();
       this.#coreTick();
     });
   }
@@ -365,6 +372,13 @@ export class SimNode implements Endpoint {
       case 'locks-lost':
       case 'confirm-locks':
         return this.locks.perform(effect);
+      case 'lease-granted':
+      case 'lease-revoked':
+      case 'lease-deadlock':
+      case 'list-locks':
+      case 'hold-locks':
+      case 'drop-locks':
+        return this.leases.perform(effect);
       case 'wake':
         return this.#wakeAfter(effect.after);
       case 'members-changed':
@@ -422,7 +436,7 @@ export class SimNode implements Endpoint {
 
   // ---- names, and the decoder
 
-  allocate(senior?: Gid): Gid {
+  allocate(senior?: Gid, isLeased = false): Gid {
     this.#sequence++;
     const now = this.clock.next();
     return formatGid({
@@ -430,7 +444,7 @@ export class SimNode implements Endpoint {
       node: this.id,
       epoch: this.core.epoch,
       sequence: this.#sequence,
-      clock: senior === undefined ? now : parseGid(senior)!.clock,
+      clock: senior === undefined || isLeased ? priorityOf(now, undefined, isLeased) : parseGid(senior)!.clock,
     });
   }
 

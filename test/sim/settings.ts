@@ -15,6 +15,9 @@ export interface SimSettings {
   readonly exclusive: number;
   /** Share of transactions that wait for every member (`remote_apply`). */
   readonly everywhere: number;
+  /** Share of transactions that wait for the write lease. */
+  readonly leased: number;
+  readonly lease: { readonly slice: number; readonly patience: number };
   /** Share of SERIALIZABLE transactions. */
   readonly serializable: number;
   /** Share of transactions that their sessions hold, as PostgreSQL does not prepare them. */
@@ -84,5 +87,7 @@ export function drawSettings(rng: Rng): SimSettings {
     serializable: rng.pick([0, 0, 0.3, 1]),
     held: rng.pick([0, 0.05, 0.3]),
     twoPhase: rng.pick([0, 0, 0.05, 0.3]),
+    leased: rng.pick([0, 0, 0.5, 1]),
+    lease: { slice: rng.pick([5, 40]), patience: rng.pick([100, 200]) },
   };
 }

@@ -112,6 +112,7 @@ export class World {
     this.#until('all clients are answered', () => this.nodes.every((node) => !node.clients.busy));
     this.#until('all locks are had and let go of', () => this.nodes.every((node) => !node.locks.busy));
     this.#until('all parked transactions are ended', () => this.oracle.parked.open.size === 0);
+    if (this.nodes.length > 1) this.#contend();
     if (this.nodes.length > 2) this.#loseOne();
     if (this.nodes.length > 1) this.#stopOne();
     for (const node of this.nodes) this.#probe(node);
@@ -202,6 +203,21 @@ export class World {
     this.precedence = undefined;
   }
 
+  /** Transactions on all nodes lock the same rows under the write lease: none starves, and none takes another's row. */
+  #contend(): void {
+    this.#until('all nodes take writes', () => this.nodes.every((node) => node.core.refusal === undefined));
+    this.#until('all is settled', () => this.nodes.every((node) => this.#isSettled(node)));
+    this.note('====', 'transactions contend for rows under the lease');
+    for (const node of this.nodes) node.leases.startShort();
+    this.#until('every node has had the lease', () => this.nodes.every((node) => node.leases.ended >= 3));
+    for (const node of this.nodes) node.leases.stop();
+    this.#until('the short transactions end', () => this.nodes.every((node) => !node.leases.busy));
+    const [one, other] = this.rng.shuffle([...this.nodes]);
+    one.leases.runLong(['x', 'y']);
+    other.leases.runLong(['y', 'x']);
+    this.#until('a deadlock between nodes ends', () => this.nodes.every((node) => !node.leases.busy));
+  }
+
   /** A majority goes on: with one node dead and nobody's transactions under way, the others exclude it and commit. */
   #loseOne(): void {
     const lost = this.rng.pick(this.nodes);
@@ -210,10 +226,16 @@ export class World {
     lost.locks.last.takeLast();
     this.#until('it holds a lock', () => lost.locks.last.hasLast);
     for (const node of others) node.locks.last.takeLast();
+    lost.leases.runLong(['z'], Infinity);
+    this.#until('it has locked a row', () => lost.leases.holds('z'));
+    for (const node of others) node.leases.runLong(['z'], 1);
+    const end = this.loop.now + this.rng.between(0, 3 * this.settings.lease.patience);
+    this.#until('time passes', () => this.loop.now >= end);
     lost.crash();
     this.crashPostgres(lost);
     this.#until('the lost node is excluded', () => !this.oracle.members.has(lost.id));
     this.#until('the other nodes take writes', () => others.every((node) => node.core.refusal === undefined));
+    this.#until('its row is free', () => others.every((node) => !node.leases.busy));
     for (const node of others) this.#probe(node);
     for (let left = others; left.length > 0; left = left.filter((node) => node.locks.last.busy)) {
       this.#until('its lock is given to another node', () => left.some((node) => node.locks.last.hasLast));

@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
-import { existsSync, readdirSync, statSync } from 'node:fs';
+import { appendFileSync, existsSync, readdirSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
@@ -22,6 +22,8 @@ export interface ClusterOptions {
   readonly nodes?: number;
   /** By default, clients connect as an ordinary role that owns the database. */
   readonly asSuperuser?: boolean;
+  /** Conflicts then end with 40001 at once, unless a session turns the lease on. */
+  readonly withoutLease?: boolean;
   /** One more node that only votes. */
   readonly witness?: boolean;
   /** The URL of a Redis with the third vote. */
@@ -88,6 +90,8 @@ export class TestCluster extends RunningCluster {
       const { postgresData } = new PlaygroundDirectory(dir).node(id);
       await copyDataDirectory(bin, postgresData);
       if (role === ORDINARY_ROLE) await createOwner(bin, postgresData, role);
+      if (options.withoutLease === true)
+        appendFileSync(join(postgresData, 'postgresql.conf'), 'multimaster.write_lease = off\n');
     }
     if (options.witness === true) args.push('--witness');
     if (options.referee !== undefined) args.push('--referee', options.referee);

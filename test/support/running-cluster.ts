@@ -6,6 +6,11 @@ import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
 /** The role of tests that need no superuser. */
 export const ORDINARY_ROLE = 'application';
 
+/** Makes a session fail in conflicts instead of waiting. */
+export const NO_LEASE = 'SET multimaster.write_lease = off';
+
+export const withoutLease = (uri: string): string => `${uri}?options=-c%20multimaster.write_lease%3Doff`;
+
 export interface ClusterNode {
   readonly id: number;
   /** Of the proxy; what an application would use. */

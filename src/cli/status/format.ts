@@ -9,6 +9,7 @@ export function formatStatus(status: ClusterStatus): string[] {
     `node ${node} of cluster "${cluster}": ${writes}`,
     `  decision log   ${role}, term ${term}, ${leads}; ${log.committed} entries decided`,
     `  PostgreSQL     ${postgres.address === 'none' ? 'none' : `${postgres.state} (${postgres.address}), ${clients} clients`}`,
+    ...describeLease(status.lease).map((line) => `  write lease    ${line}`),
     ...describeVotes(status).map((line) => `  votes          ${line}`),
     ...(status.witnesses ?? []).map(describeWitness),
     ...describeLinks(status.links ?? []).map((line) => `  links          ${line}`),
@@ -27,6 +28,13 @@ export function formatStatus(status: ClusterStatus): string[] {
     ...(status.jobs ?? []).map(describeJob),
     ...describeAllInDoubt(inDoubt),
   ];
+}
+
+function describeLease(lease: ClusterStatus['lease']): string[] {
+  if (lease === undefined || lease.holder === null) return [];
+  const waiting = lease.transactions.filter(({ state }) => state === 'waiting').length;
+  const long = lease.transactions.length - waiting;
+  return [`held by node ${lease.holder}; transactions here: ${waiting} waiting, ${long} long`];
 }
 
 /** More would not be read; /status has them all. */

@@ -105,6 +105,11 @@ export class NodeLocks implements ClusterLocks {
     else this.#sessions.get(number)?.answer(answer);
   }
 
+  /** True if the session of this backend waits for an advisory lock. */
+  isWaiting(backend: number): boolean {
+    return [...this.#sessions.values()].some((session) => session.waits && session.backend === backend);
+  }
+
   /** The log says that a session of another node has let go of locks. */
   onReleasedElsewhere(): void {
     this.#releasedElsewhere += 1;

@@ -1,15 +1,14 @@
 import { performance } from 'node:perf_hooks';
-import { HOME_MOVES } from '../../commit/core/protocol-version.ts';
 import { formatGid, parseGid } from '../../commit/gid.ts';
-import { seniority } from '../../commit/seniority.ts';
+import { priorityOf, seniority } from '../../commit/seniority.ts';
 import { Turns, type Turn } from '../../commit/turns.ts';
 import * as reports from '../../commit/core/reports.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { faultPoint } from '../../runtime/fault-points.ts';
 import type { Epoch, Gid, NodeId } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
-import type { CommitOutcome, CommitRequest, Commits, PendingCommit } from '../../ports/commits.ts';
-import type { Lease, LeaseWait } from '../../ports/lease.ts';
+import type { CommitOutcome, CommitRequest, Commits, PendingCommit, Timeout } from '../../ports/commits.ts';
+import type { CommitLevel } from '../../ports/commit-level.ts';
 import type { ReadLevel } from '../../ports/reads.ts';
 import type { CatchUp } from '../catch-up/catch-up.ts';
 import { ClientTwoPhase } from './client-two-phase.ts';
@@ -21,7 +20,7 @@ import type { LockConnection } from '../advisory-locks/lock-stand-in.ts';
 import { OutcomeUnavailable, type Outcomes } from './outcomes.ts';
 import type { LocalNode, Replica } from '../ports.ts';
 import { ReadBarrier } from './read-barrier.ts';
-import { HomeQueue, SerializableHome } from './serializable-home.ts';
+import { LeaseTickets, type LeaseObserver } from './lease-tickets.ts';
 import { NodeLocks } from '../advisory-locks/node-locks.ts';
 
 /** What concerns reads may change at any time. */
@@ -35,6 +34,9 @@ export interface ClientCommitsOptions {
   /** Whether a node that is no member refuses reads as well. */
   readonly refuseReads: boolean;
   readonly readLevel: ReadLevel;
+  readonly usualLevel: CommitLevel;
+  /** See Lease.isDefault. */
+  readonly usesLease: boolean;
   /** Milliseconds that a read may wait for what it must see. */
   readonly readTimeout: number;
   /** Connects to a database of this node's PostgreSQL for advisory locks; undefined where they are each node's own. */
@@ -45,7 +47,17 @@ export interface ClientCommitsOptions {
   readonly retryPatience: number;
   readonly replica: Pick<
     Replica,
-    'problem' | 'lockWaits' | 'expectWrite' | 'hold' | 'showHeld' | 'confirmHeld' | 'letGo' | 'notificationsOf'
+    | 'problem'
+    | 'lockWaits'
+    | 'expectWrite'
+    | 'hold'
+    | 'showHeld'
+    | 'confirmHeld'
+    | 'letGo'
+    | 'notificationsOf'
+    | 'standIns'
+    | 'openLocks'
+    | 'overruleBackend'
   >;
   readonly catchUp: Pick<CatchUp, 'problem'>;
   readonly outcomes: Outcomes;
@@ -67,6 +79,7 @@ export interface CommitObserver {
   conflict(kind: Conflict, table?: string): void;
   /** One entry of the log commits so many transactions of this node. */
   decided(transactions: number): void;
+  readonly lease: LeaseObserver;
 }
 
 /** Seconds that each step took (see PHASES in admin/metrics.ts); undefined for what was not reached. */
@@ -81,6 +94,9 @@ interface CommitPhases {
 
 interface OwnCommit extends CommitCourse {
   readonly resolve: (outcome: CommitOutcome) => void;
+  /** What ends a replay's wait for a table lock. */
+  timeout: Timeout | undefined;
+  blockedSince?: number;
 }
 
 /** What the core has to say to sessions. */
@@ -91,10 +107,7 @@ export type ClientEffect = Extract<
 
 /** What the sessions of this node ask of the cluster, and what they are answered. */
 export class ClientCommits implements Commits {
-  readonly lease: Lease = {
-    admit: (after) => this.#serializable.admit(after, this.#homeMoves),
-    request: (wake) => this.#requestLease(wake),
-  };
+  readonly lease: LeaseTickets;
   readonly turns: Turns;
   readonly reads: ReadBarrier;
   readonly twoPhase: ClientTwoPhase;
@@ -103,8 +116,6 @@ export class ClientCommits implements Commits {
   onProgress: (() => void) | undefined;
   readonly #options: ClientCommitsOptions;
   readonly #own = new Map<Gid, OwnCommit>();
-  readonly #serializable: SerializableHome;
-  readonly #awaitsHome = new HomeQueue();
   /** Names that clients have asked for before they committed. */
   readonly #revealed = new Set<Gid>();
   readonly #inDoubt: InDoubtList;
@@ -114,7 +125,15 @@ export class ClientCommits implements Commits {
     this.#options = options;
     const { self, outcomes } = options;
     this.#inDoubt = new InDoubtList(() => this.#node.core, self);
-    this.#serializable = new SerializableHome(self);
+    this.lease = new LeaseTickets({
+      self,
+      node: options.node,
+      isDefault: () => options.usesLease,
+      replica: options.replica,
+      waitsForAdvisoryLock: (backend) => this.advisoryLocks?.isWaiting(backend) === true,
+      observer: options.observer.lease,
+      log: options.log,
+    });
     this.twoPhase = new ClientTwoPhase(options);
     this.turns = new Turns(options.retryPatience);
     this.reads = new ReadBarrier({
@@ -149,6 +168,10 @@ export class ClientCommits implements Commits {
     });
   }
 
+  get usualLevel(): CommitLevel {
+    return this.#options.usualLevel;
+  }
+
   get #node(): LocalNode {
     return this.#options.node();
   }
@@ -174,18 +197,7 @@ export class ClientCommits implements Commits {
     return reason === undefined ? undefined : toPgError(reports.notReadable(reason, this.#options.self));
   }
 
-  #requestLease(wake: () => void): LeaseWait | undefined {
-    if (this.#serializable.isHere || !this.#homeMoves || this.unwritable !== undefined) return undefined;
-    const turn = this.#awaitsHome.enter(performance.now(), wake);
-    this.#node.step({ type: 'want-home' });
-    return turn;
-  }
-
-  get #homeMoves(): boolean {
-    return this.#node.core.logState.version >= HOME_MOVES;
-  }
-
-  allocate(database: string, senior?: Gid): Gid {
+  allocate(database: string, senior?: Gid, isLeased = false): Gid {
     this.#options.replica.expectWrite(database);
     const { cluster, self } = this.#options;
     const { clock, core } = this.#node;
@@ -196,7 +208,7 @@ export class ClientCommits implements Commits {
       node: self,
       epoch: core.epoch,
       sequence: this.#sequence,
-      clock: seniority(senior, now) ?? now,
+      clock: priorityOf(now, senior, isLeased),
     });
   }
 
@@ -255,7 +267,7 @@ export class ClientCommits implements Commits {
     }
   }
 
-  begin({ gid, database, level, serializable, held, parkAs }: CommitRequest): PendingCommit {
+  begin({ gid, database, level, serializable, held, parkAs, timeout }: CommitRequest): PendingCommit {
     const { replica } = this.#options;
     replica.expectWrite(database);
     if (held !== undefined) replica.hold(gid, database, held);
@@ -263,7 +275,7 @@ export class ClientCommits implements Commits {
     const everywhere = level === 'remote_apply';
     const members = [...this.#node.core.logState.members.keys()];
     const outcome = new Promise<CommitOutcome>((resolve) =>
-      this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve }),
+      this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve, timeout }),
     );
     this.#node.step({ type: 'begin', gid, database, everywhere, serializable, held: held !== undefined, parkAs });
     faultPoint('coordinator.prepare.before-send');
@@ -280,6 +292,10 @@ export class ClientCommits implements Commits {
         replica.letGo(gid);
         const type = error.sqlstate.startsWith('08') ? 'prepare-unknown' : 'prepare-failed';
         this.#node.step({ type, gid, error: toReport(error) });
+      },
+      interrupt: (error) => {
+        const own = this.#own.get(gid);
+        if (own !== undefined) own.timeout = { after: 0, error };
       },
       lost: (error) => {
         replica.letGo(gid);
@@ -315,6 +331,18 @@ export class ClientCommits implements Commits {
 
   // ---- what the node reports
 
+  /** The replay of a transaction or group waits for a table lock on another node, and says so again and again. */
+  blocked(gid: Gid): void {
+    const now = performance.now();
+    for (const name of this.#node.core.coordinator.namesOf(gid)) {
+      const own = this.#own.get(name);
+      if (own === undefined) continue;
+      own.blockedSince ??= now;
+      if (own.timeout !== undefined && now - own.blockedSince >= own.timeout.after)
+        this.#node.step({ type: 'abort', gid: name, error: toReport(own.timeout.error) });
+    }
+  }
+
   perform(effect: ClientEffect): void {
     if (effect.type === 'answer') this.#answer(effect);
     else if (effect.type === 'finished') this.twoPhase.onFinished(effect);
@@ -326,15 +354,9 @@ export class ClientCommits implements Commits {
   /** The core has taken a step. */
   progressed(): void {
     this.onProgress?.();
-    this.#lookForHome(performance.now());
+    this.lease.progressed();
     this.reads.progressed();
     this.advisoryLocks?.progressed();
-  }
-
-  #lookForHome(now: number): void {
-    const { logState, committed } = this.#node.core;
-    this.#serializable.look(logState.home, logState.index, committed, now);
-    this.#awaitsHome.look(this.#serializable.isHere, now);
   }
 
   /** One entry of the log commits so many transactions of this node. */
@@ -345,7 +367,7 @@ export class ClientCommits implements Commits {
   /** To be called often. */
   tick(now: number): void {
     this.#inDoubt.look(now);
-    if (!this.#awaitsHome.isEmpty) this.#node.step({ type: 'want-home' });
+    this.lease.tick(now);
   }
 
   /** A transaction, or each of a group, has come so far. Those of other nodes are not noted down. */

@@ -57,38 +57,3 @@ export class SerializableHome {
     });
   }
 }
-
-/** Milliseconds that a session waits for them before it begins one; it is refused at COMMIT if they have not come. */
-const PATIENCE = 5000;
-
-interface Waiting {
-  granted: boolean;
-  readonly until: number;
-  readonly wake: () => void;
-}
-
-/** Sessions that wait for the SERIALIZABLE transactions to come to this node. */
-export class HomeQueue {
-  #waiting: Waiting[] = [];
-
-  get isEmpty(): boolean {
-    return this.#waiting.length === 0;
-  }
-
-  /** `wake` is called when it is `granted`. */
-  enter(now: number, wake: () => void): { readonly granted: boolean } {
-    const one = { granted: false, until: now + PATIENCE, wake };
-    this.#waiting.push(one);
-    return one;
-  }
-
-  look(isHere: boolean, now: number): void {
-    if (this.#waiting.length === 0) return;
-    const isOver = ({ until }: Waiting): boolean => isHere || now >= until;
-    const over = this.#waiting.filter(isOver);
-    if (over.length === 0) return;
-    this.#waiting = this.#waiting.filter((one) => !isOver(one));
-    for (const one of over) one.granted = true;
-    for (const { wake } of over) wake();
-  }
-}

@@ -95,10 +95,11 @@ export class LeaderDuties {
     return false;
   }
 
-  /** Whether a node that wants the SERIALIZABLE transactions has to wait: it asks again. */
-  isHomeKept(now: number): boolean {
+  /** The holder may hand the lease over at any time. A node that asks for itself may have to wait, and asks again. */
+  mayMoveLease(proposer: NodeId, to: NodeId, now: number): boolean {
+    if (proposer !== to) return proposer === this.#overlay.home?.node;
     const since = now - this.#homeMoved;
-    return since < HOME_TURN.least || (since < HOME_TURN.busy && now - this.#homeUsed < HOME_TURN.least);
+    return since >= HOME_TURN.least && (since >= HOME_TURN.busy || now - this.#homeUsed >= HOME_TURN.least);
   }
 
   /** The command is appended next. Only this leader appends in its term, so the index is known beforehand. */

@@ -12,9 +12,9 @@ import { Announcements, GROUP_LIMITS } from './announcements.ts';
 import { Admission } from './admission.ts';
 import { CommitReports } from './commit-reports.ts';
 import { Finisher } from './finisher.ts';
-import { HomeClaim } from './home-claim.ts';
 import { Inquiries } from './inquiries.ts';
 import { LOCK_LEASE } from './leader-duties.ts';
+import { LeaseAgent } from './lease-agent.ts';
 import { LockAgent } from './lock-agent.ts';
 import { Proposals } from './proposals.ts';
 import type { NodeEffect, NodeEvent, NodeSettings, NodeState } from './types.ts';
@@ -71,7 +71,7 @@ export class NodeCore {
   readonly #admission: Admission;
   readonly #voice: Voice;
   readonly #locks: LockAgent;
-  readonly #home: HomeClaim;
+  readonly #leases: LeaseAgent;
   readonly #finisher: Finisher;
   #lastAsk = -Infinity;
   #leaderLostAt = -Infinity;
@@ -102,11 +102,7 @@ export class NodeCore {
     this.#reports = new CommitReports(settings.self);
     this.#proposals = this.#createProposals();
     this.#locks = this.#createLocks();
-    this.#home = new HomeClaim(settings.self, {
-      epoch: () => (this.state === 'member' ? this.#epoch : (0 as Epoch)),
-      logState: () => this.#logState,
-      propose: (command) => this.#proposals.proposeToLeader(command),
-    });
+    this.#leases = this.#createLeases();
     this.#finisher = new Finisher(settings, {
       logState: () => this.#logState,
       isDone: (gid, index) => this.committed >= index && !this.knows(gid),
@@ -178,6 +174,10 @@ export class NodeCore {
 
   get participant(): Pick<Participant, 'list' | 'gids' | 'state'> {
     return this.#participant;
+  }
+
+  get leases(): Pick<LeaseAgent, 'lease' | 'long'> {
+    return this.#leases;
   }
 
   get hasLeader(): boolean {
@@ -253,6 +253,19 @@ export class NodeCore {
     });
   }
 
+  #createLeases(): LeaseAgent {
+    return new LeaseAgent(this.#settings, {
+      epoch: () => (this.state === 'member' ? this.#epoch : (0 as Epoch)),
+      acceptsWrites: () => this.refusal === undefined,
+      logState: () => this.#logState,
+      committed: () => this.#queue.committed,
+      handedOut: () => this.#queue.handedOut,
+      isCommitting: (gid) => this.knows(gid) || this.#logState.hasDecided(gid),
+      propose: (command) => this.#proposals.proposeToLeader(command),
+      emit: (effect) => this.#effects.push(effect),
+    });
+  }
+
   #createLocks(): LockAgent {
     const { self, heartbeatTimeout, resendAfter, decisionTimeout } = this.#settings;
     return new LockAgent(
@@ -274,10 +287,12 @@ export class NodeCore {
   step(event: NodeEvent, now = event.type === 'tick' ? event.now : this.#now): readonly NodeEffect[] {
     this.#effects = [];
     this.#instant = now;
+    this.#leases.setTime(now);
     this.#dispatch(event);
     this.#announceReady();
     this.#drainQueue();
     this.#finisher.settle();
+    this.#leases.advance();
     return this.#effects;
   }
 
@@ -318,8 +333,11 @@ export class NodeCore {
         return this.#coordinate(event);
       case 'gap-filled':
         return this.#onGapFilled(event);
-      case 'applied':
       case 'blocked':
+        if (event.holder.type === 'backend' && event.holder.precedence !== undefined)
+          this.#leases.blocksReplay(event.holder.precedence);
+        return this.#participate(event);
+      case 'applied':
       case 'caught-up':
         return this.#participate(event);
       case 'rolled-back':
@@ -340,12 +358,19 @@ export class NodeCore {
       case 'prepare-failed':
       case 'prepare-unknown':
       case 'still-held':
+      case 'abort':
         return this.#coordinate(event);
       case 'lost':
         if (this.#state === 'recovering') this.#lostMeanwhile.add(event.gid);
         return this.#coordinate(event);
-      case 'want-home':
-        return this.#home.want(this.#now);
+      case 'lease-enter':
+      case 'lease-hurry':
+      case 'lease-leave':
+      case 'lease-yield':
+      case 'locks-listed':
+      case 'locks-held':
+      case 'lease-waits':
+        return this.#leases.step(event);
       case 'lock-request':
         return this.#locks.onRequest(event.request);
       case 'lock-late':
@@ -364,6 +389,7 @@ export class NodeCore {
   #onBegin(event: Extract<NodeEvent, { type: 'begin' }>): void {
     const dependsOn = Math.max(this.#queue.handedOut, this.#lastRollback) as LogIndex;
     this.#announcements.begin(event.gid, dependsOn);
+    this.#leases.committing(event.gid);
     // Field by field, as V8 makes a copy of an event that comes in so many shapes in its slowest way.
     const { type, gid, database, everywhere, serializable, held, parkAs } = event;
     this.#coordinate({ type, gid, database, everywhere, serializable, held, parkAs, dependsOn, now: this.#now });
@@ -379,7 +405,6 @@ export class NodeCore {
     else if (command?.type === 'park') this.#handOverParked();
     else if (command?.type === 'rollback') this.#onRollback(index, command);
     else if (command?.type === 'voter') this.#readOwnMemory();
-    else if (command?.type === 'serializable-home') this.#home.moved(command.node);
     else if (command?.type === 'admit' || command?.type === 'exclude') this.#onMembership(index, command);
     this.#queue.applied(index);
     this.#locks.onEntry(index, command, outcomes);
@@ -556,6 +581,11 @@ export class NodeCore {
         return this.#proposals.exclude(message.node, message.epoch, message.reason, message.slow);
       case 'committed':
         return this.#onCommittedElsewhere(from, message.index);
+      case 'want-lease':
+      case 'stand-in':
+      case 'stand-in-ready':
+      case 'long-transactions':
+        return this.#leases.onMessage(from, message);
       case 'memories':
       case 'memory':
         return this.#voice.onMessage(from, message);
@@ -597,7 +627,8 @@ export class NodeCore {
    */
   #onDecoded({ gid, database, data, alone }: Extract<NodeEvent, { type: 'decoded' }>): void {
     // One that was named under an ended epoch, and is about to be aborted for it, must not take others with it.
-    const isAlone = alone || parseGid(gid)?.epoch !== this.#epoch;
+    // A long one is replayed by its stand-ins.
+    const isAlone = alone || parseGid(gid)?.epoch !== this.#epoch || this.#leases.long.own.has(gid);
     if (!this.#coordinator.isUndecided(gid) || !this.#announcements.complete(gid, database, data, isAlone))
       this.#effects.push({ type: 'release', gid });
     else if (this.#announcements.get(gid) !== undefined) this.#announceToAll(gid); // sent early, or decoded again
@@ -727,7 +758,7 @@ export class NodeCore {
     if (this.#state === 'member') this.#proposals.duties?.onOwnTick(this.#epoch, now);
     this.#proposals.tick(now);
     this.#locks.tick(now);
-    this.#home.tick(now);
+    this.#leases.tick();
     this.#finisher.tick(now);
     this.#askForExclusion();
     this.#askForAdmission();
@@ -832,6 +863,8 @@ export class NodeCore {
       ...(this.#logState.parked.lackedBy(this.#settings.self) !== undefined && { committed: this.committed }),
     };
     this.#proposals.propose(effect.to, effect.term, command, effect.votes);
+    // Every member has their locks now, and a handover of the lease follows this proposal into the log.
+    for (const name of members ?? [gid]) this.#leases.leave(name);
   }
 
   #participate(event: ParticipantEvent): void {
@@ -850,6 +883,8 @@ export class NodeCore {
           return this.#coordinate({ type: 'contended', gid: effect.loser, by: effect.winner, table: effect.table });
         }
         return this.#send(effect.to, { t: 'contend', loser: effect.loser, winner: effect.winner, table: effect.table });
+      case 'awaits':
+        return this.#send(effect.to, { t: 'progress', gid: effect.gid, isBlocked: true });
       case 'abort':
         return this.#coordinate(effect);
       case 'missing':

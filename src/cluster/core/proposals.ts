@@ -116,7 +116,7 @@ export class Proposals {
     const duties = this.#duties;
     // Anything but the leader of that very term says nothing: the sender asks again when it knows better.
     if (duties === undefined || duties.term !== term || duties.isOvertaken(command)) return;
-    if (command.type === 'serializable-home' && duties.isHomeKept(this.#view.now())) return;
+    if (command.type === 'serializable-home' && !duties.mayMoveLease(from, command.node, this.#view.now())) return;
     // Before the ADMIT: once all nodes of a new cluster take writes, its first statements must find all features.
     if (proposal.version !== undefined) {
       duties.onVersion(from, proposal.version);

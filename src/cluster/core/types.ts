@@ -10,9 +10,11 @@ import type { PeerMessage } from '../messages.ts';
 import type { GroupLimits } from './announcements.ts';
 import type { Finished, FinishRequest } from './finisher.ts';
 import type { LeaderSettings } from './leader-duties.ts';
+import type { LeaseAgentEffect, LeaseAgentEvent } from './lease-agent.ts';
 import type { LockEffect, LockRequest } from './lock-agent.ts';
+import type { LeaseNodeSettings } from './write-lease.ts';
 
-export interface NodeSettings extends CoordinatorSettings, LeaderSettings {
+export interface NodeSettings extends CoordinatorSettings, LeaderSettings, LeaseNodeSettings {
   /** Every node that holds data, this one among them. */
   readonly nodes: readonly NodeId[];
   /** How many of the newest commits are remembered by name; see LogState. Few of them make tests meet what is rare. */
@@ -102,14 +104,10 @@ export type NodeEvent =
       readonly alone: boolean;
     }
   | Omit<From<CoordinatorEvent, 'begin'>, 'dependsOn' | 'now'>
-  /**
-   * A session of this node has a SERIALIZABLE transaction that writes, or is about to begin one, and another node takes
-   * those.
-   */
-  | { readonly type: 'want-home' }
+  | LeaseAgentEvent
   | FinishRequest
   | { readonly type: 'prepared'; readonly gid: Gid }
-  | From<CoordinatorEvent, 'prepare-failed' | 'prepare-unknown' | 'still-held' | 'lost'>
+  | From<CoordinatorEvent, 'prepare-failed' | 'prepare-unknown' | 'still-held' | 'lost' | 'abort'>
   /** A session of this node wants something of its advisory locks. */
   | { readonly type: 'lock-request'; readonly request: LockRequest }
   /** Its `granted` came when the clock had passed `until`. */
@@ -145,6 +143,7 @@ export type NodeEffect =
    */
   | { readonly type: 'gap'; readonly from: LogIndex; readonly to: LogIndex }
   | LockEffect
+  | LeaseAgentEffect
   | Finished
   /** Answer with `wake` after so many milliseconds, in the place of what was asked before; undefined: not at all. */
   | { readonly type: 'wake'; readonly after: number | undefined }

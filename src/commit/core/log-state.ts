@@ -95,7 +95,7 @@ export class LogState {
     return this.#locks;
   }
 
-  get parked(): Pick<ParkedTransactions, 'list' | 'get' | 'has' | 'named' | 'heldBy' | 'lackedBy'> {
+  get parked(): Pick<ParkedTransactions, 'list' | 'get' | 'has' | 'named' | 'heldBy' | 'lackedBy' | 'areJudgedBy'> {
     return this.#parked;
   }
 

@@ -68,10 +68,16 @@ export type ParticipantEvent =
 /** Who holds the lock that a replay waits for. */
 export type Holder =
   /**
-   * A backend: a client's, or a stranger's. Not prepared. `precedence`: its transaction locks whole tables, and gives
-   * way to older ones only.
+   * A backend: a client's, or a stranger's. Not prepared. `precedence`: its transaction has the write lease or locks
+   * whole tables, and gives way to older ones only.
    */
-  | { readonly type: 'backend'; readonly pid: number; readonly precedence?: Gid | undefined }
+  | {
+      readonly type: 'backend';
+      readonly pid: number;
+      readonly precedence?: Gid | undefined;
+      /** The replay held the write lease, and wants a table that a client is using. */
+      readonly isAwaited?: boolean;
+    }
   /** A transaction of this cluster that is prepared here, or is being replayed here. */
   | {
       readonly type: 'transaction';
@@ -87,6 +93,8 @@ export type ParticipantEffect =
   | { readonly type: 'rollback-prepared'; readonly gid: Gid; readonly database: string }
   /** This backend's transaction has to give way to `gid`. */
   | { readonly type: 'overrule-backend'; readonly pid: number; readonly error: ErrorReport }
+  /** The replay waits for a table lock, which its origin has to know. */
+  | { readonly type: 'awaits'; readonly to: NodeId; readonly gid: Gid }
   /** This node's own transaction is in the way of one that the log commits. */
   | { readonly type: 'abort'; readonly gid: Gid; readonly error: ErrorReport }
   /** Ask the coordinator of `loser` to give way to `winner`. */
@@ -422,6 +430,8 @@ export class Participant {
   #onBlocked(t: Foreign, holder: Holder, table: string | undefined): void {
     if (t.state !== 'applying' && t.state !== 'missing') return;
     if (holder.type === 'backend') {
+      if (t.index === 0 && holder.isAwaited === true)
+        return this.#emit({ type: 'awaits', to: t.name.node, gid: t.gid });
       const precedence = holder.precedence === undefined ? undefined : parseGid(holder.precedence);
       if (t.index === 0 && precedence !== undefined && comparePriority(precedence, t.name) < 0) {
         t.doomed = { type: 'vote', error: reports.overruled(holder.precedence!, precedence, table) };

@@ -5,7 +5,10 @@ import type { LogCommand } from './types.ts';
  * added; docs/how-to/upgrade.md names the first commit of each. Whoever adds a kind of entry or message raises it, and
  * says here what needs it.
  */
-export const PROTOCOL_VERSION = 6;
+export const PROTOCOL_VERSION = 7;
+
+/** Since when nodes ask for the write lease, and its holder hands it over (cluster/core/write-lease.ts). */
+export const LEASE_SINCE = 7;
 
 /**
  * Since when a transaction's changes may hold schema statements that ran inside functions

@@ -14,6 +14,12 @@ export function overruled(winner: Gid, parts: GidParts, table?: string): ErrorRe
   };
 }
 
+/** Each transaction of the cycle waits for the next. */
+export function deadlock(cycle: readonly Gid[]): ErrorReport {
+  const waits = cycle.map((gid, i) => `Transaction "${gid}" waits for "${cycle[(i + 1) % cycle.length]}".`);
+  return { sqlstate: '40P01', message: 'deadlock detected', detail: waits.join('\n') };
+}
+
 /** The table that `overruled` names. */
 export const tableOf = ({ detail = '' }: ErrorReport): string | undefined =>
   / won on table "(.+)"\.$/.exec(detail)?.[1];

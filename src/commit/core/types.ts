@@ -126,7 +126,7 @@ export type LogCommand =
       /** Sessions of the same node. */
       readonly blocks: readonly number[];
     }
-  /** From here on `node` takes the SERIALIZABLE transactions that write. */
+  /** From here on `node` holds the write lease, and so takes the SERIALIZABLE transactions that write. */
   | { readonly type: 'serializable-home'; readonly node: NodeId; readonly epoch: Epoch }
   /**
    * Every voter and every node with data can read what this version of the protocol brought: from here on the log may

@@ -5,8 +5,10 @@ import type { Members } from '../commit/commit-statements.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { dropTemporaryLeftovers, hasDependents } from '../databases/temporary-leftovers.ts';
 import { ApplySession, type ApplyResult, type ApplySessionOptions, type RecordSource } from './apply-session.ts';
+import type { StandIns } from './stand-ins.ts';
 
-export interface ApplyPoolOptions extends Omit<ApplySessionOptions, 'origin'> {
+export interface ApplyPoolOptions extends ApplySessionOptions {
+  readonly standIns: Pick<StandIns, 'take' | 'forget'>;
   /** Sessions at most; the n-th uses the origin `originPrefix` + n. */
   readonly sessions: number;
   /** Sessions that are there from the beginning, if not all; more come when they are at work. */
@@ -24,8 +26,11 @@ interface Running {
   readonly gid: Gid;
   readonly since: number;
   /** Resolves when the session is done with it. */
-  readonly finished: Promise<ApplyResult>;
+  finished?: Promise<ApplyResult>;
   done: boolean;
+  /** True until the transaction's stand-in has taken the session's place. */
+  isTakingOver: boolean;
+  isCancelled: boolean;
   /** Cancellations under way: the session must not get other work before they have landed. */
   cancelling: Promise<void> | undefined;
 }
@@ -43,6 +48,8 @@ export class ApplyPool {
   readonly #running = new Map<ApplySession, Running>();
   /** Those that commit for the committer meanwhile. */
   readonly #lent = new Set<ApplySession>();
+  /** Those whose places stand-ins have taken. */
+  readonly #replaced = new WeakSet<ApplySession>();
   #queue: { gid: Gid; source: RecordSource }[] = [];
   #stopping = false;
   #idle: (() => void)[] = [];
@@ -58,7 +65,7 @@ export class ApplyPool {
   static async connect(options: ApplyPoolOptions): Promise<ApplyPool> {
     const pool = new ApplyPool(options);
     const sessions = Array.from({ length: Math.min(options.atFirst ?? Infinity, options.sessions) }, (_, i) =>
-      ApplySession.connect({ ...options, origin: `${options.originPrefix}${i}` }),
+      ApplySession.connect(options, `${options.originPrefix}${i}`),
     );
     try {
       pool.#sessions = await Promise.all(sessions);
@@ -66,8 +73,19 @@ export class ApplyPool {
       for (const result of await Promise.allSettled(sessions)) if (result.status === 'fulfilled') result.value.end();
       throw error;
     }
-    for (const session of pool.#sessions) session.onClose(options.closed);
+    for (const session of pool.#sessions) pool.#watch(session);
     return pool;
+  }
+
+  #watch(session: ApplySession): void {
+    session.onClose((error) => {
+      if (!this.#replaced.has(session)) this.#options.closed(error);
+    });
+  }
+
+  /** Returns a session that is not in the pool. */
+  connectStandIn(): Promise<ApplySession> {
+    return ApplySession.connect(this.#options);
   }
 
   get queued(): number {
@@ -106,6 +124,8 @@ export class ApplyPool {
     }
     for (const [session, running] of this.#running) {
       if (running.gid !== gid) continue;
+      running.isCancelled = true;
+      if (running.isTakingOver) continue;
       session.cancel();
       running.cancelling ??= this.#cancelBackend(session.pid, running);
     }
@@ -168,10 +188,10 @@ export class ApplyPool {
   async #grow(): Promise<void> {
     if (this.#growing || this.#sessions.length >= this.#options.sessions) return;
     this.#growing = true;
-    const { originPrefix, closed } = this.#options;
+    const { originPrefix } = this.#options;
     let session: ApplySession;
     try {
-      session = await ApplySession.connect({ ...this.#options, origin: `${originPrefix}${this.#sessions.length}` });
+      session = await ApplySession.connect(this.#options, `${originPrefix}${this.#sessions.length}`);
     } catch (error) {
       this.#options.notGrown(error as Error);
       setTimeout(() => (this.#growing = false), RETRY).unref();
@@ -183,16 +203,53 @@ export class ApplyPool {
       return;
     }
     session.schemaChanged(this.#changePending);
-    session.onClose(closed);
+    this.#watch(session);
     this.#sessions.push(session);
     this.#next();
   }
 
-  async #run(session: ApplySession, { gid, source }: { gid: Gid; source: RecordSource }): Promise<void> {
-    const finished = session.apply(gid, source);
-    const running: Running = { gid, since: performance.now(), finished, done: false, cancelling: undefined };
-    this.#running.set(session, running);
-    let result = await finished;
+  /** Returns the session that replays the transaction: its stand-in, in the place of the idle one, if possible. */
+  async #takeOver(idle: ApplySession, taken: Promise<ApplySession | undefined>): Promise<ApplySession> {
+    const standIn = await taken;
+    if (standIn === undefined) return idle;
+    this.#options.standIns.forget(standIn);
+    if (this.#ended || standIn.isClosed) {
+      standIn.end();
+      return idle;
+    }
+    // Without an origin it must not replay. Its loss makes the replica reconnect.
+    await standIn.takeOrigin(idle).catch(() => standIn.end());
+    this.#replaced.add(idle);
+    idle.end();
+    this.#sessions[this.#sessions.indexOf(idle)] = standIn;
+    this.#running.set(standIn, this.#running.get(idle)!).delete(idle);
+    standIn.schemaChanged(this.#changePending);
+    this.#watch(standIn);
+    if (this.#isEnded()) standIn.end();
+    return standIn;
+  }
+
+  /** The compiler assumes that a property keeps its value across `await`. */
+  #isEnded(): boolean {
+    return this.#ended;
+  }
+
+  async #run(idle: ApplySession, { gid, source }: { gid: Gid; source: RecordSource }): Promise<void> {
+    const standIn = this.#options.standIns.take(gid);
+    const running: Running = {
+      gid,
+      since: performance.now(),
+      done: false,
+      isTakingOver: standIn !== undefined,
+      isCancelled: false,
+      cancelling: undefined,
+    };
+    this.#running.set(idle, running);
+    const session = standIn === undefined ? idle : await this.#takeOver(idle, standIn);
+    running.isTakingOver = false;
+    running.finished = session.apply(gid, source);
+    if (running.isCancelled) this.cancel(gid);
+    let result = await running.finished;
     running.done = true;
     await running.cancelling;
     if (result.type === 'failed' && source.isDecided === true && hasDependents(result.error))

@@ -17,7 +17,7 @@ import { RolePipeline } from './role-pipeline.ts';
 import { ReplayRole } from './role.ts';
 import { scanForSessions, sessionsOf } from './session-messages.ts';
 import type { SignedStatements } from './signed-statements.ts';
-import { divergence, TransactionReplay, type TableCache } from './transaction-replay.ts';
+import { divergence, TransactionReplay, type Manner, type TableCache } from './transaction-replay.ts';
 import { WaivedChecks } from './waived-checks.ts';
 
 /** Where a transaction's records come from; `read` may be called again from the start. */
@@ -46,8 +46,6 @@ interface Again {
 
 export interface ApplySessionOptions {
   readonly connection: ConnectionOptions;
-  /** Marks what this session writes, so that the decoder leaves it out. One session at a time may use an origin. */
-  readonly origin: string;
   readonly holdOrigin: (connection: ServerConnection, origin: string) => Promise<void>;
   /** Statements that stay prepared. */
   readonly statementCache: number;
@@ -88,6 +86,12 @@ const INDEPENDENT_OF_SCHEMA = /^(23|40|57014)/;
 /** A transaction of at least this many bytes may have enough similar changes to combine them. */
 const BULK_SIZE = 4096;
 
+/** Milliseconds. A stand-in meets only locks of transactions that have lost against its own. */
+const STAND_IN_LOCK_TIMEOUT = 1000;
+
+const slotOf = (origin: string | undefined): string =>
+  origin === undefined ? 'standin' : `apply${/\d*$/.exec(origin)?.[0]}`;
+
 /** One connection that replays one transaction at a time and prepares it under its gid. */
 export class ApplySession {
   readonly #options: ApplySessionOptions;
@@ -96,6 +100,10 @@ export class ApplySession {
   readonly #role: ReplayRole;
   readonly #cache: TableCache = { statements: new Map(), lookups: 0 };
   readonly #commitStatements: CommitStatements;
+  /** Marks what this session writes, so that the decoder leaves it out. One session at a time may use an origin. */
+  #origin: string | undefined;
+  /** A former stand-in sets its slot twice, because the first SET is in a transaction that may be rolled back. */
+  #slotChanges = 0;
   #stale = false;
   /** A schema change is being committed: what is looked up now may be out of date at once. */
   #changePending = false;
@@ -103,19 +111,48 @@ export class ApplySession {
   /** True if a large transaction had session messages: the next one is scanned for them before its replay. */
   #expectsSessions = false;
 
-  private constructor(options: ApplySessionOptions, connection: ServerConnection) {
+  private constructor(options: ApplySessionOptions, connection: ServerConnection, origin: string | undefined) {
     this.#options = options;
+    this.#origin = origin;
     this.#connection = connection;
     this.#commitStatements = new CommitStatements(connection);
     this.#pipeline = new RolePipeline(new StatementPipeline(connection, options.statementCache));
     this.#role = new ReplayRole(connection, this.#pipeline);
   }
 
-  static async connect(options: ApplySessionOptions): Promise<ApplySession> {
-    const settings = { ...APPLY_SETTINGS, [SLOT]: `apply${/\d*$/.exec(options.origin)?.[0]}` };
+  /** A session without an origin is a stand-in, and must get one by `takeOrigin` before it replays. */
+  static async connect(options: ApplySessionOptions, origin?: string): Promise<ApplySession> {
+    const settings = { ...APPLY_SETTINGS, [SLOT]: slotOf(origin) };
     const connection = await connectForText({ ...options.connection, settings });
-    await options.holdOrigin(connection, options.origin);
-    return new ApplySession(options, connection);
+    if (origin !== undefined) await options.holdOrigin(connection, origin);
+    return new ApplySession(options, connection, origin);
+  }
+
+  /** Locks what the records name, in a transaction that stays open. The next `apply` continues it. */
+  async holdLocks(gid: Gid, records: Uint8Array): Promise<void> {
+    const role = this.#role;
+    role.begin([], ATTEMPTS[0].writer);
+    const manner = { careful: false, large: false, together: undefined, isDecided: false };
+    const replay = this.#replayOf(gid, new WaivedChecks(role.asProxy, false), manner);
+    replay.begin();
+    role.asProxy.once(`SET LOCAL lock_timeout = ${STAND_IN_LOCK_TIMEOUT}`);
+    await this.#feed(gid, replay, { type: 'inline', data: records });
+    role.asProxy.once('SET LOCAL lock_timeout = 0');
+    const error = await this.#pipeline.settle();
+    if (error !== undefined) throw error;
+    this.#stale = true;
+  }
+
+  /** Takes the place of an idle session, which must be ended afterwards. */
+  async takeOrigin(from: ApplySession): Promise<void> {
+    const origin = (this.#origin = from.#origin ?? '');
+    await from.#connection.query('SELECT pg_catalog.pg_replication_origin_session_reset()');
+    await this.#connection.query(`SELECT pg_catalog.pg_replication_origin_session_setup(${literal(origin)})`);
+    this.#slotChanges = 2;
+  }
+
+  get isClosed(): boolean {
+    return this.#connection.closed !== undefined;
   }
 
   get pid(): number {
@@ -146,6 +183,7 @@ export class ApplySession {
     this.#cancelled = undefined;
     const waived = new WaivedChecks(this.#role.asProxy, source.isNext === true);
     for (let at = 0; ;) {
+      if (this.#slotChanges > 0) await this.#changeSlot();
       if (this.#stale) this.#forget();
       const outcome = await this.#attempt(gid, source, ATTEMPTS[at], waived);
       if (outcome.type !== 'again') return outcome;
@@ -154,6 +192,12 @@ export class ApplySession {
       if (cancelled !== undefined || at === ATTEMPTS.length)
         return { type: 'failed', error: cancelled ?? outcome.error };
     }
+  }
+
+  /** A failure shows again in the attempt that follows. */
+  async #changeSlot(): Promise<void> {
+    this.#slotChanges--;
+    await this.#tryQuery(`SET ${SLOT} = ${slotOf(this.#origin)}`);
   }
 
   #cancellation(): PgError | undefined {
@@ -175,20 +219,7 @@ export class ApplySession {
     if (sessions instanceof PgError) return { type: 'failed', error: sessions };
     const role = this.#role;
     role.begin(sessions, attempt.writer);
-    const replay = new TransactionReplay(
-      {
-        role,
-        pipeline: this.#pipeline,
-        waived,
-        cache: this.#cache,
-        ddl: (content, ordinal) => this.#options.statements.ddl(gid, content, ordinal),
-        nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
-        sequences: (content) => this.#options.statements.sequences(gid, content),
-        notifies: (content) => this.#options.notifications.addReplayed(gid, content),
-        schemaChanged: () => this.#options.onDdl(gid),
-      },
-      { careful, large, together, isDecided: source.isDecided === true },
-    );
+    const replay = this.#replayOf(gid, waived, { careful, large, together, isDecided: source.isDecided === true });
     let error: PgError | undefined;
     try {
       replay.begin();
@@ -227,6 +258,23 @@ export class ApplySession {
       waiveKeys: () => waived.waiveKeys(error),
     });
     return retry === undefined ? this.#failed(gid, waived.original(error)) : this.#undo('ROLLBACK', error, retry);
+  }
+
+  #replayOf(gid: Gid, waived: WaivedChecks, manner: Manner): TransactionReplay {
+    return new TransactionReplay(
+      {
+        role: this.#role,
+        pipeline: this.#pipeline,
+        waived,
+        cache: this.#cache,
+        ddl: (content, ordinal) => this.#options.statements.ddl(gid, content, ordinal),
+        nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
+        sequences: (content) => this.#options.statements.sequences(gid, content),
+        notifies: (content) => this.#options.notifications.addReplayed(gid, content),
+        schemaChanged: () => this.#options.onDdl(gid),
+      },
+      manner,
+    );
   }
 
   /** Most large transactions have no session message, so one is scanned only if an earlier one had some. */

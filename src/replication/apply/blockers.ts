@@ -11,6 +11,8 @@ export interface Blocked {
     { readonly type: 'backend'; readonly pid: number } | { readonly type: 'prepared'; readonly gid: string };
   /** Backends that wait for the same holder and are served before the replay. */
   readonly between: readonly number[];
+  /** It wants a lock on a whole table. */
+  readonly isTableLock: boolean;
   /** The table whose row it wants, where that can be told. */
   readonly table: string | undefined;
   /** The same, where the replay's statement has told it. */
@@ -27,7 +29,7 @@ const REPLAYS_ROWS = String.raw`^(?:UPDATE|DELETE FROM|INSERT INTO|COPY) (?:ONLY
  * statement: each look at pg_locks goes through all room for locks that the server has.
  */
 const BLOCKERS = `
-SELECT b.pid, b.blockers, t.quoted, pg_catalog.to_regclass(t.quoted)::pg_catalog.text AS shown
+SELECT b.pid, b.blockers, a.wait_event = 'relation' AS of_table, t.quoted, pg_catalog.to_regclass(t.quoted)::pg_catalog.text AS shown
 FROM (
   SELECT pid, pg_catalog.pg_blocking_pids(pid) AS blockers FROM pg_catalog.unnest($1::pg_catalog.int4[]) pid OFFSET 0
 ) b, pg_catalog.pg_stat_get_activity(b.pid) a, LATERAL (
@@ -73,7 +75,7 @@ ORDER BY pid, locktype = 'tuple' DESC, granted, mode = 'RowExclusiveLock' DESC, 
  * a prepared transaction.
  */
 export async function findBlockers(client: ControlClient, pids: readonly number[]): Promise<Blocked[]> {
-  const { blockers, wanted } = await readWaits(client, pids);
+  const { blockers, wanted, ofTables } = await readWaits(client, pids);
   const waits = pids.flatMap((pid) => waitsOf(pid, blockers));
   if (waits.length === 0) return [];
   const prepared = await readPreparedHolders(
@@ -82,7 +84,9 @@ export async function findBlockers(client: ControlClient, pids: readonly number[
   );
   const untold = [...new Set(waits.map(({ root }) => root))].filter((root) => !wanted.has(root));
   const tables = await readTables(client, untold);
-  return waits.flatMap((wait) => describe(wait, prepared, wanted.get(wait.root), tables.get(wait.root)));
+  return waits.flatMap((wait) =>
+    describe(wait, prepared, wanted.get(wait.root), tables.get(wait.root), ofTables.has(wait.root)),
+  );
 }
 
 /**
@@ -100,26 +104,35 @@ interface Waits {
   readonly blockers: Map<number, readonly number[]>;
   /** Of the roots whose statements tell. */
   readonly wanted: Map<number, WantedTable>;
+  /** The backends that wait for a table lock. */
+  readonly ofTables: Set<number>;
 }
 
 async function readWaits(client: ControlClient, roots: readonly number[]): Promise<Waits> {
-  const { blockers, wanted }: Waits = { blockers: new Map(), wanted: new Map() };
+  const { blockers, wanted, ofTables }: Waits = { blockers: new Map(), wanted: new Map(), ofTables: new Set() };
   const asked = new Set<number>([0]);
   let next = roots;
   while (next.length > 0) {
     for (const pid of next) asked.add(pid);
-    const { rows } = await client.ask<{ pid: number; blockers: number[]; quoted: string; shown: string | null }>({
+    const { rows } = await client.ask<{
+      pid: number;
+      blockers: number[];
+      of_table: boolean;
+      quoted: string;
+      shown: string | null;
+    }>({
       name: 'pgmm_blockers',
       text: BLOCKERS,
       values: [next, next === roots],
     });
     for (const row of rows) {
       blockers.set(row.pid, [...new Set(row.blockers)]);
+      if (row.of_table) ofTables.add(row.pid);
       if (row.shown !== null) wanted.set(row.pid, { quoted: row.quoted, shown: withoutPublic(row.shown) });
     }
     next = [...new Set(rows.flatMap((row) => row.blockers))].filter((pid) => !asked.has(pid));
   }
-  return { blockers, wanted };
+  return { blockers, wanted, ofTables };
 }
 
 async function readPreparedHolders(client: ControlClient, waiters: readonly number[]): Promise<Map<number, string[]>> {
@@ -149,8 +162,9 @@ function describe(
   prepared: ReadonlyMap<number, readonly string[]>,
   wanted: WantedTable | undefined,
   table: string | undefined,
+  isTableLock: boolean,
 ): Blocked[] {
-  const common = { pid: root, between, table: wanted?.shown ?? table, wanted };
+  const common = { pid: root, between, isTableLock, table: wanted?.shown ?? table, wanted };
   if (end.type === 'backend') return [{ ...common, holder: end }];
   return (prepared.get(end.waiter) ?? []).map((gid) => ({ ...common, holder: { type: 'prepared', gid } }));
 }

@@ -1,4 +1,5 @@
 import { comparePriority, parseGid } from '../../commit/gid.ts';
+import { isLeased } from '../../commit/seniority.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConflictVictim } from '../../ports/conflicts.ts';
@@ -13,6 +14,8 @@ export interface ReplayWatchOptions {
   /** None while PostgreSQL can't be used. */
   readonly databases: () => Iterable<DatabaseReplica>;
   readonly victim: (pid: number) => ConflictVictim | undefined;
+  /** True for a client's backend, unless it waits for something that no search for deadlocks sees. */
+  readonly mayBeAwaited: (pid: number) => boolean;
   readonly events: Pick<ReplicaEvents, 'blocked' | 'progress'>;
   /** A replay was found waiting for a row of this table. */
   readonly wanted: (database: string, table: WantedTable) => void;
@@ -124,8 +127,8 @@ export class ReplayWatch {
       for (const gid of await database.lockQueries.atWork(LONG)) this.#options.events.progress(gid);
   }
 
-  #report(gid: Gid, { holder, between, table }: Blocked, database: DatabaseReplica): void {
-    const { events, victim } = this.#options;
+  #report(gid: Gid, { holder, between, table, isTableLock }: Blocked, database: DatabaseReplica): void {
+    const { events, victim, mayBeAwaited } = this.#options;
     const other =
       holder.type === 'prepared' ? (holder.gid as Gid) : (database.pool.gidOf(holder.pid) ?? victim(holder.pid)?.held);
     if (other === gid) return;
@@ -134,6 +137,12 @@ export class ReplayWatch {
     if (pids.some((pid) => victim(pid)?.awaited === true)) {
       this.#options.events.progress(gid);
       if (holder.type === 'backend') return;
+    }
+    // As on one server, a schema statement waits for those who use its table.
+    if (isTableLock && pids.length > 0 && isLeased(gid, Date.now()) && pids.every(mayBeAwaited)) {
+      for (const pid of pids) events.blocked(gid, { type: 'backend', pid, isAwaited: true }, table);
+      if (other !== undefined) events.blocked(gid, { type: 'transaction', gid: other, between: [] }, table);
+      return;
     }
     for (const pid of pids) {
       const precedence = victim(pid)?.precedence;

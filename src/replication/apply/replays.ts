@@ -5,10 +5,11 @@ import type { DatabasesInUse } from '../databases/databases-in-use.ts';
 import { HotRows, type Clash } from './hot-rows.ts';
 import type { Replay } from '../commit/open-requests.ts';
 import type { LocalReplicaOptions } from '../replica-options.ts';
-import { ReplayWatch } from './replay-watch.ts';
+import { ReplayWatch, type ReplayWatchOptions } from './replay-watch.ts';
 
 export interface ReplaysOptions extends Pick<LocalReplicaOptions, 'conflictCheckAfter' | 'victim' | 'events' | 'log'> {
   readonly node: NodeId;
+  readonly mayBeAwaited: ReplayWatchOptions['mayBeAwaited'];
   /** What the core has asked for, and was not told the end of. */
   readonly open: Map<Gid, Replay>;
   readonly databases: DatabasesInUse;
@@ -28,11 +29,12 @@ export class Replays {
 
   constructor(options: ReplaysOptions) {
     this.#options = options;
-    const { conflictCheckAfter, databases, isUp, victim, events, log } = options;
+    const { conflictCheckAfter, databases, isUp, victim, mayBeAwaited, events, log } = options;
     this.#watch = new ReplayWatch({
       conflictCheckAfter,
       databases: () => (isUp() ? databases.values() : []),
       victim,
+      mayBeAwaited,
       events,
       wanted: (database, table) => this.#hot.heat(database, table, performance.now()),
       log,

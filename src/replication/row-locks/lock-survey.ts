@@ -59,11 +59,28 @@ const TABLE_MODES: ReadonlyMap<string, string> = new Map([
   ['AccessExclusiveLock', 'ACCESS EXCLUSIVE'],
 ]);
 
+const ALL_TABLE_MODES: ReadonlyMap<string, string> = new Map([
+  ['AccessShareLock', 'ACCESS SHARE'],
+  ['RowShareLock', 'ROW SHARE'],
+  ['RowExclusiveLock', 'ROW EXCLUSIVE'],
+  ...TABLE_MODES,
+]);
+
+/** With more locked rows than this, the stand-in of an open transaction locks their whole table. */
+const MOST_ROWS = 50_000;
+
 /**
  * Those that leave nobody else a row to lock or change. Under ACCESS EXCLUSIVE, which ALTER TABLE takes, the survey
  * could not even read there.
  */
 const COVERS_ROWS: ReadonlySet<string> = new Set(['EXCLUSIVE', 'ACCESS EXCLUSIVE']);
+
+const tableLocks = (rows: readonly (readonly (string | null)[])[]): TableLock[] =>
+  rows.map(([schema, table, mode]) => ({
+    schema: schema ?? '',
+    table: table ?? '',
+    mode: ALL_TABLE_MODES.get(mode ?? '') ?? '',
+  }));
 
 /** Tables of which nothing is replicated. */
 const REPLICATED = `c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384 AND n.nspname <> 'multimaster'`;
@@ -85,6 +102,12 @@ JOIN pg_catalog.pg_class c ON c.oid = l.relation JOIN pg_catalog.pg_namespace n 
 WHERE x.locktype = 'transactionid' AND x.transactionid = $1
   AND l.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())
   AND l.mode IN (${[...TABLE_MODES.keys()].map((mode) => `'${mode}'`).join(', ')}) AND ${REPLICATED};
+
+PREPARE tables_of_backend (pg_catalog.int4) AS
+SELECT n.nspname, c.relname, l.mode FROM pg_catalog.pg_locks l
+JOIN pg_catalog.pg_class c ON c.oid = l.relation JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+WHERE l.pid = $1 AND l.locktype = 'relation' AND l.granted AND l.mode <> 'SIReadLock' AND ${REPLICATED}
+ORDER BY c.oid, l.mode;
 
 PREPARE table_of_file (oid, oid) AS
 SELECT n.nspname, c.relname, k.keys IS NOT NULL, coalesce(k.keys, (
@@ -135,14 +158,38 @@ export class LockSurvey {
    * WAL, and each record.
    */
   async look(question: LockQuestion, progress: () => void = () => undefined): Promise<Buffer[]> {
-    const [found, tables] = await Promise.all([this.#readLocks(question, progress), this.#tables(question)]);
+    const found = new TransactionLocks(question.xid);
+    const [tables] = await Promise.all([
+      this.#tables(question),
+      this.read(found, question.from, question.to, progress),
+    ]);
+    return await this.#encode(tables, found.locked(), found.xids, progress);
+  }
+
+  /** Records of everything that an open transaction has locked, also by reading a table or by changing a row. */
+  async allLocks(backend: number, found: TransactionLocks | undefined): Promise<Buffer[]> {
+    const tables = tableLocks(await this.#connection.query(`EXECUTE tables_of_backend (${backend})`));
+    const files = found?.locked(true) ?? [];
+    for (const file of files.filter(({ rows }) => rows.length > MOST_ROWS)) {
+      const target = await this.#describe(file);
+      if (target !== undefined) tables.push({ schema: target.schema, table: target.table, mode: 'EXCLUSIVE' });
+    }
+    return await this.#encode(tables, files, found?.xids ?? new Set(), () => undefined);
+  }
+
+  async #encode(
+    tables: readonly TableLock[],
+    files: readonly LockedFile[],
+    xids: ReadonlySet<number>,
+    progress: () => void,
+  ): Promise<Buffer[]> {
     const records: Buffer[] = [];
     if (tables.length > 0) records.push(encodeLocks({ tables, rows: [] }));
     const covered = new Set(tables.filter(({ mode }) => COVERS_ROWS.has(mode)).map(nameOf));
-    for (const file of found.locked()) {
+    for (const file of files) {
       const target = await this.#describe(file);
       if (target === undefined || covered.has(nameOf(target))) continue;
-      for await (const rows of this.#rows(target, file, found.xids)) {
+      for await (const rows of this.#rows(target, file, xids)) {
         records.push(encodeLocks({ tables: [], rows: [rows] }));
         progress();
       }
@@ -155,12 +202,10 @@ export class LockSurvey {
    * gone. What a slot that decodes it still needs reaches back to the first thing that it did
    * (ReorderBufferGetOldestTXN in logical.c).
    */
-  async #readLocks({ xid, from, to }: LockQuestion, progress: () => void): Promise<TransactionLocks> {
+  async read(found: TransactionLocks, from: Lsn, to: Lsn, progress: () => void = () => undefined): Promise<void> {
     const kept = (await this.#connection.query(KEPT(this.#slot))).at(0)?.[0] ?? null;
     const start = kept === null || parseLsn(kept) < from ? from : parseLsn(kept);
-    const found = new TransactionLocks(xid);
     for await (const record of this.#records(start, to, progress)) found.add(record);
-    return found;
   }
 
   async *#records(from: Lsn, to: Lsn, progress: () => void): AsyncIterable<Buffer> {
@@ -189,12 +234,7 @@ export class LockSurvey {
 
   async #tables({ xid, held = false }: LockQuestion): Promise<TableLock[]> {
     if (!held) await handedOver(async () => (await this.#connection.query(`EXECUTE preparing ('${xid}')`)).length > 0);
-    const rows = await this.#connection.query(`EXECUTE tables ('${xid}', ${held})`);
-    return rows.map(([schema, table, mode]) => ({
-      schema: schema ?? '',
-      table: table ?? '',
-      mode: TABLE_MODES.get(mode ?? '') ?? '',
-    }));
+    return tableLocks(await this.#connection.query(`EXECUTE tables ('${xid}', ${held})`));
   }
 
   /**

@@ -34,13 +34,18 @@ const IS_MULTI = 0x01;
 const EXCLUSIVE = 0x04;
 const KEY_SHARE = 0x08;
 const KEYS_UPDATED = 0x10;
+const IS_PARTITION_MOVE = 0x10;
+
+/** The lock that a change takes, or `LEFT_PARTITION` for a row that an UPDATE has moved to another partition. */
+type Change = LockStrength | typeof LEFT_PARTITION;
+const LEFT_PARTITION = 4;
 
 /** What one transaction, or a subtransaction of it, did to the rows of one relation. */
 interface Touched {
   readonly file: RelationFile;
   readonly locked: Map<number, number>;
   /** What the row changes take by themselves when they are replayed. */
-  readonly changed: Map<number, LockStrength>;
+  readonly changed: Map<number, Change>;
   /** Where a row stood before the transaction updated it, by where it put it. */
   readonly moved: Map<number, number>;
 }
@@ -86,7 +91,7 @@ export class TransactionLocks {
       case HEAP_LOCK:
         return this.#onLock(record);
       case HEAP_DELETE:
-        return this.#onChange(record, record.blocks.get(0), 3);
+        return this.#onChange(record, record.blocks.get(0), record.data[7] & IS_PARTITION_MOVE ? LEFT_PARTITION : 3);
       case HEAP_UPDATE:
       case HEAP_HOT_UPDATE:
         return this.#onUpdate(record);
@@ -106,7 +111,7 @@ export class TransactionLocks {
   }
 
   /** xl_heap_update and xl_heap_delete begin alike: xmax, the old row's offset, bits. */
-  #onChange({ xid, data }: WalRecord, block: Block | undefined, takes: LockStrength): void {
+  #onChange({ xid, data }: WalRecord, block: Block | undefined, takes: Change): void {
     if (block !== undefined) this.#of(xid, block).changed.set(place(block.number, data.readUInt16LE(4)), takes);
   }
 
@@ -136,59 +141,61 @@ export class TransactionLocks {
     if (files === undefined) this.#touched.set(xid, (files = new Map<string, Touched>()));
     const key = `${file.tablespace}/${file.database}/${file.node}`;
     let touched = files.get(key);
-    if (touched === undefined)
-      files.set(key, (touched = { file, locked: new Map(), changed: new Map(), moved: new Map() }));
+    if (touched === undefined) files.set(key, (touched = nothingIn(file)));
     return touched;
   }
 
-  /** To be asked when all the transaction's WAL has been added. */
-  locked(): LockedFile[] {
+  /** Of the WAL that has been added. `withChanged`: also the rows that it has updated or deleted. */
+  locked(withChanged = false): LockedFile[] {
     const merged = new Map<string, Touched>();
     for (const [xid, files] of this.#touched) {
       if (this.#aborted.has(xid)) continue;
       for (const [key, touched] of files) {
-        const before = merged.get(key);
-        if (before === undefined) merged.set(key, touched);
-        else merge(before, touched);
+        const all = merged.get(key) ?? nothingIn(touched.file);
+        merged.set(key, all);
+        merge(all, touched);
       }
     }
-    return [...merged.values()].map(lockedRows).filter(({ rows }) => rows.length > 0);
+    return [...merged.values()]
+      .map((touched) => lockedRows(touched, withChanged))
+      .filter(({ rows }) => rows.length > 0);
   }
 }
+
+const nothingIn = (file: RelationFile): Touched => ({ file, locked: new Map(), changed: new Map(), moved: new Map() });
 
 function merge(into: Touched, from: Touched): void {
   for (const [at, lock] of from.locked) {
     const before = into.locked.get(at);
     if (before === undefined || lock < 0 || (before >= 0 && before < lock)) into.locked.set(at, lock);
   }
-  for (const [at, takes] of from.changed)
-    into.changed.set(at, Math.max(takes, into.changed.get(at) ?? 0) as LockStrength);
+  for (const [at, takes] of from.changed) into.changed.set(at, Math.max(takes, into.changed.get(at) ?? 0) as Change);
   for (const [to, before] of from.moved) into.moved.set(to, before);
 }
 
-function lockedRows({ file, locked, changed, moved }: Touched): LockedFile {
+function lockedRows({ file, locked, changed, moved }: Touched, withChanged: boolean): LockedFile {
   // What the transaction itself has made stays where it is until it ends, so no place leads back to itself.
   const original = (at: number): number => {
     let first = at;
     for (let before = moved.get(at); before !== undefined; before = moved.get(before)) first = before;
     return first;
   };
-  const taken = new Map<number, LockStrength>();
+  const taken = new Map<number, Change>();
   for (const [at, takes] of changed) {
     const first = original(at);
-    taken.set(first, Math.max(takes, taken.get(first) ?? 0) as LockStrength);
+    taken.set(first, Math.max(takes, taken.get(first) ?? 0) as Change);
   }
   const rows: RowLock[] = [];
+  const add = (at: number, lock: RowLock['lock']) =>
+    rows.push({ block: Math.floor(at / 65_536), offset: at % 65_536, lock });
   for (const [at, lock] of locked) {
     const first = original(at);
     const takes = taken.get(first);
-    if (takes === 3 || (takes !== undefined && lock >= 0 && lock <= takes)) continue;
-    rows.push({
-      block: Math.floor(first / 65_536),
-      offset: first % 65_536,
-      lock: lock < 0 ? { multixact: -lock } : { strength: lock as LockStrength },
-    });
+    if (takes !== undefined && (takes >= 3 || (lock >= 0 && lock <= takes))) continue;
+    add(first, lock < 0 ? { multixact: -lock } : { strength: lock as LockStrength });
   }
+  // A move is replayed as DELETE and INSERT, so a waiter would skip the row. It must fail instead, as on one server.
+  if (withChanged) for (const [at, takes] of taken) if (takes !== LEFT_PARTITION) add(at, { strength: takes });
   return { file, rows };
 }
 

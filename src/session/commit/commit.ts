@@ -22,6 +22,7 @@ import type { Probe, ProbeResult, Written } from './probe.ts';
 import { failureOf, abortWith, takeAbort } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
 import { checkDetail, showsRow } from './violation.ts';
+import { readTimeout } from '../features/timeouts.ts';
 
 /**
  * Ends the open transaction: by COMMIT if it wrote nothing, else by PREPARE TRANSACTION and the coordinator's decision.
@@ -51,6 +52,7 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
 function* commitWrite(context: Context, style: Style, written: Written): Procedure<CommitError> {
   const features = usesFeatures(context, written) ? yield* readyFeatures(context, style, written) : NO_FEATURES;
   if (Buffer.isBuffer(features)) return yield* abortWith(context, style, features);
+  const timeout = waitsForTables(context) ? yield* readTimeout(context, style) : undefined;
   if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
   const { held, listening } = features;
   const { commits, database, locksSince } = context;
@@ -61,7 +63,8 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
   if (locksSince !== undefined) context.locks.carry(gid, locksSince);
   const sql = held === undefined ? `PREPARE TRANSACTION ${literal(gid)}` : yield* held.begin(gid);
   if (listening.length > 0) commits.holdNotifications?.(database, gid);
-  const pending = commits.begin({ gid, database, level: written.level, serializable: homeTerm, held, parkAs });
+  const pending = commits.begin({ gid, database, level: written.level, serializable: homeTerm, held, parkAs, timeout });
+  context.pending = pending;
   let outcome: CommitOutcome | undefined;
   void pending.outcome.then((value) => {
     outcome = value;
@@ -80,7 +83,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
 
   while (outcome === undefined) yield;
   context.committing = false;
-  context.held = undefined;
+  context.pending = context.held = undefined;
   if (outcome.type === 'committed') {
     context.noteCommit();
     context.link.keepReadOnly();
@@ -141,7 +144,7 @@ function* endUnprepared(
 ): Procedure<CommitError> {
   const isClientPrepared = context.transaction.parkAs !== undefined;
   context.committing = false;
-  context.held = undefined;
+  context.pending = context.held = undefined;
   context.forgetTransaction();
   context.hooks.count('aborted');
   if (context.link.status !== 'I') return yield* abortWith(context, style, prepare.failed);
@@ -168,6 +171,10 @@ function* probeAgain(
   const claimed = result.type !== 'inconclusive';
   return yield* commitTransaction(context, style, sendFullProbe(context, style, { claimed }));
 }
+
+/** True if the replay may have to wait for the users of a table. */
+const waitsForTables = ({ transaction, gate }: Context): boolean =>
+  transaction.isLeased && transaction.stands && gate === undefined;
 
 /** What features add to the commit of a write. */
 interface Features {

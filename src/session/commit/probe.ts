@@ -1,5 +1,5 @@
 import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
-import type { CommitLevel } from '../../ports/commit-level.ts';
+import { commitLevel, type CommitLevel } from '../../ports/commit-level.ts';
 import type { HeldLock } from '../../ports/locks.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import { Backend } from '../../wire/codes.ts';
@@ -175,7 +175,7 @@ export function readProbe(context: Context, probe: Probe): ProbeResult {
   const row = probe.rows.at(0);
   if (probe.failed !== undefined || row === undefined)
     return { type: 'failed', error: context.transaction.onCommit?.failed ?? probe.failed };
-  return row.length === 1 ? readShort(context, row[0]) : readFull(row);
+  return row.length === 1 ? readShort(context, row[0]) : readFull(context, row);
 }
 
 function readShort(context: Context, commit: string | null): ProbeResult {
@@ -185,7 +185,7 @@ function readShort(context: Context, commit: string | null): ProbeResult {
   if (commit === null || (isProbedOnFastPath && !isFastPath(context))) return { type: 'inconclusive' };
   return {
     type: 'written',
-    level: levelOf(commit),
+    level: levelOf(context, commit),
     isFastPath: isProbedOnFastPath,
     isSerializable: false,
     mayNotPrepare: isMarkedHeld(commit),
@@ -194,7 +194,7 @@ function readShort(context: Context, commit: string | null): ProbeResult {
   };
 }
 
-function readFull(row: readonly (string | null)[]): ProbeResult {
+function readFull(context: Context, row: readonly (string | null)[]): ProbeResult {
   const [finding, commit, isolation] = row;
   const claims = readClaims(finding);
   if (claims !== undefined) return { type: 'sequences', claims };
@@ -204,7 +204,7 @@ function readFull(row: readonly (string | null)[]): ProbeResult {
   if (finding === null || finding === TEMPORARY_TABLES) return { type: 'read-only', advisoryLocks };
   return {
     type: 'written',
-    level: levelOf(commit),
+    level: levelOf(context, commit),
     isFastPath: false,
     isSerializable: isolation === 'serializable',
     mayNotPrepare: isMarkedHeld(commit),
@@ -214,8 +214,8 @@ function readFull(row: readonly (string | null)[]): ProbeResult {
 }
 
 /** `commit` is the result of multimaster.held_mark(), followed by synchronous_commit. */
-const levelOf = (commit: string | null): CommitLevel =>
-  commit?.endsWith('remote_apply') === true ? 'remote_apply' : 'on';
+const levelOf = ({ commits }: Context, commit: string | null): CommitLevel =>
+  commitLevel(commit?.slice(commit.lastIndexOf(' ') + 1), commits.usualLevel);
 const isMarkedHeld = (commit: string | null): boolean => commit?.startsWith('held ') === true;
 
 /** The modes of a transaction that was probed with `chain`. */

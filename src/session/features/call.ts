@@ -16,6 +16,8 @@ import { rollBack, takeAbort } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
 import { rearm } from '../query/fail.ts';
 import { mayTakeHiddenLocks } from '../query/route.ts';
+import { leaseFor } from './lease.ts';
+import { MAYBE } from '../../sql/kinds.ts';
 
 /** All procedures that one name may mean. */
 type Overloads = readonly { readonly id: string; readonly name: string; readonly text: ProcedureText }[];
@@ -151,6 +153,8 @@ function* beginTransaction(context: Context, { style, locks, takesLocks }: CallO
   context.forgetTransaction();
   yield* settleLocks(context, style);
   if (takesLocks || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
+  // A cancel request that ends the wait also ends the procedure, at its next gate.
+  yield* leaseFor(context, style, { kind: MAYBE, locks });
   context.willRun(locks);
 }
 

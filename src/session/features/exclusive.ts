@@ -1,5 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
-import type { Instead } from '../../sql/kinds.ts';
+import { DDL, type Instead } from '../../sql/kinds.ts';
 import { errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
@@ -10,6 +10,7 @@ import { sendProbe } from '../commit/probe.ts';
 import { rollBack, takeAbort } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
 import { announceDdl, endDdl } from './ddl.ts';
+import { leaseFor } from './lease.ts';
 
 /** A statement that locks whole tables, alone in its Query. */
 export interface ExclusiveStatement {
@@ -65,6 +66,8 @@ function* lockTimeout(context: Context): Procedure<number> {
 
 function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { notices: number }): Procedure<Attempt> {
   context.injectBegin('simple');
+  const unleased = yield* leaseFor(context, 'simple', { kind: DDL, locks: false });
+  if (unleased !== undefined) return yield* fail(context, errorResponse(unleased));
   context.willRun(statement.locks);
   const error = yield* begin(context, statement);
   if (context.aborted !== undefined) return yield* lose(context);

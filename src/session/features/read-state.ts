@@ -1,10 +1,15 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
+import { readBoolean } from '../../sql/transactions.ts';
 import { READ_LEVELS } from '../../ports/reads.ts';
 import type { ReadLevel, ReadNeeds, Reads, ReadWait } from '../../ports/reads.ts';
 
 export const LEVEL_SETTING = 'multimaster.read_level';
 export const AFTER_SETTING = 'multimaster.read_after';
+export const LEASE_SETTING = 'multimaster.write_lease';
+
+/** The values of the three settings. */
+type Texts = readonly [level: string, after: string, lease: string];
 
 /**
  * How new the reads of one session must be, as far as the session knows. PostgreSQL knows the settings, with all that
@@ -24,18 +29,20 @@ export class ReadState {
   wait: ReadWait | undefined;
   /** Changed only by `told`. */
   level: ReadLevel;
+  /** `multimaster.write_lease`, which is read together with the others. Undefined if the session has not set it. */
+  usesLease: boolean | undefined;
   #after: LogIndex | undefined;
   /** The highest index that was waited for. */
   #reached = 0;
   /** The values of the settings as PostgreSQL told them last, for putting them back. */
-  #texts: readonly [level: string, after: string];
+  #texts: Texts;
 
   constructor(level: ReadLevel) {
     this.level = level;
-    this.#texts = [level, ''];
+    this.#texts = [level, '', ''];
   }
 
-  get texts(): readonly [level: string, after: string] {
+  get texts(): Texts {
     return this.#texts;
   }
 
@@ -61,15 +68,18 @@ export class ReadState {
    * What PostgreSQL says the settings are; `inBlock`: in a transaction, which may undo them. Answers why they can't be
    * that.
    */
-  told([level, after]: readonly [level: string, after: string], inBlock: boolean, reads: Reads): PgError | undefined {
+  told([level, after, lease]: Texts, inBlock: boolean, reads: Reads): PgError | undefined {
     const known = level === '' ? reads.level : READ_LEVELS.find((one) => one === level.toLowerCase());
     if (known === undefined) return invalid(LEVEL_SETTING, level, `Available values: ${READ_LEVELS.join(', ')}.`);
     const index = after === '' ? undefined : reads.parseToken(after);
     if (after !== '' && index === undefined)
       return invalid(AFTER_SETTING, after, 'Give it what multimaster.token() answers on another node of this cluster.');
+    const usesLease = readBoolean(lease);
+    if (lease !== '' && usesLease === undefined) return invalid(LEASE_SETTING, lease, 'Available values: on, off.');
+    this.usesLease = usesLease;
     this.level = known;
     this.#after = index !== undefined && index > this.#reached ? index : undefined;
-    this.#texts = [level, after];
+    this.#texts = [level, after, lease];
     this.changed = false;
     if (!inBlock) this.unsettled = false;
     this.#update();

@@ -5,17 +5,18 @@ import { answered, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Style } from '../backend/injected.ts';
-import { AFTER_SETTING, LEVEL_SETTING } from './read-state.ts';
+import { AFTER_SETTING, LEASE_SETTING, LEVEL_SETTING } from './read-state.ts';
 
 /** Reported to clients at level `session`, as PostgreSQL reports its own settings. */
 const TOKEN = 'multimaster.token';
 
+const SETTINGS = [LEVEL_SETTING, AFTER_SETTING, LEASE_SETTING];
 /**
  * In a block, as unlike SELECT, SHOW takes no snapshot, which under REPEATABLE READ would be the one of the whole
  * transaction.
  */
-const SHOW = [`SHOW ${LEVEL_SETTING}`, `SHOW ${AFTER_SETTING}`];
-const CURRENT = `SELECT ${[LEVEL_SETTING, AFTER_SETTING].map((name) => `pg_catalog.current_setting('${name}', true)`).join(', ')}`;
+const SHOW = SETTINGS.map((name) => `SHOW ${name}`);
+const CURRENT = `SELECT ${SETTINGS.map((name) => `pg_catalog.current_setting('${name}', true)`).join(', ')}`;
 const SHOW_ISOLATION = 'SHOW transaction_isolation';
 
 /** When the client has logged in: ALTER ROLE, ALTER DATABASE and the connection's options may have set something. */
@@ -74,15 +75,17 @@ function* ask(context: Context, style: Style): Procedure<PgError | undefined> {
   yield* answered(...steps);
   const failed = steps.find((step) => step.failed !== undefined)?.error;
   if (failed !== undefined) return failed;
-  // One row of two columns, or two of one.
-  const [level, after] = steps.flatMap(({ rows }) => rows[0]);
-  const error = reads.told([level ?? '', after ?? ''], inBlock, context.commits.reads);
+  // One row of three columns, or three of one.
+  const [level, after, lease] = steps.flatMap(({ rows }) => rows[0]);
+  const error = reads.told([level ?? '', after ?? '', lease ?? ''], inBlock, context.commits.reads);
   if (inBlock) return error;
-  const [soundLevel, soundAfter] = reads.texts;
+  const [soundLevel, soundAfter, soundLease] = reads.texts;
   // Given a value where they have none, so that SHOW knows them.
   if (level !== soundLevel || level === '')
     set(context, style, LEVEL_SETTING, soundLevel || context.commits.reads.level);
   if (after !== soundAfter) set(context, style, AFTER_SETTING, soundAfter);
+  if (lease !== soundLease || lease === '')
+    set(context, style, LEASE_SETTING, soundLease || (context.commits.lease.isDefault ? 'on' : 'off'));
   yield* settled(context);
   return error;
 }

@@ -1,8 +1,9 @@
 import { PgError } from '../../runtime/errors.ts';
-import { answered, atHome } from '../context.ts';
+import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf } from '../commit/rollback.ts';
+import { leaseForSerializable } from './lease.ts';
 
 /**
  * Runs before a statement that makes the transaction SERIALIZABLE, with nothing in progress.
@@ -18,7 +19,7 @@ export function* becomeSerializable(context: Context, style: Style): Procedure<B
     if (shown.failed !== undefined) return failureOf(context, shown.failed);
     if (shown.rows.at(0)?.at(0) === 'serializable') return undefined;
   }
-  yield* atHome(context);
+  yield* leaseForSerializable(context);
   return undefined;
 }
 

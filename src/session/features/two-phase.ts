@@ -1,3 +1,4 @@
+import { commitLevel } from '../../ports/commit-level.ts';
 import { PREPARED_SETTING } from '../../catalog/sql/two-phase.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, textOf } from '../../runtime/sql-text.ts';
@@ -70,7 +71,7 @@ export function* finishPrepared(context: Context, style: Style, { name, tag }: F
     database: context.database,
     role: fromHex(hexRole ?? ''),
     isSuperuser: superuser === 't',
-    level: level === 'remote_apply' ? level : 'on',
+    level: commitLevel(level, context.commits.usualLevel),
   });
   const result = yield* awaited(context, finished);
   context.committing = false;

@@ -4,7 +4,7 @@ import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, noticeResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
-import { answered, atHome, needsHome, refused, settled, uncancelled } from '../context.ts';
+import { answered, needsHome, refused, settled, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { askForKeys, setDenied, settleLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
@@ -30,6 +30,8 @@ import { repeated } from './repeated.ts';
 import { noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
 import { recordDefaultLevel } from './effects.ts';
 import { makesSerializable, isTemporary, needsSettingsReport, mayTakeHiddenLocks } from './route.ts';
+import { awaitLease, leaseForSerializable, needsLease, noteModes, takeLease } from '../features/lease.ts';
+import { executesOnce } from './look-ahead.ts';
 
 /**
  * Extended-protocol messages up to a Sync, taken one by one ("Extended Query", "Pipelining"). Outside a block they form
@@ -89,7 +91,7 @@ export class Batch {
 
   *#message(type: number, bytes: Buffer, start: number, end: number): Procedure {
     this.#sender.look();
-    this.#kept?.take(type, bytes, start, end);
+    this.#kept?.take(type, bytes, start, end, this.#sender.failed);
     switch (type) {
       case Frontend.sync:
         return yield* this.#sync();
@@ -123,7 +125,7 @@ export class Batch {
         const names = readBind(bytes, start, end);
         const prepared = statements.find(names?.statement ?? '');
         if (prepared.kind.type === 'begin') yield* this.#beforeBlock();
-        yield* this.#ensureBlock(prepared.kind);
+        yield* this.#ready(prepared);
         if (this.#sender.failed) return;
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;
@@ -164,7 +166,7 @@ export class Batch {
       return;
     }
     const { prepared, replacement } = yield* announceLater(this.#context, bytes, start, end);
-    yield* this.#ensureBlock(prepared.kind);
+    yield* this.#ready(prepared);
     if (this.#sender.failed) {
       this.#context.backend.statements.withdraw(prepared);
       return;
@@ -178,7 +180,8 @@ export class Batch {
   *#execute(prepared: Prepared, bytes: Buffer, start: number, end: number): Procedure {
     const { kind } = prepared;
     this.#sender.setFlushing(false);
-    if (needsTransaction(kind)) yield* this.#ensureBlock(kind);
+    yield* this.#ready(prepared);
+    if (this.#sender.failed) return;
     if (mayCommit(kind) && (yield* this.#committingCall(prepared, readExecute(bytes, start, end)))) return;
     if (this.#block.state !== 'none' && needsSettingsReport(this.#context, prepared)) {
       if (!(yield* this.#sender.cut())) return;
@@ -269,6 +272,17 @@ export class Batch {
     return true;
   }
 
+  /** Opens the implicit transaction and takes the write lease, as far as the statement needs them. */
+  *#ready({ kind, locks, repeatable }: Prepared): Procedure {
+    const context = this.#context;
+    yield* this.#ensureBlock(kind);
+    if (this.#sender.failed || this.#block.state === 'none') return;
+    if (!needsLease(context, kind, locks, context.runsAhead && repeatable) || takeLease(context)) return;
+    if (!(yield* this.#sender.cut())) return;
+    const error = yield* awaitLease(context, 'extended');
+    if (error !== undefined) yield* this.#block.refuse(error);
+  }
+
   /** Opens the implicit transaction before a message that may read or write. */
   *#ensureBlock(kind: StatementKind): Procedure {
     if (this.#block.state !== 'none' || !needsTransaction(kind)) return;
@@ -339,8 +353,9 @@ export class Batch {
       }
     }
     const opens = this.#block.state === 'none';
-    if (opens && needsHome(context, kind)) yield* atHome(context);
     if (opens) context.forgetTransaction();
+    if (opens && needsHome(context, kind)) yield* leaseForSerializable(context);
+    noteModes(context, kind.unchanged);
     const segment = this.#sender.open();
     if (this.#block.state === 'implicit' && segment instanceof ClientSegment) segment.suppressed = IN_TRANSACTION;
     forward();
@@ -493,6 +508,7 @@ export function repeatableBatch(context: Context): Procedure {
   const kept = new KeptBatch(context);
   const attempt = (again: boolean): Procedure => {
     if (again) kept.again();
+    context.runsAhead &&= executesOnce(context);
     return new Batch(context, undefined, undefined, kept).run(false);
   };
   return repeated(context, attempt, () => kept.persists);

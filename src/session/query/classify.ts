@@ -192,10 +192,9 @@ function summarise(statements: readonly Statement[], text: Buffer): Classified {
   return { type: 'single', statement, text };
 }
 
-const MARK = 'multimaster.read_';
-
 /** Whether a statement may call set_config() for a setting of reads. Lower case only; the parser recognizes SET. */
-const namesReadSetting = (text: Buffer): boolean => text.includes(MARK);
+const namesReadSetting = (text: Buffer): boolean =>
+  text.includes('multimaster.') && (text.includes('multimaster.read_') || text.includes('multimaster.write_lease'));
 
 /** Whether a Query shows data. */
 export function showsData(classification: Classification): boolean {

@@ -2,11 +2,11 @@ import { SETVAL_OIDS } from '../../sql/setval.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readStatementName } from '../../wire/frontend-fields.ts';
 import type { Statement } from '../../sql/classify.ts';
-import { atHome, settled } from '../context.ts';
+import { settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { parseOnly, queryMessage } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
-import { classify } from './classify.ts';
+import { asParsed, classify } from './classify.ts';
 import type { Classification, Classified, Plain } from './classify.ts';
 import { isExtended, isStatement, lookAhead, runsSomething } from './look-ahead.ts';
 import { announceParse } from './parse-message.ts';
@@ -23,7 +23,8 @@ import { Script } from './script.ts';
 import { checkOnly, lockingCall, wrapped } from './wrapped.ts';
 import type { WrappedMessage } from './wrapped.ts';
 import { answerQuestions } from '../features/questions.ts';
-import { isSetting, locksTables } from '../../sql/kinds.ts';
+import { isSetting, locksTables, MAYBE } from '../../sql/kinds.ts';
+import type { StatementKind } from '../../sql/kinds.ts';
 import { PassSegment } from '../backend/segments.ts';
 import type { Segment } from '../backend/segments.ts';
 import { classifyLater } from './classify-later.ts';
@@ -34,6 +35,7 @@ import { isRepeatable, mayRepeat } from './repeatable.ts';
 import { routeExecute, routeFunctionCall, routeQuery } from './route.ts';
 import type { Route, Begin } from './route.ts';
 import { survey } from './survey.ts';
+import { awaitLease, leaseForSerializable, needsLease, noteModes, takeLease } from '../features/lease.ts';
 
 /** pg_proc.dat: built-in oids never change. */
 const SET_CONFIG = 2077;
@@ -192,6 +194,10 @@ export class Dispatcher {
       this.#passQuery({});
       return 'passed';
     }
+    if (context.link.status === 'T' && query.type !== 'several' && this.#lacksLease(asParsed(query))) {
+      this.#classified = { message: taken, query };
+      return this.#awaitLease('simple');
+    }
     recordSettings(context, query);
     const route = routeQuery(context, query);
     if (context.link.status !== 'I' && route.type !== 'serializable') {
@@ -199,6 +205,24 @@ export class Dispatcher {
       recordInBlock(context, query);
     }
     return this.#follow(route);
+  }
+
+  /** True if a statement in a transaction block has to wait for the write lease. */
+  #lacksLease({ kind, locks }: { readonly kind: StatementKind; readonly locks: boolean }): boolean {
+    return needsLease(this.#context, kind, locks) && !takeLease(this.#context);
+  }
+
+  /** The exposed message is taken again afterwards. */
+  #awaitLease(style: Style): Procedure {
+    this.#context.stream.putBack();
+    return this.#leaseOrRefuse(style);
+  }
+
+  *#leaseOrRefuse(style: Style): Procedure {
+    yield* settled(this.#context);
+    const error = yield* awaitLease(this.#context, style);
+    if (error !== undefined) yield* refuseNext(this.#context, error);
+    else this.#attended = this.#answered = true;
   }
 
   /** Carries out the route of the exposed Query. */
@@ -218,6 +242,7 @@ export class Dispatcher {
       case 'wrap':
         return this.#wrappedQuery(route.write);
       case 'begin':
+        context.forgetTransaction();
         if (route.needsLease) return this.#beginWithLease(route.kind);
         this.#begin(route.kind);
         return 'passed';
@@ -288,13 +313,13 @@ export class Dispatcher {
     const segment = new PassSegment(false);
     segment.closed = true;
     segment.control = true;
-    context.forgetTransaction();
+    noteModes(context, unchanged);
     context.link.add(segment, queryMessage(context.link.clientReadOnly ? unchanged : readWrite));
   }
 
   *#beginWithLease(kind: Begin): Procedure {
     yield* settled(this.#context);
-    yield* atHome(this.#context);
+    yield* leaseForSerializable(this.#context);
     this.#begin(kind);
   }
 
@@ -313,6 +338,7 @@ export class Dispatcher {
     const oid = stream.end - stream.start >= 9 ? stream.bytes.readUInt32BE(stream.start + 5) : 0;
     if (oid === SET_CONFIG) context.reads.touch();
     if (SETVAL_OIDS.has(oid)) context.setsSequences = true;
+    if (link.status === 'T' && this.#lacksLease({ kind: MAYBE, locks: false })) return this.#awaitLease('extended');
     const route = routeFunctionCall(context, oid);
     switch (route.type) {
       case 'pass':
@@ -370,6 +396,10 @@ export class Dispatcher {
         tellBeforeParse(context, bytes.subarray(start + 5, end));
         const announced = announceParse(context, bytes, start, end);
         if (announced === undefined) return new Batch(context, context.link.open).run(true);
+        if (this.#lacksLease(announced.prepared)) {
+          statements.withdraw(announced.prepared);
+          return new Batch(context, context.link.open).run(true);
+        }
         this.#openSegment().parses.push(announced.prepared);
         if (announced.replacement === undefined) break;
         context.link.toServer.push(announced.replacement);
@@ -377,12 +407,15 @@ export class Dispatcher {
       }
       case Frontend.bind: {
         const names = readBind(bytes, start, end);
-        statements.bind(names?.portal ?? '', statements.find(names?.statement ?? ''), bytes, start, end);
+        const prepared = statements.find(names?.statement ?? '');
+        if (this.#lacksLease(prepared)) return new Batch(context, context.link.open).run(true);
+        statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;
       }
       case Frontend.execute: {
         const prepared = statements.portal(readExecute(bytes, start, end));
-        if (routeExecute(context, prepared) === 'batch') return new Batch(context, context.link.open).run(true);
+        if (routeExecute(context, prepared) === 'batch' || this.#lacksLease(prepared))
+          return new Batch(context, context.link.open).run(true);
         context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
         if (locksTables(prepared.kind)) context.stand();
         if (prepared.kind.type === 'local') this.#openSegment().forgets.push(prepared.kind.forgets);

@@ -4,6 +4,7 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import { mentionsSetval } from '../../sql/setval.ts';
 import type { Context } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
+import { noteModes } from '../features/lease.ts';
 
 const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 
@@ -34,6 +35,7 @@ export function recordInBlock(context: Context, query: Classified): void {
   const sets = query.type === 'local' && isSetting(query.statement.kind);
   const isControl = query.type === 'single' && isBeginOrCommit(query.statement.kind);
   const words = isControl ? [] : context.classifier.words(bytes, start + 5, end - 1, context.link);
+  if (sets) noteModes(context, bytes.toString('latin1', start + 5, end - 1));
   context.willRun(mayLock(query), sets, words);
 }
 

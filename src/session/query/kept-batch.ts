@@ -27,12 +27,15 @@ export class KeptBatch {
     this.#context = context;
   }
 
-  /** To be told of each message before it is dealt with. */
-  take(type: number, bytes: Buffer, start: number, end: number): void {
+  /** Records a message before it is processed. `isSkipped`: the batch has failed, so the message has no effect. */
+  take(type: number, bytes: Buffer, start: number, end: number, isSkipped: boolean): void {
     if (this.#over) return;
     this.#messages.push(bytes.subarray(start, end));
     this.#length += end - start;
-    if (this.#length <= this.#context.retryBytes && this.#allows(type, bytes, start, end)) return;
+    // The portal of a skipped Execute is not bound, and the next attempt judges it.
+    const isAllowed =
+      (isSkipped && type === Frontend.execute && !this.#executed) || this.#allows(type, bytes, start, end);
+    if (this.#length <= this.#context.retryBytes && isAllowed) return;
     this.#over = true;
     this.#messages = [];
     this.#context.client.release();

@@ -58,6 +58,17 @@ export function runsSomething(context: Context, next: number): boolean {
   return !prepares;
 }
 
+/** True if the next batch has arrived up to its Sync, and has at most one Execute and no Flush. */
+export function executesOnce({ stream }: Context): boolean {
+  const found = { executes: 0, last: 0 };
+  stream.lookAhead((type) => {
+    found.last = type;
+    if (type === Frontend.execute) found.executes++;
+    return !isExtended(type) || type === Frontend.flush || found.executes > 1;
+  });
+  return found.last === Frontend.sync;
+}
+
 /** Begins something that the server answers. */
 export function isStatement(type: number): boolean {
   return type === Frontend.query || type === Frontend.functionCall || isExtended(type);

@@ -33,11 +33,14 @@ export function* repeated(
   yield* settled(context);
   context.cancelled = false;
   let left = context.statementRetries;
+  let hasLost = false;
   const notices = new ProgressNotices(client, left > 0, context.wake);
   for (let moves = SEQUENCE_MOVES, tries = LOCK_TRIES, again = false; ; again = true) {
     client.hold(context.retryBytes);
     notices.beginAttempt();
+    context.runsAhead = left > 0 && !hasLost;
     yield* attempt(again);
+    context.runsAhead = false;
     notices.endAttempt();
     const { sqlstate = '', reports } = client.heldAnswer;
     // PREPARE TRANSACTION makes settings of the session final: a second run would start from others than the first.
@@ -47,6 +50,7 @@ export function* repeated(
     else if (moves > 0 && (yield* valuesMoved(context))) moves--;
     else if (left > 0 && MAY_SUCCEED.has(sqlstate)) left--;
     else break;
+    hasLost ||= !lostLock && sqlstate === '40001';
     yield* itsTurn(context);
     endIfCancelled(context);
     if (!mayGoOn(context)) break;
@@ -69,9 +73,8 @@ function endIfCancelled(context: Context): void {
 function* itsTurn(context: Context): Procedure {
   yield* uncancelled(context);
   const turn = context.takeTurn();
-  const home = context.awaitHome();
   context.waitsToRepeat = true;
-  while ((turn?.granted === false || home?.granted === false) && mayGoOn(context)) yield;
+  while (turn?.granted === false && mayGoOn(context)) yield;
   context.link.idleAt = performance.now();
   context.waitsToRepeat = false;
   // Nothing was under way that could have lost another conflict.

@@ -16,7 +16,7 @@ import {
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, textRow } from '../../wire/backend-messages.ts';
 import { maySkipChecks } from '../backend/check-setting.ts';
-import { atHome, needsHome, refused, settled } from '../context.ts';
+import { needsHome, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { askForKeys, settleLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
@@ -34,6 +34,7 @@ import { withCopyData } from './wrapped.ts';
 import { noteSkippedChecks, tellBeforeChange, tellBeforeReset } from '../features/session-state.ts';
 import { noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
 import { isTemporary, mayTakeHiddenLocks } from './route.ts';
+import { leaseFor, leaseForSerializable, needsLease, noteModes } from '../features/lease.ts';
 
 const IN_FAILED_TRANSACTION = new PgError(
   '25P02',
@@ -42,7 +43,10 @@ const IN_FAILED_TRANSACTION = new PgError(
 
 /** A run of statements that go to the server as one Query. */
 interface Part {
+  /** Of the first statement. */
   readonly kind: StatementKind;
+  /** Of a statement that may write, if there is one. */
+  writer: StatementKind;
   readonly setsReads: boolean;
   /** Characters of the Query before it, where they are known. */
   readonly before: number | undefined;
@@ -175,9 +179,11 @@ export class Script {
     }
     if (changesReads(kind) || part.setsReads) reads.touch();
     else if (!isPlain(kind)) reads.control();
+    if (!(yield* this.#lease(part))) return;
     switch (kind.type) {
       case 'begin':
-        if (this.#block.state === 'none' && needsHome(this.#context, kind)) yield* atHome(this.#context);
+        if (this.#block.state === 'none' && needsHome(this.#context, kind)) yield* leaseForSerializable(this.#context);
+        noteModes(this.#context, kind.unchanged);
         return yield* this.#begin(kind.readWrite, kind.unchanged);
       case 'commit':
         return yield* this.#block.commit(kind.chain, () => this.#forwardControl(part));
@@ -221,6 +227,15 @@ export class Script {
     }
   }
 
+  /** Returns false if the wait for the write lease has failed. */
+  *#lease({ writer: kind, locks }: Part): Procedure<boolean> {
+    if (!needsLease(this.#context, kind, locks, this.#context.runsAhead)) return true;
+    this.#ensureBlock();
+    const error = yield* leaseFor(this.#context, 'simple', { kind, locks });
+    if (error !== undefined) yield* this.#block.refuse(error);
+    return error === undefined;
+  }
+
   #sql({ start, end }: Part): Buffer {
     return this.#text.subarray(start, end);
   }
@@ -241,6 +256,7 @@ export class Script {
     if (switchesChecks(part.kind)) tellBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) noteSkippedChecks(this.#context);
     this.#context.willRun(part.locks, part.onlySets);
+    if (part.onlySets) noteModes(this.#context, this.#sql(part).toString('latin1'));
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
     const segment = this.#segment(part);
@@ -376,9 +392,10 @@ function joinPlain(statements: readonly Statement[]): Part[] {
     // What follows a statement that changes how new reads must be is read at the new level.
     if (last !== undefined && isPlain(kind) && isPlain(last.kind) && !changesReads(last.kind) && !last.setsReads) {
       last.end = end;
+      if (kind.type === 'write') last.writer = kind;
       last.locks ||= locks;
       last.onlySets &&= isSetting(kind);
-    } else parts.push({ kind, setsReads, before, start, end, locks, onlySets: isSetting(kind) });
+    } else parts.push({ kind, writer: kind, setsReads, before, start, end, locks, onlySets: isSetting(kind) });
   }
   return parts;
 }

@@ -1,3 +1,4 @@
+import { MAYBE, WRITE } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { maySkipChecks } from '../backend/check-setting.ts';
 import { beginUnforeseen, claimUnforeseen } from '../features/advisory-locks/unforeseen.ts';
@@ -14,6 +15,7 @@ import { failureOf, rollBack } from '../commit/rollback.ts';
 import { undo } from './fail.ts';
 import { noteSkippedChecks } from '../features/session-state.ts';
 import { mayTakeHiddenLocks } from './route.ts';
+import { leaseFor } from '../features/lease.ts';
 
 export interface WrappedMessage {
   /** A Query or a FunctionCall, unchanged. */
@@ -47,6 +49,13 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   context.hooks.count('wrapped');
   if (parts.takesLocks === true || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
   const begin = context.injectBegin(style);
+  const unleased = yield* leaseFor(context, style, { kind: certain ? WRITE : MAYBE, locks: parts.locks });
+  if (unleased !== undefined) {
+    yield* rollBack(context, style);
+    context.sendError(unleased);
+    context.sendReady();
+    return;
+  }
   if (maySkipChecks(message.subarray(5))) noteSkippedChecks(context);
   const isQuery = message[0] === Frontend.query;
   const words = isQuery ? context.classifier.words(message, 5, message.length - 1, context.link) : undefined;

@@ -1,16 +1,17 @@
 import { formatGid } from '../../commit/gid.ts';
-import { seniority } from '../../commit/seniority.ts';
+import { priorityOf, seniority } from '../../commit/seniority.ts';
 import type { Turn } from '../../commit/turns.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { CommitOutcome, CommitRequest, Commits, HeldTransaction, PendingCommit } from '../../ports/commits.ts';
+import type { CommitLevel } from '../../ports/commit-level.ts';
 import type { Lease } from '../../ports/lease.ts';
 import type { ClusterLocks } from '../../ports/locks.ts';
 import type { Reads, ReadNeeds, ReadWait } from '../../ports/reads.ts';
 import type { TwoPhase } from '../../ports/two-phase.ts';
 import { CANCELLED } from '../../session/context.ts';
 import type { ToCore } from '../calls.ts';
-import { toMachineTime } from '../machine-clock.ts';
+import { RemoteLease } from './lease.ts';
 import { RemoteLocks } from './locks.ts';
 import type { Mirror } from './mirror.ts';
 
@@ -48,10 +49,7 @@ export class RemoteCommits implements Commits {
       token: (index) => core.ask('token', index),
       parseToken: (text) => core.ask('parseToken', text),
     };
-    this.lease = {
-      admit: (after) => core.ask('admitSerializable', toMachineTime(after)),
-      request: (wake) => grantedBy(core.request('awaitHome'), wake),
-    };
+    this.lease = new RemoteLease(core, mirror);
     this.twoPhase = {
       refusal: () => core.ask('parkingRefusal'),
       known: () => core.ask('parked'),
@@ -69,6 +67,10 @@ export class RemoteCommits implements Commits {
       rollBackHeld: (gid) => this.#held(gid)?.rollBack() ?? Promise.resolve(),
       forgetHeld: (gid) => void this.#committing.delete(gid),
     });
+  }
+
+  get usualLevel(): CommitLevel {
+    return this.#mirror.settings.config.commit.visible === 'everywhere' ? 'remote_apply' : 'on';
   }
 
   refusal(): PgError | undefined {
@@ -93,7 +95,7 @@ export class RemoteCommits implements Commits {
     return this.#mirror.standing.canHold;
   }
 
-  allocate(_database: string, senior?: Gid): Gid {
+  allocate(_database: string, senior?: Gid, isLeased = false): Gid {
     const { clock, standing, settings } = this.#mirror;
     if (this.#namesLeft === 0) [this.#sequence, this.#namesLeft] = [this.#core.ask('reserveNames', NAMES), NAMES];
     this.#namesLeft--;
@@ -103,7 +105,7 @@ export class RemoteCommits implements Commits {
       node: settings.config.node,
       epoch: standing.epoch,
       sequence: this.#sequence++,
-      clock: seniority(senior, now) ?? now,
+      clock: priorityOf(now, senior, isLeased),
     });
   }
 
@@ -135,13 +137,14 @@ export class RemoteCommits implements Commits {
     return this.#core.ask('overview');
   }
 
-  begin({ gid, database, level, serializable, held, parkAs }: CommitRequest): PendingCommit {
+  begin({ gid, database, level, serializable, held, parkAs, timeout }: CommitRequest): PendingCommit {
     const core = this.#core;
-    const begun = core.request('begin', { gid, database, level, serializable, xid: held?.xid, parkAs });
+    const begun = core.request('begin', { gid, database, level, serializable, xid: held?.xid, parkAs, timeout });
     return {
       known: begun.then((news) => this.#mirror.hear([database], news)),
       outcome: new Promise((decided) => this.#committing.set(gid, { decided, held })),
       prepared: (error) => core.tell('prepared', gid, error),
+      interrupt: (error) => core.tell('interrupt', gid, error),
       lost: (error) => core.tell('lost', gid, error),
     };
   }

@@ -1,6 +1,7 @@
 import type { TurnEnd } from '../../commit/turns.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
+import type { LeaseRequest, LeaseTicket } from '../../ports/lease.ts';
 import type { ReadNeeds, ReadWait } from '../../ports/reads.ts';
 import type { Begin, CommitCalls, StateCalls, ToWorker } from '../calls.ts';
 import { toOwnTime } from '../machine-clock.ts';
@@ -14,6 +15,7 @@ export class ServedCommits {
   readonly #commits: CorePorts['commits'];
   readonly #transactions = new Map<Gid, ServedTransaction>();
   readonly #revealed = new Set<Gid>();
+  readonly #tickets = new Map<Gid, LeaseTicket>();
   readonly #turns = new Map<number, (how: TurnEnd) => void>();
   readonly #reads = new Map<number, ReadWait>();
   /** COMMIT PREPARED and ROLLBACK PREPARED of clients. */
@@ -34,10 +36,8 @@ export class ServedCommits {
       parseToken: (text) => reads.parseToken(text),
       carry: (gid, since) => locks.carry(gid, since),
       admitSerializable: (after) => commits.lease.admit(toOwnTime(after)),
-      awaitHome: () =>
-        new Promise((granted) => {
-          if (commits.lease.request(granted)?.granted !== false) granted();
-        }),
+      requestLease: (request) => this.#requestLease(request),
+      useTicket: (gid, action) => this.#useTicket(gid, action),
       awaitTurn: (turn, senior) => this.#awaitTurn(turn, senior),
       endTurn: (turn, how) => this.#turns.get(turn)?.(how),
       awaitRead: (read, needs) => this.#awaitRead(read, needs),
@@ -56,6 +56,7 @@ export class ServedCommits {
         return state.news([begin.database]);
       },
       prepared: (gid, error) => this.#transactions.get(gid)?.prepared(error),
+      interrupt: (gid, error) => this.#transactions.get(gid)?.interrupt(error),
       lost: (gid, error) => this.#transactions.get(gid)?.lost(error),
       stillHeld: (gid, question) => this.#transactions.get(gid)?.stillHeld(question),
       holdNotifications: (database, gid) => commits.holdNotifications(database, gid),
@@ -74,6 +75,7 @@ export class ServedCommits {
   /** The worker is gone. Resolves when all that its sessions were committing has an outcome. */
   async settle(): Promise<void> {
     for (const gid of this.#revealed) this.#commits.withdraw(gid);
+    for (const ticket of this.#tickets.values()) ticket.end();
     for (const end of this.#turns.values()) end('other');
     for (const read of this.#reads.values()) read.cancel();
     const transactions = [...this.#transactions.values()];
@@ -84,6 +86,26 @@ export class ServedCommits {
   #begin(begin: Begin): void {
     const over = (): void => void this.#transactions.delete(begin.gid);
     this.#transactions.set(begin.gid, new ServedTransaction(this.#worker, this.#commits, begin, over));
+  }
+
+  #requestLease(request: LeaseRequest): void {
+    const { gid } = request;
+    this.#tickets.set(
+      gid,
+      this.#commits.lease.request(request, () => this.#report(gid)),
+    );
+    this.#report(gid);
+  }
+
+  #useTicket(gid: Gid, action: 'renew' | 'hurry' | 'end'): void {
+    this.#tickets.get(gid)?.[action]();
+    if (action === 'renew') this.#report(gid);
+    else if (action === 'end') this.#tickets.delete(gid);
+  }
+
+  #report(gid: Gid): void {
+    const state = this.#tickets.get(gid)?.state;
+    if (state !== undefined && state !== 'waiting') this.#worker.tell('leaseChanged', gid, state);
   }
 
   #awaitTurn(number: number, senior: Gid): Promise<void> {

@@ -43,6 +43,7 @@ export class ServedState {
       isReadable: commits.readRefusal() === undefined,
       epoch: commits.epoch,
       canHold: commits.canHold(),
+      hasLease: commits.lease.isAvailable,
       inBlocks: ddl.sequences.inBlocks(),
     };
     this.#standing = now;
@@ -67,4 +68,5 @@ const isSame = (a: Standing, b: Standing): boolean =>
   a.isReadable === b.isReadable &&
   a.epoch === b.epoch &&
   a.canHold === b.canHold &&
+  a.hasLease === b.hasLease &&
   a.inBlocks === b.inBlocks;

@@ -24,7 +24,7 @@ export class ServedTransaction {
 
   /** `over` is called when neither side has anything more to say of it. */
   constructor(worker: ToWorker, commits: Commits, begin: Begin, over: () => void) {
-    const { gid, database, level, serializable, xid, parkAs } = begin;
+    const { gid, database, level, serializable, xid, parkAs, timeout } = begin;
     this.#over = () => {
       if (xid !== undefined) worker.tell('forgetHeld', gid);
       over();
@@ -33,7 +33,7 @@ export class ServedTransaction {
     this.#gid = gid;
     this.#isHeld = xid !== undefined;
     const held = xid === undefined ? undefined : this.#held(xid);
-    this.#pending = commits.begin({ gid, database, level, serializable, held, parkAs });
+    this.#pending = commits.begin({ gid, database, level, serializable, held, parkAs, timeout });
     void this.#pending.outcome.then((outcome) => {
       worker.tell('decided', gid, outcome);
       this.#isDecided = true;
@@ -50,6 +50,10 @@ export class ServedTransaction {
     if (error !== undefined) this.#isHeld = false;
     this.#pending.prepared(error);
     this.#endIfOver();
+  }
+
+  interrupt(error: PgError): void {
+    this.#pending.interrupt(error);
   }
 
   lost(error: PgError): void {

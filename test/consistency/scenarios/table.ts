@@ -23,7 +23,7 @@ function table(scenarios: readonly Scenario[]): string {
     cell(server.text, server.errors),
     cell(cluster.text, cluster.errors),
   ]);
-  return [['conflict', 'one server', 'two nodes'], ['---', '---', '---'], ...rows]
+  return [['conflict', 'one server', 'two nodes, without the lease'], ['---', '---', '---'], ...rows]
     .map((row) => `| ${row.join(' | ')} |`)
     .join('\n');
 }

@@ -27,6 +27,10 @@ describe('metrics', () => {
         'pgmm_intercepted_statements_total',
         'pgmm_lag_bytes',
         'pgmm_lag_entries',
+        'pgmm_lease_events_total',
+        'pgmm_lease_held',
+        'pgmm_lease_wait_seconds',
+        'pgmm_lease_waiting',
         'pgmm_log_index',
       ],
       ...[

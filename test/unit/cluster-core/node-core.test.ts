@@ -16,6 +16,7 @@ function settings(self: number) {
     self: nodeId(self),
     nodes: [one, two, three],
     voters: [one, two, three],
+    lease: { slice: 40, patience: 1000 },
     resendAfter: 100,
     voteTimeout: 1000,
     decisionTimeout: 2000,

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { HomeQueue, SerializableHome } from '../../../src/cluster/clients/serializable-home.ts';
+import { SerializableHome } from '../../../src/cluster/clients/serializable-home.ts';
 import { LogState } from '../../../src/commit/core/log-state.ts';
 import { HOME_MOVES } from '../../../src/commit/core/protocol-version.ts';
 import type { LogCommand } from '../../../src/commit/core/types.ts';
@@ -88,21 +88,5 @@ describe('the node that takes SERIALIZABLE transactions', () => {
     const hint = expect.stringContaining('node 1') as string;
     expect(own.admit(20, false)).toMatchObject({ sqlstate: '0A000', hint });
     expect(own.admit(20, true)).toMatchObject({ sqlstate: '40001' });
-  });
-});
-
-describe('sessions that wait for them', () => {
-  it('go on when they come, and at the latest after five seconds', () => {
-    const woken: string[] = [];
-    const queue = new HomeQueue();
-    const first = queue.enter(0, () => woken.push('first'));
-    queue.look(false, 4999);
-    expect(first.granted).toBe(false);
-    const second = queue.enter(4999, () => woken.push('second'));
-    queue.look(false, 5000);
-    expect([first.granted, second.granted]).toEqual([true, false]);
-    queue.look(true, 5001);
-    expect(woken).toEqual(['first', 'second']);
-    expect(queue.isEmpty).toBe(true);
   });
 });

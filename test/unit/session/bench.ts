@@ -1,3 +1,4 @@
+import type { TicketState } from '../../../src/ports/lease.ts';
 import pino from 'pino';
 import { formatLsn, logIndex, lsn } from '../../../src/runtime/ids.ts';
 import type { Gid } from '../../../src/runtime/ids.ts';
@@ -28,6 +29,7 @@ function messages(bytes: Buffer): Received[] {
 }
 
 interface BenchOptions {
+  readonly hasLease?: boolean;
   readonly cut?: (length: number) => number;
   readonly statementRetries?: number;
   /** The server lets the client in. */
@@ -45,8 +47,9 @@ export class Bench {
   /** Of those who lost, it is this session's turn. */
   turn: Turn | undefined;
   readonly seniors: (Gid | undefined)[] = [];
-  /** What it waits for before a SERIALIZABLE transaction. */
-  home: { granted: boolean } | undefined;
+  /** The state of a ticket that is requested or renewed now. */
+  lease: TicketState = 'granted';
+  readonly tickets: { state: TicketState; readonly calls: string[] }[] = [];
   wake: () => void = () => undefined;
   refusal: () => PgError | undefined = () => undefined;
   readRefusal: () => PgError | undefined = () => undefined;
@@ -68,7 +71,7 @@ export class Bench {
   /** The session wants more of them. */
   cancels: () => boolean = () => false;
 
-  constructor({ cut = (length) => length, statementRetries = 0, greets = true }: BenchOptions = {}) {
+  constructor({ cut = (length) => length, statementRetries = 0, greets = true, hasLease = false }: BenchOptions = {}) {
     this.#cut = cut;
     let sequence = 0;
     this.options = {
@@ -84,11 +87,22 @@ export class Bench {
         },
         refusal: () => this.refusal(),
         readRefusal: () => this.readRefusal(),
+        usualLevel: 'on',
         lease: {
+          isDefault: true,
+          isAvailable: hasLease,
           admit: () => logIndex(1),
-          request: (wake) => {
+          request: (_request, wake) => {
             this.wake = wake;
-            return this.home;
+            const ticket = {
+              state: this.lease,
+              calls: [] as string[],
+              renew: () => void (ticket.state = this.lease),
+              hurry: () => void ticket.calls.push('hurry'),
+              end: () => void ticket.calls.push('end'),
+            };
+            this.tickets.push(ticket);
+            return ticket;
           },
         },
         reveal: () => undefined,
@@ -108,6 +122,7 @@ export class Bench {
           this.begun.push(gid);
           return {
             prepared: () => undefined,
+            interrupt: () => undefined,
             lost: () => undefined,
             outcome: this.later ?? Promise.resolve(this.outcomes.shift() ?? this.outcome),
           };

@@ -32,8 +32,8 @@ const WRITTEN_CALL = 'SELECT multimaster.probe()';
 /** NotificationResponse: process 1, channel c, no payload. */
 const NOTIFICATION = Buffer.from('A\0\0\0\x0b\0\0\0\x01c\0\0', 'latin1');
 
-/** A row: read_level is local, read_after empty. */
-const READ_SETTINGS = Buffer.from('D\0\0\0\x13\0\x02\0\0\0\x05local\0\0\0\0', 'latin1');
+/** A row: read_level is local, read_after is empty, and write_lease is on. */
+const READ_SETTINGS = Buffer.from('D\0\0\0\x19\0\x03\0\0\0\x05local\0\0\0\0\0\0\0\x02on', 'latin1');
 
 /**
  * As much of PostgreSQL as the session's steps need: transaction status, whether something was written, the extended

@@ -11,10 +11,9 @@ describe('a SERIALIZABLE block of a node that does not take them', () => {
   it('begins when they have come', async () => {
     for (const say of [send.query(BEGIN), Buffer.concat([send.run(BEGIN), send.sync()])]) {
       const bench = new Bench();
-      const home = { granted: false };
-      bench.home = home;
+      bench.lease = 'waiting';
       expect(await bench.say(say)).not.toContain('C BEGIN');
-      home.granted = true;
+      bench.tickets[0].state = 'granted';
       bench.wake();
       expect(await bench.say()).toEqual(['C BEGIN', 'Z T']);
     }
@@ -22,7 +21,7 @@ describe('a SERIALIZABLE block of a node that does not take them', () => {
 
   it('begins at once when the client wants it cancelled: nothing runs that could be', async () => {
     const bench = new Bench();
-    bench.home = { granted: false };
+    bench.lease = 'waiting';
     expect(await bench.say(send.query(BEGIN))).toEqual([]);
     expect(bench.engine.cancel()).toBe(true);
     expect(await bench.say()).toEqual(['C BEGIN', 'Z T']);
@@ -30,7 +29,7 @@ describe('a SERIALIZABLE block of a node that does not take them', () => {
 
   it('does not wait where it only reads, or says another level', async () => {
     const bench = new Bench();
-    bench.home = { granted: false };
+    bench.lease = 'waiting';
     expect(await bench.say(send.query(`${BEGIN}, READ ONLY`))).toEqual(['C BEGIN', 'Z T']);
     await bench.say(send.query('ROLLBACK'));
     expect(await bench.say(send.query('BEGIN'))).toEqual(['C BEGIN', 'Z T']);

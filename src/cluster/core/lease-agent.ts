@@ -1,0 +1,102 @@
+import type { Gid, NodeId } from '../../runtime/ids.ts';
+import type { LeaseMessage } from '../messages.ts';
+import { LongTransactions, type LongEffect, type LongEvent, type LongView } from './long-transactions.ts';
+import {
+  WriteLease,
+  type LeaseEffect,
+  type LeaseEvent,
+  type LeaseNodeSettings,
+  type LeaseView,
+} from './write-lease.ts';
+
+export type LeaseAgentEvent = LeaseEvent | LongEvent;
+export type LeaseAgentEffect = LeaseEffect | LongEffect;
+
+type View = Omit<LeaseView, 'shareLocks' | 'isSharing'> & Omit<LongView, 'peers'>;
+
+/** Joins the write lease with the stand-ins of the transactions that outlast it. */
+export class LeaseAgent {
+  readonly #lease: WriteLease;
+  readonly #long: LongTransactions;
+  #now = 0;
+
+  constructor(settings: LeaseNodeSettings, view: View) {
+    const peers = (): NodeId[] =>
+      view.epoch() === 0 ? [] : [...view.logState().members.keys()].filter((node) => node !== settings.self);
+    this.#long = new LongTransactions(settings, { ...view, peers });
+    this.#lease = new WriteLease(settings, {
+      ...view,
+      shareLocks: (gid) => this.#long.share(gid, this.#now),
+      isSharing: () => this.#long.isSharing,
+    });
+  }
+
+  get lease(): Pick<WriteLease, 'has'> {
+    return this.#lease;
+  }
+
+  get long(): Pick<LongTransactions, 'any' | 'own' | 'isAwaited'> {
+    return this.#long;
+  }
+
+  /** To be called before every event of the node. */
+  setTime(now: number): void {
+    this.#now = now;
+  }
+
+  /** To be called after every event of the node. */
+  advance(): void {
+    if (this.#long.any) this.#long.onCommitted();
+    this.#lease.advance(this.#now);
+  }
+
+  tick(): void {
+    this.#long.tick(this.#now);
+  }
+
+  step(event: LeaseAgentEvent): void {
+    switch (event.type) {
+      case 'lease-enter':
+        return this.#lease.enter(event.gid, this.#now);
+      case 'lease-hurry':
+        return this.#lease.hurry();
+      case 'lease-yield':
+        return this.#lease.yield(this.#now);
+      case 'lease-leave':
+        return this.leave(event.gid);
+      case 'locks-listed':
+        return this.#long.onListed(event, this.#lease.has(event.gid));
+      case 'locks-held':
+        return this.#long.onHeld(event.gid);
+      case 'lease-waits':
+        return this.#long.onWaits(event.waits, this.#now);
+    }
+  }
+
+  onMessage(from: NodeId, message: LeaseMessage): void {
+    switch (message.t) {
+      case 'want-lease':
+        return this.#lease.onWant(from, message, this.#now);
+      case 'stand-in':
+        return this.#long.onStandIn(from, message, this.#now);
+      case 'stand-in-ready':
+        return this.#long.onReady(from, message.gid);
+      case 'long-transactions':
+        return this.#long.onReport(from, message, this.#now);
+    }
+  }
+
+  committing(gid: Gid): void {
+    this.#lease.committing(gid, this.#now);
+  }
+
+  leave(gid: Gid): void {
+    this.#lease.leave(gid, this.#now);
+    this.#long.end(gid, this.#now);
+  }
+
+  /** A replay has met a lock of this transaction. If it is a long one, its stand-ins lack that lock. */
+  blocksReplay(gid: Gid): void {
+    if (this.#lease.isRevoked(gid)) this.#long.share(gid, this.#now);
+  }
+}

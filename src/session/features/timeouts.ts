@@ -1,0 +1,25 @@
+import type { Timeout } from '../../ports/commits.ts';
+import { PgError } from '../../runtime/errors.ts';
+import type { Style } from '../backend/injected.ts';
+import { answered } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+
+const TIMEOUTS = [
+  ['lock_timeout', new PgError('55P03', 'canceling statement due to lock timeout')],
+  ['statement_timeout', new PgError('57014', 'canceling statement due to statement timeout')],
+] as const;
+
+const MILLISECONDS: Readonly<Partial<Record<string, number>>> = { s: 1e3, min: 6e4, h: 36e5, d: 864e5 };
+
+/** Returns the timeout that would end a wait for a lock first, if any. SHOW takes no snapshot. */
+export function* readTimeout(context: Context, style: Style): Procedure<Timeout | undefined> {
+  const shown = TIMEOUTS.map(([name]) => context.injectFixed(style, `SHOW ${name}`));
+  yield* answered(...shown);
+  const timeouts = TIMEOUTS.map(([, error], i) => ({ after: toMilliseconds(shown[i].rows.at(0)?.[0]), error }));
+  return timeouts.filter(({ after }) => after > 0).sort((a, b) => a.after - b.after)[0];
+}
+
+function toMilliseconds(shown: string | null | undefined): number {
+  const [, number = '0', unit = ''] = /^(\d+)(\w*)$/.exec(shown ?? '') ?? [];
+  return Number(number) * (MILLISECONDS[unit] ?? 1);
+}

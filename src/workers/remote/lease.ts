@@ -1,0 +1,52 @@
+import type { Lease, LeaseRequest, LeaseTicket, TicketState } from '../../ports/lease.ts';
+import type { PgError } from '../../runtime/errors.ts';
+import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import type { ToCore } from '../calls.ts';
+import { toMachineTime } from '../machine-clock.ts';
+import type { Mirror } from './mirror.ts';
+
+/** `Lease` in a worker. Every ticket waits at least for the core's answer. */
+export class RemoteLease implements Lease {
+  readonly #core: ToCore;
+  readonly #mirror: Mirror;
+  readonly #listeners = new Map<Gid, (state: TicketState) => void>();
+
+  constructor(core: ToCore, mirror: Mirror) {
+    this.#core = core;
+    this.#mirror = mirror;
+    core.serve({ leaseChanged: (gid, state) => this.#listeners.get(gid)?.(state) });
+  }
+
+  get isDefault(): boolean {
+    return this.#mirror.settings.config.lease.enabled;
+  }
+
+  get isAvailable(): boolean {
+    return this.#mirror.standing.hasLease;
+  }
+
+  admit(after: number): LogIndex | PgError {
+    return this.#core.ask('admitSerializable', toMachineTime(after));
+  }
+
+  request(request: LeaseRequest, wake: () => void): LeaseTicket {
+    const { gid } = request;
+    const ticket = {
+      state: 'waiting' as TicketState,
+      renew: (): void => {
+        ticket.state = 'waiting';
+        this.#core.tell('useTicket', gid, 'renew');
+      },
+      hurry: () => this.#core.tell('useTicket', gid, 'hurry'),
+      end: (): void => {
+        if (this.#listeners.delete(gid)) this.#core.tell('useTicket', gid, 'end');
+      },
+    };
+    this.#listeners.set(gid, (state) => {
+      ticket.state = state;
+      wake();
+    });
+    this.#core.tell('requestLease', request);
+    return ticket;
+  }
+}

@@ -1,0 +1,178 @@
+import type { LeaseAgentEffect } from '../../src/cluster/core/lease-agent.ts';
+import type { Wait } from '../../src/cluster/core/long-transactions.ts';
+import type { Gid } from '../../src/runtime/ids.ts';
+import type { SimNode } from './node.ts';
+import { DATABASE } from './postgres.ts';
+import { Violation } from './trace.ts';
+
+/** A transaction that only locks rows. It keeps them in a table of its own, apart from the model of PostgreSQL. */
+interface Locker {
+  readonly gid: Gid;
+  /** The rows that it has yet to lock. */
+  readonly keys: string[];
+  /** Milliseconds that it spends after each of them. */
+  readonly pause: number;
+  readonly isRepeated: boolean;
+  hasLease: boolean;
+  isBlocked: boolean;
+  /** What it has locked under the lease, which no other node must hand out. */
+  readonly protectedKeys: Set<string>;
+}
+
+/**
+ * One node's sessions and stand-ins, as the write lease sees them. The transactions of clients.ts only wait for the
+ * lease. The lockers here also outlast it, and run when the faults have ended, so that exact rules hold for them.
+ */
+export class LeaseClients {
+  readonly #node: SimNode;
+  readonly #waiting = new Map<Gid, () => void>();
+  readonly #lockers = new Map<Gid, Locker>();
+  /** The transaction, or the stand-in, that has each row here. */
+  readonly #rows = new Map<string, Gid>();
+  #isRepeating = false;
+  #hasReported = false;
+  /** The number of lockers that have ended. */
+  ended = 0;
+
+  constructor(node: SimNode) {
+    this.#node = node;
+  }
+
+  get busy(): boolean {
+    return this.#lockers.size > 0;
+  }
+
+  holds(key: string): boolean {
+    return this.#lockers.has(this.#rows.get(key)!);
+  }
+
+  enter(gid: Gid, granted: () => void): void {
+    this.#waiting.set(gid, granted);
+    this.#node.feed({ type: 'lease-enter', gid });
+  }
+
+  leave(gid: Gid): void {
+    this.#waiting.delete(gid);
+    if (this.#node.core.leases.lease.has(gid)) this.#node.feed({ type: 'lease-leave', gid });
+  }
+
+  /** The proxy has died. */
+  lost(): void {
+    for (const map of [this.#waiting, this.#lockers, this.#rows]) map.clear();
+  }
+
+  /** Two sessions want one row without a pause, so the node always has a transaction that is running. */
+  startShort(): void {
+    this.#isRepeating = true;
+    for (let i = 0; i < 2; i++) this.#begin(['hot'], 5, true);
+  }
+
+  stop(): void {
+    this.#isRepeating = false;
+  }
+
+  runLong(keys: string[], pause = 3 * this.#node.world.settings.lease.patience): void {
+    this.#begin(keys, pause, false);
+  }
+
+  #begin(keys: string[], pause: number, isRepeated: boolean): void {
+    const gid = this.#node.allocate(undefined, true);
+    const locker = {
+      gid,
+      keys,
+      pause,
+      isRepeated,
+      hasLease: false,
+      isBlocked: false,
+      protectedKeys: new Set<string>(),
+    };
+    this.#lockers.set(gid, locker);
+    this.#next(locker);
+  }
+
+  #next(locker: Locker): void {
+    if (!this.#lockers.has(locker.gid)) return;
+    if (locker.keys.length === 0) this.#end(locker);
+    else if (locker.hasLease) this.#lock(locker);
+    else this.enter(locker.gid, () => this.#lock(locker));
+  }
+
+  #lock(locker: Locker): void {
+    const [key] = locker.keys;
+    locker.isBlocked = this.#rows.has(key);
+    if (locker.isBlocked || !this.#lockers.has(locker.gid)) return;
+    if (locker.hasLease) this.#protect(locker, key);
+    this.#rows.set(key, locker.gid);
+    locker.keys.shift();
+    if (locker.pause !== Infinity) this.#later(locker.pause, () => this.#next(locker));
+  }
+
+  #protect(locker: Locker, key: string): void {
+    const all = this.#node.world.nodes.flatMap(({ leases }) => [...leases.#lockers.values()]);
+    const other = all.find(({ protectedKeys }) => protectedKeys.has(key));
+    if (other !== undefined) throw new Violation('lease', `${locker.gid} takes row ${key}, which ${other.gid} has`);
+    locker.protectedKeys.add(key);
+  }
+
+  #end({ gid, isRepeated }: Locker): void {
+    if (!this.#lockers.delete(gid)) return;
+    this.ended++;
+    if (isRepeated && this.#isRepeating) this.#begin(['hot'], 5, true);
+    this.leave(gid);
+    this.#release(gid);
+  }
+
+  #release(gid: Gid): void {
+    for (const [key, owner] of this.#rows) if (owner === gid) this.#rows.delete(key);
+    for (const locker of this.#lockers.values()) if (locker.isBlocked) this.#lock(locker);
+  }
+
+  /** To be called at each tick. */
+  reportWaits(): void {
+    const blocked = [...this.#lockers.values()].filter(({ isBlocked }) => isBlocked);
+    const waits = blocked.map(({ gid, keys }): Wait => [gid, this.#rows.get(keys[0])!]);
+    if (waits.length > 0 || this.#hasReported) this.#node.feed({ type: 'lease-waits', waits });
+    this.#hasReported = waits.length > 0;
+  }
+
+  perform(effect: LeaseAgentEffect): void {
+    const { gid } = effect;
+    const locker = this.#lockers.get(gid);
+    this.#node.world.count(effect.type);
+    switch (effect.type) {
+      case 'lease-granted':
+        if (locker?.isRepeated === true && !effect.isHeld)
+          throw new Violation('lease starvation', `${gid} has waited for the lease in vain`);
+        if (locker !== undefined) locker.hasLease = effect.isHeld;
+        return this.#later(0.05, () => this.#waiting.get(gid)?.());
+      case 'lease-revoked':
+        if (locker !== undefined) locker.hasLease = false;
+        return;
+      case 'list-locks':
+        return this.#later(2, () => this.#list(gid));
+      case 'hold-locks':
+        return this.#hold(gid, new TextDecoder().decode(effect.locks).split(' '));
+      case 'drop-locks':
+        return this.#later(2, () => this.#release(gid));
+      case 'lease-deadlock':
+        if (locker !== undefined) this.#later(0.5, () => this.#end(locker));
+    }
+  }
+
+  #list(gid: Gid): void {
+    const keys = [...this.#rows].filter(([, owner]) => owner === gid).map(([key]) => key);
+    const locks = keys.length === 0 ? undefined : new TextEncoder().encode(keys.join(' '));
+    this.#node.feed({ type: 'locks-listed', gid, database: DATABASE, locks });
+  }
+
+  #hold(gid: Gid, keys: readonly string[]): void {
+    this.#later(2, () => {
+      for (const key of keys) if (!this.#rows.has(key)) this.#rows.set(key, gid);
+      this.#node.feed({ type: 'locks-held', gid });
+    });
+  }
+
+  #later(delay: number, act: () => void): void {
+    this.#node.world.loop.in(this.#node.process, delay, act);
+  }
+}

@@ -1,0 +1,27 @@
+import type { Mutation } from './mutations.ts';
+
+const LEASE = 'src/cluster/core/write-lease.ts';
+const LONG = 'src/cluster/core/long-transactions.ts';
+
+export const LEASE_MUTATIONS: readonly Mutation[] = [
+  {
+    name: 'admits transactions after the slice',
+    edits: [[LEASE, 'if (!isOpen && !this.#long.has(gid)) continue;', '']],
+  },
+  {
+    name: 'hands the lease to the first node that waits',
+    edits: [[LEASE, 'nodes.find((node) => node > this.#self) ?? nodes.at(0)', 'nodes.at(0)']],
+  },
+  {
+    name: 'hands the lease over without stand-ins',
+    edits: [[LEASE, 'this.#view.shareLocks(gid);', '']],
+  },
+  {
+    name: 'finds no deadlock between nodes',
+    edits: [[LONG, 'if (holder === start) return path;', '']],
+  },
+  {
+    name: 'keeps the stand-ins of a dead node',
+    edits: [[LONG, 'for (const gid of origin.standIns.keys()) this.#drop(origin, gid);', '']],
+  },
+];
