@@ -43,6 +43,8 @@ export class Transaction {
   lease: LeaseTicket | undefined;
   /** It has the priority of the lease, which a session that does not use the lease lacks even if SERIALIZABLE. */
   isLeased = false;
+  /** It has asked for the lease as a SERIALIZABLE transaction. */
+  needsOneTerm = false;
   /** Its BEGIN or a SET TRANSACTION says READ ONLY. */
   isReadOnly = false;
   /** What `Lease.admit` said of it. */

@@ -25,6 +25,8 @@ export function noteModes({ transaction }: Context, sql: string): void {
 export function needsLease(context: Context, kind: StatementKind, locks: boolean, runsAhead = false): boolean {
   const { transaction, link } = context;
   if (transaction.lease?.state === 'granted' || link.status === 'E') return false;
+  // Once the lease has moved, a SERIALIZABLE transaction cannot commit a write. Taking it back would fail others too.
+  if (transaction.needsOneTerm && transaction.hasRun) return false;
   if (!context.usesLease) return context.isSerializable && !transaction.hasRun && mayWrite(context, kind, locks);
   return locksTables(kind) || ((!runsAhead || context.isSerializable) && mayWrite(context, kind, locks));
 }
@@ -98,7 +100,7 @@ export function* leaseFor(
 
 /** Before a SERIALIZABLE transaction that may write takes its snapshot. A cancel request only ends the wait. */
 export function* leaseForSerializable(context: Context): Procedure {
-  context.isSerializable = true;
+  context.isSerializable = context.transaction.needsOneTerm = true;
   if (!takeLease(context)) yield* awaitLease(context, 'extended');
   context.link.idleAt = performance.now();
 }

@@ -83,3 +83,11 @@ it('runs a batch again that was aborted before its Bind', async () => {
   expect(bench.engine.abort(LOST)).toBe(true);
   expect(await bench.say()).toEqual(['1', '2', 'C INSERT 0 1', 'Z I']);
 });
+
+it('does not ask again for a SERIALIZABLE transaction from which the lease has moved', async () => {
+  const bench = withoutTheLease();
+  bench.lease = 'granted';
+  await bench.say(send.query('BEGIN ISOLATION LEVEL SERIALIZABLE'), send.query('SELECT 1'));
+  [bench.lease, bench.tickets[0].state] = ['waiting', 'revoked'];
+  expect(await bench.say(send.query(INSERT))).toEqual(['C INSERT 0 1', 'Z T']);
+});
