@@ -97,7 +97,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'reads.wait_timeout': 'How long a read waits for this node to catch up before it fails with 55P03.',
   'reads.outside_cluster':
     'Applies while this node is cut off, catching up or without a leader. `serve` answers reads from possibly ' +
-    'outdated data. `refuse` fails them with 57P03 and keeps the connection.',
+    'outdated data, and warns each session. `refuse` fails them with 57P03 and keeps the connection.',
 
   advisory_locks:
     'With `cluster`, advisory locks apply across all nodes. With `local`, each node has its own, at no cost. Must be ' +

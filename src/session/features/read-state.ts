@@ -19,6 +19,8 @@ type Texts = readonly [level: string, after: string, lease: string];
  * session/features/reads.ts.
  */
 export class ReadState {
+  /** The client has been told that this node is outside the cluster. */
+  isWarned = false;
   /** Something is to be asked or waited for before the next read. */
   active = true;
   /** A statement that may have changed the settings was run, and PostgreSQL has not been asked since. */

@@ -27,6 +27,21 @@ export function* beginReads(context: Context): Procedure {
   context.client.push(noticeResponse(new PgError(sqlstate, message, { severity: 'WARNING', detail, hint })));
 }
 
+/** Warns the client, once for each outage, that a node outside the cluster may lack committed transactions. */
+export function warnOfOldData(context: Context): void {
+  const { reads } = context;
+  const refusal = context.commits.refusal();
+  if (refusal === undefined) reads.isWarned = false;
+  if (refusal === undefined || reads.isWarned || !context.isSettled) return;
+  reads.isWarned = true;
+  const warning = new PgError('01000', 'data may be out of date: this node is not a member of the cluster now', {
+    severity: 'WARNING',
+    detail: refusal.detail,
+    hint: 'Connect to another node.',
+  });
+  context.client.push(noticeResponse(warning));
+}
+
 /** Before something that takes a snapshot: waits until that will show what it must. Answers why it can't. */
 export function* attendReads(context: Context, style: Style): Procedure<PgError | undefined> {
   yield* settled(context);

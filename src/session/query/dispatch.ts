@@ -15,7 +15,7 @@ import { Batch, repeatableBatch } from './batch.ts';
 import { commitQuery } from '../commit/explicit.ts';
 import { repeated } from './repeated.ts';
 import { failDoomed, refuseNext, refuseQuery } from './fail.ts';
-import { attendReads } from '../features/reads.ts';
+import { attendReads, warnOfOldData } from '../features/reads.ts';
 import { tellBeforeChange, tellBeforeParse } from '../features/session-state.ts';
 import { openTemporarySchema } from '../features/temporary-tables.ts';
 import { becomeSerializable } from '../features/serializable.ts';
@@ -69,6 +69,7 @@ export class Dispatcher {
     if (link.open === undefined && isStatement(type)) {
       const refusal = link.status === 'E' ? undefined : this.#context.commits.readRefusal();
       if (refusal !== undefined) return refuseNext(this.#context, refusal);
+      warnOfOldData(this.#context);
       const first = this.#attendReads() ?? this.#attendQuestions();
       if (first !== undefined) return first;
       this.#attended = false;

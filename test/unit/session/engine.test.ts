@@ -225,6 +225,18 @@ describe('a session, with its bytes cut at every place', () => {
     expect(await bench.say(send.sync(), send.query('INSERT 1'))).toEqual(['Z I', 'C INSERT 0 1', 'Z I']);
   });
 
+  it('warns once for each outage that reads may be out of date', async () => {
+    const bench = new Bench();
+    const warnings = async (): Promise<number> =>
+      (await bench.say(send.query('SELECT 1'))).filter((told) => told.startsWith('N WARNING 01000')).length;
+    const counts = [];
+    for (const isOutside of [false, true, true, false, true]) {
+      bench.refusal = () => (isOutside ? new PgError('57P03', 'not now') : undefined);
+      counts.push(await warnings());
+    }
+    expect(counts).toEqual([0, 1, 0, 0, 1]);
+  });
+
   it('ends the block with a PREPARE TRANSACTION that is refused, as PostgreSQL does with one that fails', async () => {
     const bench = new Bench();
     const sql = "PREPARE TRANSACTION 'x'";
