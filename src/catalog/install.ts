@@ -46,7 +46,9 @@ import { ENSURE_SECRET, SEAL } from './sql/seal.ts';
 import { SECOND_RUN } from './sql/second-run.ts';
 import { SEQUENCE_BLOCKS } from './sql/sequence-blocks.ts';
 import { SEQUENCE_BOUNDS } from './sql/sequence-bounds.ts';
+import { SEQUENCE_RENEWAL } from './sql/sequence-renewal.ts';
 import { SEQUENCES } from './sql/sequences.ts';
+import { SETVAL } from './sql/setval.ts';
 import { SESSION_STATE } from './sql/session-state.ts';
 import { SHARED_OBJECTS } from './sql/shared-objects.ts';
 import { SUBSCRIPTIONS } from './sql/subscriptions.ts';
@@ -83,9 +85,11 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   PROXY_CALLS,
   MESSAGES,
   IDENTITY,
+  SETVAL,
   SEQUENCES,
   SEQUENCE_BLOCKS,
   SEQUENCE_BOUNDS,
+  SEQUENCE_RENEWAL,
   GUARD,
   // During an upgrade the event triggers of the earlier installation fire. A function that an ENABLE ALWAYS trigger
   // calls must therefore come before that trigger's own function.

@@ -324,6 +324,49 @@ BEGIN
 END
 $function$;
 
+-- ==== SETVAL: install
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.setval_here(regclass, bigint)') IS NULL THEN
+    ALTER FUNCTION pg_catalog.setval(regclass, bigint) RENAME TO setval_here;
+  END IF;
+END
+$do$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.setval(regclass, bigint) RETURNS bigint
+LANGUAGE plpgsql STRICT AS $function$
+BEGIN
+  IF NOT pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''), pg_catalog.concat(' ', $1::pg_catalog.oid, ' ')) OPERATOR(pg_catalog.>) 0 THEN
+    PERFORM pg_catalog.set_config('multimaster.set_sequences', pg_catalog.concat(pg_catalog.current_setting('multimaster.set_sequences', true), pg_catalog.concat(' ', $1::pg_catalog.oid, ' ')), true);
+  END IF;
+  RETURN pg_catalog.setval_here($1, $2);
+END
+$function$;
+
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.setval_here(regclass, bigint, boolean)') IS NULL THEN
+    ALTER FUNCTION pg_catalog.setval(regclass, bigint, boolean) RENAME TO setval_here;
+  END IF;
+END
+$do$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.setval(regclass, bigint, boolean) RETURNS bigint
+LANGUAGE plpgsql STRICT AS $function$
+BEGIN
+  IF NOT pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''), pg_catalog.concat(' ', $1::pg_catalog.oid, ' ')) OPERATOR(pg_catalog.>) 0 THEN
+    PERFORM pg_catalog.set_config('multimaster.set_sequences', pg_catalog.concat(pg_catalog.current_setting('multimaster.set_sequences', true), pg_catalog.concat(' ', $1::pg_catalog.oid, ' ')), true);
+  END IF;
+  RETURN pg_catalog.setval_here($1, $2, $3);
+END
+$function$;
+
+-- setval() for the proxy's own purposes, which is not recorded.
+CREATE OR REPLACE FUNCTION multimaster.set_position(relation regclass, value bigint, is_called boolean) RETURNS bigint
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET multimaster.set_sequences = '' AS $function$
+  SELECT setval(relation, value, is_called)
+$function$;
+
 -- ==== SEQUENCES: install
 -- The first value at or beyond "value", in the direction of "step", that is "origin" plus a multiple of "step".
 CREATE OR REPLACE FUNCTION multimaster.next_in_class(value numeric, origin numeric, step numeric) RETURNS numeric
@@ -567,7 +610,7 @@ DECLARE
   last bigint := now.sign * least(CASE WHEN called THEN next - now.step ELSE next END, now.high);
 BEGIN
   IF NOT is_alone THEN PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, last)); END IF;
-  IF called OR is_alone THEN PERFORM setval(relation, last, called); END IF;
+  IF called OR is_alone THEN PERFORM multimaster.set_position(relation, last, called); END IF;
   PERFORM multimaster.note_run(relation, next);
 END
 $function$;
@@ -639,10 +682,11 @@ DECLARE
   run multimaster.sequence_run;
   now record;
   gone numrange;
+  is_taken boolean;
   settled jsonb;
 BEGIN
   PERFORM FROM multimaster.sequence_run k
-  WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation)
+  WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND NOT moved
     AND pg_sequence_last_value(relation) BETWEEN k.quiet_low AND k.quiet_high;
   IF FOUND OR (SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c WHERE c.oid = relation) THEN RETURN NULL; END IF;
   IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN
@@ -667,9 +711,15 @@ BEGIN
     END IF;
     settled := multimaster.share_anew(relation, run.first, nodes);
     IF settled IS NOT NULL THEN RETURN settled; END IF;
-    IF now.next = run.first THEN RAISE SQLSTATE 'MM000'; END IF;
-    gone := CASE WHEN now.next > run.first THEN numrange(run.first, now.next) END;
-    IF own.held @> gone THEN
+    -- A sequence goes backwards if it was set, or begins its next cycle.
+    IF now.next < run.first THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
+    gone := numrange(run.first, now.next);
+    is_taken := (own.held @> gone) IS NOT TRUE AND EXISTS (SELECT FROM multimaster.sequence_block b
+      WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && gone);
+    IF moved AND is_taken THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
+    IF moved THEN moved := multimaster.retire_blocks(relation, now.next); END IF;
+    IF isempty(gone) AND NOT moved THEN RAISE SQLSTATE 'MM000'; END IF;
+    IF own.held @> gone AND NOT moved THEN
       IF own.used THEN
         IF pg_sequence_last_value(relation) NOT BETWEEN run.quiet_low AND run.quiet_high THEN
           settled := jsonb_build_object('due', relation::oid::bigint);
@@ -680,20 +730,36 @@ BEGIN
       PERFORM multimaster.note_run(relation, run.first);
       RETURN multimaster.told_values(relation, ARRAY[own.node], false);
     END IF;
-    -- Backwards goes a sequence that was set, or begins its next round.
-    IF moved OR gone IS NULL THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
-    IF EXISTS (SELECT FROM multimaster.sequence_block b
-      WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && gone)
-    THEN
+    IF is_taken THEN
       settled := jsonb_build_object('lost', relation::oid::bigint, 'sequence', relation::text);
       RAISE SQLSTATE 'MM000';
     END IF;
-    settled := multimaster.take_values(relation, multimaster.room_after(relation, run.first, now.next), true, nodes, false);
+    settled := multimaster.take_values(relation, multimaster.room_after(relation, run.first, now.next),
+      NOT isempty(gone), nodes, false);
     PERFORM multimaster.note_run(relation, run.first);
     RETURN settled;
   EXCEPTION WHEN SQLSTATE 'MM000' THEN
     RETURN settled;
   END;
+END
+$function$;
+
+-- After setval(): the other nodes give up their blocks if these begin before "next". Returns true if one did.
+CREATE OR REPLACE FUNCTION multimaster.retire_blocks(relation regclass, next numeric) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  other multimaster.sequence_block;
+BEGIN
+  FOR other IN
+    SELECT * FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node NOT IN (0, multimaster.own_node()) AND lower(b.held) < next FOR UPDATE
+  LOOP
+    UPDATE multimaster.sequence_block b SET held = b.held + other.held
+    WHERE b.sequence = relation AND b.node = 0 AND other.used;
+    UPDATE multimaster.sequence_block b SET (held, used) = ('{}', false)
+    WHERE b.sequence = relation AND b.node = other.node;
+  END LOOP;
+  RETURN FOUND;
 END
 $function$;
 
@@ -728,9 +794,10 @@ END
 $function$;
 
 -- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing. The backend's own counters
--- tell which sequences it has read lately, except for values that it had cached. "moved": a statement may have called setval(). "nodes": all with data.
+-- tell which sequences it has read lately, except for values that it had cached. "nodes": all with data.
 -- "claimed": by claim_apart(), which the transaction's snapshot may not show.
-CREATE OR REPLACE FUNCTION multimaster.claim_values(moved boolean, nodes integer[], claimed oid[]) RETURNS text
+DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[], oid[]);
+CREATE OR REPLACE FUNCTION multimaster.claim_values(nodes integer[], claimed oid[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   uncounted boolean := current_setting('track_counts') <> 'on';
@@ -758,66 +825,10 @@ BEGIN
   IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
   FOREACH relation IN ARRAY touched LOOP
     CONTINUE WHEN relation::oid = ANY (claimed);
-    claim := multimaster.claim(relation, moved, nodes);
+    claim := multimaster.claim(relation, pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''), pg_catalog.concat(' ', relation::pg_catalog.oid, ' ')) OPERATOR(pg_catalog.>) 0, nodes);
     IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
   END LOOP;
   RETURN to_jsonb(claims)::text;
-END
-$function$;
-
--- The next block of a sequence that has come near the end of what this node holds; or new room elsewhere, with as much as it has used, where another
--- node uses what follows. What it leaves behind unused is free again.
-CREATE OR REPLACE FUNCTION multimaster.extend_values(relation regclass, nodes integer[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
-DECLARE
-  own integer := multimaster.own_node();
-  run multimaster.sequence_run;
-  now record;
-  room numrange;
-  told jsonb;
-BEGIN
-  -- One session is enough.
-  SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation)
-    AND pg_sequence_last_value(relation) NOT BETWEEN k.quiet_low AND k.quiet_high FOR UPDATE SKIP LOCKED;
-  now := multimaster.sequence_now(relation);
-  IF run.first IS NULL OR now.next <= run.first THEN RETURN NULL; END IF;
-  room := multimaster.room_after(relation, run.first, now.next);
-  IF EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = own AND b.held @> room)
-    OR EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node <> own AND b.used AND b.held && room)
-  THEN
-    room := multimaster.free_values(relation, multimaster.block_length(relation, div(now.next - run.first, now.step)));
-    IF room IS NULL THEN RETURN NULL; END IF;
-    -- This changes nothing, and waits for those who use the sequence: what they take meanwhile must not be set free.
-    PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, now.start * now.sign));
-    now := multimaster.sequence_now(relation);
-    PERFORM multimaster.put_sequence_to(relation, lower(room));
-    UPDATE multimaster.sequence_block b
-    SET held = b.held - (SELECT range_agg(r * numrange(now.next, NULL)) FROM unnest(b.held) r WHERE r @> run.first)
-    WHERE b.sequence = relation AND b.node = own AND b.held && numrange(now.next, NULL);
-    run.first := lower(room);
-  END IF;
-  told := multimaster.take_values(relation, room, true, nodes, false);
-  PERFORM multimaster.note_run(relation, run.first);
-  RETURN jsonb_build_array(told)::text;
-END
-$function$;
-
--- The same for the sequences of a table, its partitions' included.
-CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  owner regclass := to_regclass(format('%I.%I', schema, name));
-  relation regclass;
-  told jsonb;
-BEGIN
-  FOR relation IN
-    SELECT c.oid FROM pg_depend d JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'S'
-    WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-      AND (d.refobjid = owner OR d.refobjid IN (SELECT pg_partition_ancestors(owner)))
-  LOOP
-    told := coalesce(told, '[]') || coalesce(multimaster.extend_values(relation, nodes)::jsonb, '[]');
-  END LOOP;
-  RETURN nullif(told, '[]')::text;
 END
 $function$;
 
@@ -826,6 +837,9 @@ CREATE OR REPLACE FUNCTION multimaster.divide_values(relation regclass, blocks j
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own multimaster.sequence_block;
+  held_before nummultirange := (
+    SELECT b.held FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node()
+  );
   now record;
 BEGIN
   IF is_fresh THEN
@@ -837,7 +851,7 @@ BEGIN
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  IF own.used AND NOT is_fresh THEN PERFORM multimaster.keep_used(relation, own.held); END IF;
+  IF own.used AND NOT is_fresh THEN PERFORM multimaster.keep_used(relation, held_before, own.held); END IF;
   -- What it has used stays its own.
   IF is_fresh OR own.used IS NOT TRUE AND (NOT isempty(own.held) AND NOT own.held @> now.next OR EXISTS (
     SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.held @> now.next
@@ -988,12 +1002,29 @@ BEGIN
   IF (multimaster.sequence_now(relation)).next <> run.first THEN RETURN; END IF;
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, s.seqstart));
   -- One that is not called was restarted.
-  PERFORM setval(relation, s.seqstart, true),
+  PERFORM multimaster.set_position(relation, s.seqstart, true),
     multimaster.set_sealed('ready_for_bounds', transaction_timestamp(), concat(multimaster.get_sealed('ready_for_bounds', transaction_timestamp()), ' ', relation::oid));
 END
 $function$;
 
--- After CREATE or ALTER SEQUENCE, on every node. Only a restart leaves a sequence that is not called: it begins anew, wherever it is used next.
+-- True if the schema statement in progress has restarted the sequence, which rewrites it and leaves it not called.
+CREATE OR REPLACE FUNCTION multimaster.was_restarted(run multimaster.sequence_run) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(run.sequence);
+  stack text;
+BEGIN
+  IF now.called OR run.filenode = pg_relation_filenode(run.sequence) THEN RETURN false; END IF;
+  IF now.next <> run.first OR num_nulls(run.quiet_low, run.quiet_high) = 0 THEN RETURN true; END IF;
+  -- This node has not used the sequence, so a restart would have changed nothing here. Only the statement tells.
+  GET DIAGNOSTICS stack = PG_CONTEXT;
+  RETURN concat_ws(' ', current_query(), stack, (
+    SELECT string_agg(p.prosrc, ' ') FROM pg_proc p WHERE p.proname = substring(stack FROM 'SQL function "([^"]*)"')
+  )) ~* '[[:<:]]restart[[:>:]]';
+END
+$function$;
+
+-- After a schema statement about a sequence, on every node. A restarted sequence gets new blocks at its next use.
 CREATE OR REPLACE FUNCTION multimaster.sequence_defined(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -1007,7 +1038,7 @@ BEGIN
     PERFORM multimaster.set_sealed('ready_for_bounds', transaction_timestamp(), array_to_string(array_remove(ready, relation::oid::text), ' '));
   END IF;
   SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
-  IF NOT now.called OR run.ascending IS DISTINCT FROM (now.sign > 0) THEN
+  IF run.ascending IS DISTINCT FROM (now.sign > 0) OR multimaster.was_restarted(run) THEN
     DELETE FROM multimaster.sequence_run k WHERE k.sequence = relation;
     RETURN;
   END IF;
@@ -1060,20 +1091,142 @@ BEGIN
 END
 $function$;
 
--- Replay: another node has taken values from this one, which must not have handed them out.
-CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, held nummultirange) RETURNS void
+-- Replay: this node must not have returned the values that another node takes from it. Values beyond its block were
+-- never its own, and the transactions that have them fail at COMMIT.
+DROP FUNCTION IF EXISTS multimaster.keep_used(regclass, nummultirange);
+CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, before nummultirange, held nummultirange) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   run multimaster.sequence_run;
 BEGIN
   SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
-  IF now.next > run.first AND NOT held @> numrange(run.first, now.next) THEN
+  IF now.next > run.first AND (before - held) && numrange(run.first, now.next) THEN
     RAISE EXCEPTION 'too few values of sequence % are left for all nodes', relation USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Run the statement on the node that has used most of them.';
   END IF;
   -- One that counts in steps still has no run where this server's data are a copy, and what its own node has said of it comes back.
   PERFORM multimaster.note_run(relation, coalesce(run.first, lower(held)));
+END
+$function$;
+
+-- ==== SEQUENCE_RENEWAL: install
+-- Extends the block. If another node uses the values that follow, the sequence continues behind all blocks.
+CREATE OR REPLACE FUNCTION multimaster.extend_values(relation regclass, nodes integer[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
+DECLARE
+  own multimaster.sequence_block;
+  run multimaster.sequence_run;
+  now record;
+  room numrange;
+  told jsonb;
+BEGIN
+  -- One session is enough.
+  SELECT * INTO run FROM multimaster.sequence_run k
+  WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND (
+    SELECT CASE WHEN k.ascending THEN v ELSE -v::numeric END >= k.first
+      AND (v BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE
+    FROM pg_sequence_last_value(k.sequence) v)
+  FOR UPDATE SKIP LOCKED;
+  IF NOT FOUND THEN RETURN NULL; END IF;
+  now := multimaster.sequence_now(relation);
+  SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
+  IF now.next <= run.first OR NOT own.used AND own.held @> numrange(run.first, now.next, '[]') THEN RETURN NULL; END IF;
+  room := multimaster.room_after(relation, run.first, now.next);
+  IF own.held @> room OR EXISTS (
+    SELECT FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && room
+  ) THEN
+    room := multimaster.free_values(relation, multimaster.block_length(relation, div(now.next - run.first, now.step)));
+    IF room IS NULL THEN RETURN NULL; END IF;
+    PERFORM multimaster.leave_block(relation, run.first, lower(room));
+    run.first := lower(room);
+  END IF;
+  told := multimaster.take_values(relation, room, true, nodes, false);
+  PERFORM multimaster.note_run(relation, run.first);
+  RETURN jsonb_build_array(told)::text;
+END
+$function$;
+
+-- Moves the sequence from the block that contains "first" to "place".
+CREATE OR REPLACE FUNCTION multimaster.leave_block(relation regclass, first numeric, place numeric) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  block numrange := (
+    SELECT r FROM multimaster.sequence_block b, unnest(b.held) r
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND r @> first
+  );
+  cache bigint := (SELECT s.seqcache FROM pg_sequence s WHERE s.seqrelid = relation);
+  target numeric := now.sign * (place - now.step);
+  began timestamptz;
+  ended timestamptz;
+  last bigint;
+BEGIN
+  -- Every nextval() queues behind the lock, so the wait is short while values are left.
+  IF block @> now.next THEN PERFORM set_config('lock_timeout', '100ms', true); END IF;
+  BEGIN
+    -- This changes nothing, but waits for the transactions that use the sequence. The rest of the block is then free.
+    PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, now.start * now.sign));
+    now := multimaster.sequence_now(relation);
+    PERFORM multimaster.put_sequence_to(relation, place);
+    UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(block * numrange(now.next, NULL))
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND block @> now.next;
+  EXCEPTION WHEN lock_not_available THEN
+    -- Without the lock, others take values until setval() returns. The node keeps the whole block, and checks that
+    -- they cannot have passed its end. After an error, the transactions that use the sequence fail at COMMIT.
+    IF (place > now.next AND upper(block) - now.next >= 2000 * now.step * cache) IS NOT TRUE THEN
+      RAISE;
+    END IF;
+    SELECT clock_timestamp(), pg_sequence_last_value(relation), setval_here(relation, target::bigint), clock_timestamp()
+    INTO began, last, target, ended;
+    IF last * now.sign + extract(epoch FROM ended - began) * 1e6 * 20 * now.step * cache
+      >= upper(block)
+    THEN RAISE; END IF;
+  END;
+END
+$function$;
+
+-- The same after a duplicate key, for every sequence that may supply values to the table.
+CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner regclass := to_regclass(format('%I.%I', schema, name));
+  tables oid[] := owner::oid || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(owner));
+  relation regclass;
+  told jsonb;
+BEGIN
+  FOR relation IN
+    SELECT k.sequence FROM multimaster.sequence_run k
+    WHERE coalesce((
+      SELECT bool_or(d.refobjid = ANY (tables)) FROM pg_depend d
+      WHERE d.classid = 'pg_class'::regclass AND d.objid = k.sequence AND d.refclassid = 'pg_class'::regclass
+    ), true)
+    UNION
+    SELECT k.sequence FROM pg_attrdef a
+      JOIN pg_depend d ON d.classid = a.tableoid AND d.objid = a.oid AND d.refclassid = 'pg_class'::regclass
+      JOIN multimaster.sequence_run k ON k.sequence = d.refobjid
+    WHERE a.adrelid = ANY (tables)
+  LOOP
+    told := coalesce(told, '[]') || coalesce(multimaster.extend_values(relation, nodes)::jsonb, '[]');
+  END LOOP;
+  RETURN nullif(told, '[]')::text;
+END
+$function$;
+
+-- True if a transaction without an ID may have taken values that need a claim. nextval() assigns an ID only now and
+-- then. "candidates" is null if the transaction can have used any sequence.
+CREATE OR REPLACE FUNCTION multimaster.has_unclaimed_values(candidates oid[]) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM multimaster.sequence_run k
+    WHERE CASE WHEN pg_stat_get_xact_blocks_fetched(k.sequence) > 0 AND coalesce(k.sequence = ANY (candidates), true)
+      AND k.filenode = pg_relation_filenode(k.sequence) THEN (
+    SELECT CASE WHEN k.ascending THEN v ELSE -v::numeric END >= k.first
+      AND (v BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE
+    FROM pg_sequence_last_value(k.sequence) v) END
+  );
 END
 $function$;
 
@@ -4261,7 +4414,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
     GROUP BY relation HAVING bool_and(mode = 'RowExclusiveLock')
   ) l
   JOIN multimaster.sequence_run k ON k.sequence = l.relation
-  WHERE CASE WHEN k.filenode = pg_relation_filenode(l.relation)
+  WHERE CASE WHEN k.filenode = pg_relation_filenode(l.relation) AND NOT pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''), pg_catalog.concat(' ', l.relation::pg_catalog.oid, ' ')) OPERATOR(pg_catalog.>) 0
     THEN (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
 $function$;
 
@@ -4800,6 +4953,12 @@ LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
   one pg_catalog.oid;
 BEGIN
+  IF looks_after_sequences AND coalesce(pg_catalog.cardinality(confined_to), 1) OPERATOR(pg_catalog.>) 0 THEN
+    IF pg_catalog.current_setting('multimaster.set_sequences', true) OPERATOR(pg_catalog.<>) '' THEN RETURN NULL; END IF;
+    IF pg_catalog.pg_current_xact_id_if_assigned() IS NULL AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off' THEN
+      IF multimaster.has_unclaimed_values(confined_to) THEN RETURN NULL; END IF;
+    END IF;
+  END IF;
   IF confined_to IS NULL OR pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
     OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'serializable'
     OR pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) OR pg_catalog.current_setting('multimaster.has_temporary', true) OPERATOR(pg_catalog.=) 'on' OR (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL)
@@ -5273,6 +5432,11 @@ BEGIN
   IF to_regprocedure('pg_catalog.pg_notify_here(text, text)') IS NULL THEN
     ALTER FUNCTION pg_catalog.pg_notify(text, text) RENAME TO pg_notify_here;
   END IF;
+END
+$do$;
+
+DO $do$
+BEGIN
   IF to_regprocedure('pg_catalog.pg_listening_channels_here()') IS NULL THEN
     ALTER FUNCTION pg_catalog.pg_listening_channels() RENAME TO pg_listening_channels_here;
   END IF;
@@ -5920,7 +6084,7 @@ GRANT EXECUTE ON FUNCTION multimaster.emit_message(text, bytea) TO PUBLIC;
 
 -- ==== SEQUENCE_BLOCKS: grants
 -- Every session calls this at COMMIT.
-GRANT EXECUTE ON FUNCTION multimaster.claim_values(boolean, integer[], oid[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.claim_values(integer[], oid[]) TO PUBLIC;
 
 -- ==== SEQUENCE_BOUNDS: grants
 -- A client's session calls this before a schema statement.

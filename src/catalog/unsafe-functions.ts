@@ -5,7 +5,7 @@
  */
 const NAMES = [
   // Sequences.
-  ...['nextval', 'setval'],
+  ...['nextval', 'setval', 'setval_here'],
   // Transaction ids: they assign one.
   ...['txid_current', 'pg_current_xact_id', 'pg_export_snapshot'],
   // Settings of the session, such as the proxy's own.

@@ -147,8 +147,6 @@ export class Context implements ContextParts {
   /** The first transaction of this client that lost a conflict since its last commit. */
   #senior: Gid | undefined;
   #turn: Turn | undefined;
-  /** A text that came since the last commit calls setval(). */
-  setsSequences = false;
   /**
    * A table that has had a duplicate key since, which may come of a sequence that ran into another node's values; see
    * session/features/sequences.ts.

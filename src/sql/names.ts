@@ -49,7 +49,7 @@ export const LARGE_OBJECT_FUNCTIONS: readonly string[] = [
  * or tell that the session runs read-only.
  */
 const EFFECTFUL_FUNCTIONS: readonly string[] = [
-  ...['nextval', 'setval', 'set_config', 'current_setting'],
+  ...['nextval', 'setval', 'setval_here', 'set_config', 'current_setting'],
   ...LARGE_OBJECT_FUNCTIONS,
   'lo_open',
   ...['txid_current', 'pg_current_xact_id', 'pg_export_snapshot', 'pg_logical_emit_message', 'pg_notify'],

@@ -245,7 +245,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
       await take('s', 50);
       await client.query('BEGIN');
       await client.query(`SELECT nextval('s')`);
-      const [told] = await column("SELECT multimaster.claim_values(false, '{1,2,3}', '{}')");
+      const [told] = await column("SELECT multimaster.claim_values('{1,2,3}', '{}')");
       expect(JSON.parse(String(told))).toEqual([
         { sequence: 'public.s', fresh: false, blocks: [[3, '{[1,1844)}', true]] },
       ]);

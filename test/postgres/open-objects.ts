@@ -135,7 +135,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
 
 /** These are SECURITY DEFINER, and refuse every caller but the proxy (src/catalog/sql/proxy-calls.ts). */
 export const PROXY_ONLY: Readonly<Record<string, string>> = {
-  'claim_values(boolean,integer[],oid[])': 'The session must send its result to the other nodes.',
+  'claim_values(integer[],oid[])': 'The session must send its result to the other nodes.',
   'copy_procedure(oid,text,text)': 'It needs neither TEMPORARY nor USAGE on plpgsql, as CALL does not.',
   'create_cursor_table(integer,oid[],integer[])': 'It needs no TEMPORARY, as a cursor does not.',
   'emit_message(text,bytea)': 'For other callers it emits only what is true or without effect.',

@@ -86,4 +86,98 @@ describe('sequences', () => {
     expect([values[0], new Set(values).size, Math.max(...values) <= 100]).toEqual([2, 3, true]);
     await expect(nodes[2].query('ALTER SEQUENCE s MAXVALUE 1')).rejects.toMatchObject({ code: '22023' });
   });
+
+  it.each([
+    `COMMENT ON SEQUENCE t_id_seq IS 'restart'`,
+    'ALTER SEQUENCE t_id_seq CACHE 1',
+    'ALTER SEQUENCE t_id_seq OWNED BY t.id',
+    'DO $$ BEGIN ALTER SEQUENCE t_id_seq AS bigint; END $$',
+  ])('repeat no value after %s on a node that has used none', async (sql) => {
+    const [first] = await ids(2);
+    await nodes[0].query(sql);
+    expect([await ids(2), await ids(1)]).toEqual([[first + 1], [1]]);
+  });
+
+  it.each(['ALTER SEQUENCE t_id_seq RESTART', 'DO $$ BEGIN ALTER SEQUENCE t_id_seq RESTART; END $$'])(
+    'begin again after %s on a node that has used none',
+    async (sql) => {
+      const before = await ids(2);
+      await nodes[0].query(`DELETE FROM t; ${sql}`);
+      expect([await ids(1), await ids(2)]).toEqual([[1], before]);
+    },
+  );
+
+  it('continue on every node after a value that setval() has given, wherever it is called', async () => {
+    await Promise.all([ids(1), ids(2)]);
+    const [highest] = await ids(3);
+    await nodes[1].query(`SELECT setval('t_id_seq', 40000)`);
+    expect(await ids(2)).toEqual([40_001]);
+    expect((await ids(1))[0]).toBeGreaterThan(highest);
+
+    await nodes[0].query(`CREATE FUNCTION put(n int) RETURNS bigint LANGUAGE sql AS $$SELECT setval('t_id_seq', n)$$`);
+    await nodes[2].query(`BEGIN; SELECT put(${highest + 10}); COMMIT; DROP FUNCTION put`);
+    expect(await ids(3)).toEqual([highest + 11]);
+    expect((await ids(2))[0]).toBeGreaterThan(highest + 11);
+
+    const prepared = { name: 'put', text: `SELECT setval('t_id_seq', $1)` };
+    for (const position of [500_000, 500_100]) await nodes[0].query({ ...prepared, values: [position] });
+    expect(await ids(1)).toEqual([500_101]);
+    expect((await ids(2))[0]).toBeGreaterThan(500_101);
+  });
+
+  it('report an error of setval() as one server does', async () => {
+    await expect(nodes[0].query(`SELECT setval('t_id_seq', 0)`)).rejects.toMatchObject({
+      code: '22003',
+      where: undefined,
+    });
+  });
+
+  it("continue elsewhere if a node's first statement runs into another node's values", async () => {
+    await ids(2);
+    await nodes[0].query('INSERT INTO t (v) SELECT 0 FROM generate_series(1, 33000)');
+    await nodes[0].query('BEGIN; INSERT INTO t DEFAULT VALUES; COMMIT');
+    expect(await value(3, 'SELECT count(*) FROM t')).toBe(33_002);
+  });
+
+  /** Takes values in a transaction that is rolled back. */
+  const waste = (node: number, sequence: string, count: number) =>
+    nodes[node - 1].query(`BEGIN; SELECT count(nextval('${sequence}')) FROM generate_series(1, ${count}); ROLLBACK`);
+
+  it('serve the other nodes after a load that ran past its block was rolled back', async () => {
+    await Promise.all([ids(1), ids(2)]);
+    await waste(2, 't_id_seq', 34_000);
+    await nodes[2].query('BEGIN; INSERT INTO t DEFAULT VALUES; COMMIT');
+    await ids(2);
+    expect(await value(1, 'SELECT count(*) FROM t')).toBe(4);
+  });
+
+  it('repeat no value in transactions that write nothing else', async () => {
+    await nodes[0].query('CREATE SEQUENCE s MAXVALUE 9999');
+    const values = [];
+    for (const node of [1, 2, 2, ...Array(30).fill(1)]) values.push(await value(node, `SELECT nextval('s')`));
+    expect(new Set(values).size).toBe(values.length);
+
+    await Promise.all([ids(1), ids(2)]);
+    await waste(1, 't_id_seq', 32_767);
+    expect((await nodes[0].query('INSERT INTO t DEFAULT VALUES ON CONFLICT DO NOTHING')).rowCount).toBe(1);
+  });
+
+  it("leave another node's values after a duplicate key, even if no column owns them", async () => {
+    await nodes[0].query('ALTER SEQUENCE t_id_seq OWNED BY NONE; ALTER SEQUENCE t_id_seq RENAME TO s');
+    await Promise.all([ids(1), ids(2, 100)]);
+    await waste(1, 's', 32_767);
+    expect((await ids(1))[0]).toBeGreaterThan(32_868);
+  });
+
+  it('move to a new block while a transaction that has used them is open', async () => {
+    const [, [taken]] = await Promise.all([ids(1), ids(2)]);
+    const open = new pg.Client({ connectionString: cluster.node(1).uri });
+    await open.connect();
+    await open.query('BEGIN; INSERT INTO t DEFAULT VALUES');
+    await nodes[0].query(`SELECT count(nextval('t_id_seq')) FROM generate_series(1, 25000)`);
+    await expect.poll(async () => (await ids(1))[0]).toBeGreaterThan(taken);
+    await open.query('COMMIT');
+    await open.end();
+    expect(await value(3, 'SELECT count(*) FROM t WHERE id = 2')).toBe(1);
+  });
 });

@@ -68,7 +68,7 @@ describe('an ordinary role that owns its database', () => {
   });
 
   it.each([
-    `claim_values(true, '{1}', '{}')`,
+    `claim_values('{1}', '{}')`,
     `copy_procedure(0, 'p', 'BEGIN END')`,
     `create_cursor_table(0, '{23}', '{-1}')`,
     `emit_message('pgmm:ddl', '')`,

@@ -1,5 +1,6 @@
 import { NOTIFY_PREFIX } from '../../postgres/message-prefixes.ts';
 import type { CatalogModule } from '../module.ts';
+import { renameBuiltIn, restoreBuiltIn } from './built-ins.ts';
 
 /**
  * PostgreSQL gives a notification the process ID of the proxy's connection that delivers it. On this channel that one
@@ -8,41 +9,17 @@ import type { CatalogModule } from '../module.ts';
  */
 export const SENDER_CHANNEL = 'pgmm:sender';
 
-/** Where something of the user's needs it, it stays: without the proxy it does what PostgreSQL's own does. */
-const giveBack = (name: string, parameters: string): string => `
-DO $do$
-BEGIN
-  IF to_regprocedure('pg_catalog.${name}_here(${parameters})') IS NULL THEN RETURN; END IF;
-  DROP FUNCTION pg_catalog.${name}(${parameters});
-  ALTER FUNCTION pg_catalog.${name}_here(${parameters}) RENAME TO ${name};
-EXCEPTION WHEN dependent_objects_still_exist THEN
-  RAISE WARNING '${name}() stays as a function of this program, since other objects need it';
-END
-$do$;
-`;
-
 /**
  * A transaction that has notified can't be prepared. So for the proxy's sessions pg_notify() writes a message into the
  * WAL instead, which takes part in savepoints as a notification does, and every node notifies its own listeners when
  * the transaction is committed there (replication/notifications.ts). PostgreSQL's own function is what other sessions
  * get.
  *
- * A built-in function can't be replaced, but it can have another name. What is here needs nothing of schema
- * multimaster, as a view or a function of the user's may keep it when that is gone.
+ * The wrappers need nothing of schema multimaster, because a user's view or function may outlive that schema.
  */
 export const NOTIFICATIONS: CatalogModule = {
   install: `
-DO $do$
-BEGIN
-  IF to_regprocedure('pg_catalog.pg_notify_here(text, text)') IS NULL THEN
-    ALTER FUNCTION pg_catalog.pg_notify(text, text) RENAME TO pg_notify_here;
-  END IF;
-  IF to_regprocedure('pg_catalog.pg_listening_channels_here()') IS NULL THEN
-    ALTER FUNCTION pg_catalog.pg_listening_channels() RENAME TO pg_listening_channels_here;
-  END IF;
-END
-$do$;
-
+${renameBuiltIn('pg_notify', 'text, text')}${renameBuiltIn('pg_listening_channels', '')}
 CREATE OR REPLACE FUNCTION pg_catalog.pg_listening_channels() RETURNS SETOF text
 LANGUAGE sql STABLE STRICT PARALLEL RESTRICTED ROWS 10 AS $function$
   SELECT c FROM pg_catalog.pg_listening_channels_here() c WHERE c OPERATOR(pg_catalog.<>) '${SENDER_CHANNEL}'
@@ -76,5 +53,5 @@ BEGIN
 END
 $function$;
 `,
-  uninstall: giveBack('pg_notify', 'text, text') + giveBack('pg_listening_channels', ''),
+  uninstall: restoreBuiltIn('pg_notify', 'text, text') + restoreBuiltIn('pg_listening_channels', ''),
 };

@@ -1,5 +1,6 @@
 import type { CatalogModule } from '../module.ts';
 import { requireProxy } from './proxy-calls.ts';
+import { wasSet } from './setval.ts';
 
 /**
  * Sequences in blocks: a sequence is what its owner declared, and which node hands out which of its values stands in a
@@ -12,7 +13,7 @@ import { requireProxy } from './proxy-calls.ts';
  * that one node uses counts on without a gap; and who holds what is decided as conflicts over a row are, one row a
  * node.
  *
- * Near the end of a block the session takes the next one, in a transaction of its own (`extend_values`). Where another
+ * Near the end of a block the session takes the next one, in a transaction of its own (sequence-renewal.ts). Where another
  * node uses what follows, the sequence goes on behind all that is held.
  *
  * To have one direction only, positions are values times the sign of the increment, as numeric, in ranges without their
@@ -105,7 +106,7 @@ DECLARE
   last bigint := now.sign * least(CASE WHEN called THEN next - now.step ELSE next END, now.high);
 BEGIN
   IF NOT is_alone THEN PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, last)); END IF;
-  IF called OR is_alone THEN PERFORM setval(relation, last, called); END IF;
+  IF called OR is_alone THEN PERFORM multimaster.set_position(relation, last, called); END IF;
   PERFORM multimaster.note_run(relation, next);
 END
 $function$;
@@ -177,10 +178,11 @@ DECLARE
   run multimaster.sequence_run;
   now record;
   gone numrange;
+  is_taken boolean;
   settled jsonb;
 BEGIN
   PERFORM FROM multimaster.sequence_run k
-  WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation)
+  WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND NOT moved
     AND pg_sequence_last_value(relation) BETWEEN k.quiet_low AND k.quiet_high;
   IF FOUND OR (SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c WHERE c.oid = relation) THEN RETURN NULL; END IF;
   IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN
@@ -205,9 +207,15 @@ BEGIN
     END IF;
     settled := multimaster.share_anew(relation, run.first, nodes);
     IF settled IS NOT NULL THEN RETURN settled; END IF;
-    IF now.next = run.first THEN RAISE SQLSTATE 'MM000'; END IF;
-    gone := CASE WHEN now.next > run.first THEN numrange(run.first, now.next) END;
-    IF own.held @> gone THEN
+    -- A sequence goes backwards if it was set, or begins its next cycle.
+    IF now.next < run.first THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
+    gone := numrange(run.first, now.next);
+    is_taken := (own.held @> gone) IS NOT TRUE AND EXISTS (SELECT FROM multimaster.sequence_block b
+      WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && gone);
+    IF moved AND is_taken THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
+    IF moved THEN moved := multimaster.retire_blocks(relation, now.next); END IF;
+    IF isempty(gone) AND NOT moved THEN RAISE SQLSTATE 'MM000'; END IF;
+    IF own.held @> gone AND NOT moved THEN
       IF own.used THEN
         IF pg_sequence_last_value(relation) NOT BETWEEN run.quiet_low AND run.quiet_high THEN
           settled := jsonb_build_object('due', relation::oid::bigint);
@@ -218,20 +226,36 @@ BEGIN
       PERFORM multimaster.note_run(relation, run.first);
       RETURN multimaster.told_values(relation, ARRAY[own.node], false);
     END IF;
-    -- Backwards goes a sequence that was set, or begins its next round.
-    IF moved OR gone IS NULL THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
-    IF EXISTS (SELECT FROM multimaster.sequence_block b
-      WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && gone)
-    THEN
+    IF is_taken THEN
       settled := jsonb_build_object('lost', relation::oid::bigint, 'sequence', relation::text);
       RAISE SQLSTATE 'MM000';
     END IF;
-    settled := multimaster.take_values(relation, multimaster.room_after(relation, run.first, now.next), true, nodes, false);
+    settled := multimaster.take_values(relation, multimaster.room_after(relation, run.first, now.next),
+      NOT isempty(gone), nodes, false);
     PERFORM multimaster.note_run(relation, run.first);
     RETURN settled;
   EXCEPTION WHEN SQLSTATE 'MM000' THEN
     RETURN settled;
   END;
+END
+$function$;
+
+-- After setval(): the other nodes give up their blocks if these begin before "next". Returns true if one did.
+CREATE OR REPLACE FUNCTION multimaster.retire_blocks(relation regclass, next numeric) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  other multimaster.sequence_block;
+BEGIN
+  FOR other IN
+    SELECT * FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node NOT IN (0, multimaster.own_node()) AND lower(b.held) < next FOR UPDATE
+  LOOP
+    UPDATE multimaster.sequence_block b SET held = b.held + other.held
+    WHERE b.sequence = relation AND b.node = 0 AND other.used;
+    UPDATE multimaster.sequence_block b SET (held, used) = ('{}', false)
+    WHERE b.sequence = relation AND b.node = other.node;
+  END LOOP;
+  RETURN FOUND;
 END
 $function$;
 
@@ -266,9 +290,10 @@ END
 $function$;
 
 -- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing. The backend's own counters
--- tell which sequences it has read lately, except for values that it had cached. "moved": a statement may have called setval(). "nodes": all with data.
+-- tell which sequences it has read lately, except for values that it had cached. "nodes": all with data.
 -- "claimed": by claim_apart(), which the transaction's snapshot may not show.
-CREATE OR REPLACE FUNCTION multimaster.claim_values(moved boolean, nodes integer[], claimed oid[]) RETURNS text
+DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[], oid[]);
+CREATE OR REPLACE FUNCTION multimaster.claim_values(nodes integer[], claimed oid[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   uncounted boolean := current_setting('track_counts') <> 'on';
@@ -288,66 +313,10 @@ BEGIN
   IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
   FOREACH relation IN ARRAY touched LOOP
     CONTINUE WHEN relation::oid = ANY (claimed);
-    claim := multimaster.claim(relation, moved, nodes);
+    claim := multimaster.claim(relation, ${wasSet('relation')}, nodes);
     IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
   END LOOP;
   RETURN to_jsonb(claims)::text;
-END
-$function$;
-
--- The next block of a sequence that has come near the end of what this node holds; or new room elsewhere, with as much as it has used, where another
--- node uses what follows. What it leaves behind unused is free again.
-CREATE OR REPLACE FUNCTION multimaster.extend_values(relation regclass, nodes integer[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
-DECLARE
-  own integer := multimaster.own_node();
-  run multimaster.sequence_run;
-  now record;
-  room numrange;
-  told jsonb;
-BEGIN
-  -- One session is enough.
-  SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation)
-    AND pg_sequence_last_value(relation) NOT BETWEEN k.quiet_low AND k.quiet_high FOR UPDATE SKIP LOCKED;
-  now := multimaster.sequence_now(relation);
-  IF run.first IS NULL OR now.next <= run.first THEN RETURN NULL; END IF;
-  room := multimaster.room_after(relation, run.first, now.next);
-  IF EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = own AND b.held @> room)
-    OR EXISTS (SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node <> own AND b.used AND b.held && room)
-  THEN
-    room := multimaster.free_values(relation, multimaster.block_length(relation, div(now.next - run.first, now.step)));
-    IF room IS NULL THEN RETURN NULL; END IF;
-    -- This changes nothing, and waits for those who use the sequence: what they take meanwhile must not be set free.
-    PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, now.start * now.sign));
-    now := multimaster.sequence_now(relation);
-    PERFORM multimaster.put_sequence_to(relation, lower(room));
-    UPDATE multimaster.sequence_block b
-    SET held = b.held - (SELECT range_agg(r * numrange(now.next, NULL)) FROM unnest(b.held) r WHERE r @> run.first)
-    WHERE b.sequence = relation AND b.node = own AND b.held && numrange(now.next, NULL);
-    run.first := lower(room);
-  END IF;
-  told := multimaster.take_values(relation, room, true, nodes, false);
-  PERFORM multimaster.note_run(relation, run.first);
-  RETURN jsonb_build_array(told)::text;
-END
-$function$;
-
--- The same for the sequences of a table, its partitions' included.
-CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[]) RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  owner regclass := to_regclass(format('%I.%I', schema, name));
-  relation regclass;
-  told jsonb;
-BEGIN
-  FOR relation IN
-    SELECT c.oid FROM pg_depend d JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'S'
-    WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-      AND (d.refobjid = owner OR d.refobjid IN (SELECT pg_partition_ancestors(owner)))
-  LOOP
-    told := coalesce(told, '[]') || coalesce(multimaster.extend_values(relation, nodes)::jsonb, '[]');
-  END LOOP;
-  RETURN nullif(told, '[]')::text;
 END
 $function$;
 
@@ -356,6 +325,9 @@ CREATE OR REPLACE FUNCTION multimaster.divide_values(relation regclass, blocks j
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own multimaster.sequence_block;
+  held_before nummultirange := (
+    SELECT b.held FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node()
+  );
   now record;
 BEGIN
   IF is_fresh THEN
@@ -367,7 +339,7 @@ BEGIN
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  IF own.used AND NOT is_fresh THEN PERFORM multimaster.keep_used(relation, own.held); END IF;
+  IF own.used AND NOT is_fresh THEN PERFORM multimaster.keep_used(relation, held_before, own.held); END IF;
   -- What it has used stays its own.
   IF is_fresh OR own.used IS NOT TRUE AND (NOT isempty(own.held) AND NOT own.held @> now.next OR EXISTS (
     SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.held @> now.next
@@ -483,6 +455,6 @@ $function$;
 `,
   grants: `
 -- Every session calls this at COMMIT.
-GRANT EXECUTE ON FUNCTION multimaster.claim_values(boolean, integer[], oid[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.claim_values(integer[], oid[]) TO PUBLIC;
 `,
 };

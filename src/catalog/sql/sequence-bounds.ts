@@ -38,12 +38,29 @@ BEGIN
   IF (multimaster.sequence_now(relation)).next <> run.first THEN RETURN; END IF;
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, s.seqstart));
   -- One that is not called was restarted.
-  PERFORM setval(relation, s.seqstart, true),
+  PERFORM multimaster.set_position(relation, s.seqstart, true),
     ${setSealed('ready_for_bounds', `concat(${getSealed('ready_for_bounds')}, ' ', relation::oid)`)};
 END
 $function$;
 
--- After CREATE or ALTER SEQUENCE, on every node. Only a restart leaves a sequence that is not called: it begins anew, wherever it is used next.
+-- True if the schema statement in progress has restarted the sequence, which rewrites it and leaves it not called.
+CREATE OR REPLACE FUNCTION multimaster.was_restarted(run multimaster.sequence_run) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(run.sequence);
+  stack text;
+BEGIN
+  IF now.called OR run.filenode = pg_relation_filenode(run.sequence) THEN RETURN false; END IF;
+  IF now.next <> run.first OR num_nulls(run.quiet_low, run.quiet_high) = 0 THEN RETURN true; END IF;
+  -- This node has not used the sequence, so a restart would have changed nothing here. Only the statement tells.
+  GET DIAGNOSTICS stack = PG_CONTEXT;
+  RETURN concat_ws(' ', current_query(), stack, (
+    SELECT string_agg(p.prosrc, ' ') FROM pg_proc p WHERE p.proname = substring(stack FROM 'SQL function "([^"]*)"')
+  )) ~* '[[:<:]]restart[[:>:]]';
+END
+$function$;
+
+-- After a schema statement about a sequence, on every node. A restarted sequence gets new blocks at its next use.
 CREATE OR REPLACE FUNCTION multimaster.sequence_defined(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -57,7 +74,7 @@ BEGIN
     PERFORM ${setSealed('ready_for_bounds', `array_to_string(array_remove(ready, relation::oid::text), ' ')`)};
   END IF;
   SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
-  IF NOT now.called OR run.ascending IS DISTINCT FROM (now.sign > 0) THEN
+  IF run.ascending IS DISTINCT FROM (now.sign > 0) OR multimaster.was_restarted(run) THEN
     DELETE FROM multimaster.sequence_run k WHERE k.sequence = relation;
     RETURN;
   END IF;
@@ -110,15 +127,17 @@ BEGIN
 END
 $function$;
 
--- Replay: another node has taken values from this one, which must not have handed them out.
-CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, held nummultirange) RETURNS void
+-- Replay: this node must not have returned the values that another node takes from it. Values beyond its block were
+-- never its own, and the transactions that have them fail at COMMIT.
+DROP FUNCTION IF EXISTS multimaster.keep_used(regclass, nummultirange);
+CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, before nummultirange, held nummultirange) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   run multimaster.sequence_run;
 BEGIN
   SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation;
-  IF now.next > run.first AND NOT held @> numrange(run.first, now.next) THEN
+  IF now.next > run.first AND (before - held) && numrange(run.first, now.next) THEN
     RAISE EXCEPTION 'too few values of sequence % are left for all nodes', relation USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Run the statement on the node that has used most of them.';
   END IF;

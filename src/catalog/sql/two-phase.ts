@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { wasSet } from './setval.ts';
 
 /** Set by the proxy before a statement that names pg_prepared_xacts: the parked transactions, as JSON. */
 export const PREPARED_SETTING = 'multimaster.prepared';
@@ -81,7 +82,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
     GROUP BY relation HAVING bool_and(mode = 'RowExclusiveLock')
   ) l
   JOIN multimaster.sequence_run k ON k.sequence = l.relation
-  WHERE CASE WHEN k.filenode = pg_relation_filenode(l.relation)
+  WHERE CASE WHEN k.filenode = pg_relation_filenode(l.relation) AND NOT ${wasSet('l.relation')}
     THEN (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
 $function$;
 

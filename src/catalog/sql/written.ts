@@ -4,6 +4,7 @@ import { USES_POSTGRES_FDW } from './held.ts';
 import { MAY_NAME_TRANSACTION } from './messages.ts';
 import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
 import { MAY_HAVE_LONG_ROWS, REFUSE_LONG_ROWS } from './row-size.ts';
+import { HAS_SET_SEQUENCES } from './setval.ts';
 import { REFUSE_ENTERED_SCHEMA } from './temporary-tables.ts';
 import { UNSEEN_CATALOGS, UNSEEN_ROWS, UNTOLD_ROWS } from './unseen-changes.ts';
 
@@ -32,6 +33,7 @@ const MANY_SEQUENCES = from('pg_catalog.pg_relation_size(2224) > 131072');
 const IS_SPECIAL = from(`pg_catalog.current_setting('session_replication_role') = 'replica'
     OR pg_catalog.current_setting('track_counts') <> 'on' OR pg_catalog.current_setting('transaction_isolation') = 'serializable'`);
 const MAY_BE_HELD = `${from(`pg_catalog.current_setting('multimaster.has_temporary', true) = 'on'`)} OR ${USES_POSTGRES_FDW}`;
+const IS_READ_WRITE = from(`pg_catalog.current_setting('transaction_read_only') = 'off'`);
 const LEVEL = `pg_catalog.current_setting('synchronous_commit')`;
 
 /** Writes the transaction's name into its WAL. As an expression, since PERFORM would start a query. */
@@ -112,6 +114,12 @@ LANGUAGE plpgsql SECURITY DEFINER AS $function$
 DECLARE
   one pg_catalog.oid;
 BEGIN
+  IF looks_after_sequences AND ${from('coalesce(pg_catalog.cardinality(confined_to), 1) > 0')} THEN
+    IF ${HAS_SET_SEQUENCES} THEN RETURN NULL; END IF;
+    IF pg_catalog.pg_current_xact_id_if_assigned() IS NULL AND ${IS_READ_WRITE} THEN
+      IF multimaster.has_unclaimed_values(confined_to) THEN RETURN NULL; END IF;
+    END IF;
+  END IF;
   IF confined_to IS NULL OR pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR ${IS_SPECIAL}
     OR ${MAY_HAVE_LONG_ROWS} OR ${MAY_BE_HELD}
   THEN

@@ -1,9 +1,8 @@
 import { editError, readErrorFields } from '../../wire/backend-messages.ts';
 
-/**
- * Functions of this program's, and the one that stands in the place of PostgreSQL's own (catalog/sql/notifications.ts).
- */
-const OWN = /\bmultimaster\.\w+\(|\bpg_notify\(text,text\)/;
+/** The proxy's functions, including its wrappers of built-in functions (catalog/sql/built-ins.ts). */
+const OWN = /\bmultimaster\.\w+\(|\bpg_notify\(text,text\)|\bsetval\(regclass,bigint/;
+const OWN_NAMES = ['multimaster.', 'pg_notify(text,text)', 'setval(regclass,'];
 /** Where the next call begins: a statement of several lines may come before it. */
 const CALL = /^\S.*(?:"|\bfunction )/;
 
@@ -12,7 +11,7 @@ const CALL = /^\S.*(?:"|\bfunction )/;
  * event triggers.
  */
 export function withoutOwnCalls(message: Buffer): Buffer {
-  if (!message.includes('multimaster.') && !message.includes('pg_notify(text,text)')) return message;
+  if (!OWN_NAMES.some((name) => message.includes(name))) return message;
   return editError(message, (code, value) => (code === 'W' ? callsOfClient(value) : undefined));
 }
 

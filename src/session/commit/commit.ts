@@ -34,7 +34,6 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   const result = readProbe(context, probe);
   if (result.type === 'failed') return yield* abortWith(context, style, result.error);
   if (result.type !== 'written' && result.type !== 'read-only') return yield* probeAgain(context, style, result);
-  context.setsSequences = false;
   if (result.type === 'written') {
     context.isSerializable = result.isSerializable;
     if (result.isFastPath) context.hooks.count('confined');

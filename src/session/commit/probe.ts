@@ -59,7 +59,7 @@ export function sendProbe(context: Context, style: Style, chain = false): Probe 
 
 function needsFullProbe(context: Context): boolean {
   const { sharedRows, savepoints, maySkipChecks } = context.transaction;
-  if (savepoints || maySkipChecks || context.setsSequences || sharedRows !== undefined) return true;
+  if (savepoints || maySkipChecks || sharedRows !== undefined) return true;
   const { dependsOnSession, defersTriggers } = context.classifier;
   return mayHoldHiddenLocks(context) || dependsOnSession !== undefined || defersTriggers !== false;
 }

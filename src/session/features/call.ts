@@ -161,14 +161,12 @@ function* beginTransaction(context: Context, { style, locks, takesLocks }: CallO
 /** From gate to gate, until the procedure has ended. */
 function* attend(context: Context, gate: Gate, options: CallOptions): Procedure<CommitError> {
   const { style } = options;
-  const { setsSequences } = context;
   let error: CommitError;
   while (error === undefined) {
     while (!gate.done && !gate.isSettled) yield;
     if (gate.at === 'begins') yield* beginTransaction(context, options);
     if (gate.done) break;
     const canceled = gate.canceled ?? (context.cancelled ? CANCELLED : undefined);
-    context.setsSequences = setsSequences;
     error = takeAbort(context) ?? (canceled && errorResponse(canceled));
     if (error !== undefined) break;
     if (gate.at === 'begins') gate.inject('COMMIT');

@@ -36,10 +36,10 @@ export function readClaims(answer: string | null): SequenceClaims | undefined {
 }
 
 /** The question of the probe; undefined where nobody would tell the others. */
-export function claimExpression({ ddl, setsSequences, transaction }: Context): string | undefined {
+export function claimExpression({ ddl, transaction }: Context): string | undefined {
   if (ddl.sequences === undefined) return undefined;
   const [nodes, claimed] = [ddl.sequences.nodes.join(), transaction.claimedApart?.join() ?? ''];
-  return `multimaster.claim_values(${setsSequences}, '{${nodes}}', '{${claimed}}')`;
+  return `multimaster.claim_values('{${nodes}}', '{${claimed}}')`;
 }
 
 /** Acts on the claims that the probe found. Returns the ErrorResponse if the transaction has been rolled back. */

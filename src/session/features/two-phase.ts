@@ -39,7 +39,7 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   const [hexName, hexRole, wrote, unclaimed] = asked.rows[0];
   transaction.parkAs = { name: fromHex(hexName ?? ''), owner: fromHex(hexRole ?? '') };
   transaction.onlyReads = wrote === 'f';
-  if (unclaimed !== null && !context.setsSequences) yield* claimApart(context, unclaimed.split(',').map(Number));
+  if (unclaimed !== null) yield* claimApart(context, unclaimed.split(',').map(Number));
   return yield* commitTransaction(context, style, sendProbe(context, style));
 }
 

@@ -1,4 +1,3 @@
-import { SETVAL_OIDS } from '../../sql/setval.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readStatementName } from '../../wire/frontend-fields.ts';
 import type { Statement } from '../../sql/classify.ts';
@@ -338,7 +337,6 @@ export class Dispatcher {
     const { stream, link } = context;
     const oid = stream.end - stream.start >= 9 ? stream.bytes.readUInt32BE(stream.start + 5) : 0;
     if (oid === SET_CONFIG) context.reads.touch();
-    if (SETVAL_OIDS.has(oid)) context.setsSequences = true;
     if (link.status === 'T' && this.#lacksLease({ kind: MAYBE, locks: false })) return this.#awaitLease('extended');
     const route = routeFunctionCall(context, oid);
     switch (route.type) {

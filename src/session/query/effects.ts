@@ -1,7 +1,6 @@
 import { Needle } from '../../runtime/needle.ts';
 import { changesReads, isBeginOrCommit, isSetting, serializesOf } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
-import { mentionsSetval } from '../../sql/setval.ts';
 import type { Context } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
 import { noteModes } from '../features/lease.ts';
@@ -10,7 +9,6 @@ const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 
 /** Records what the text of a Query or Parse means for a later commit. */
 export function recordText(context: Context, query: Classification, bytes: Buffer, start: number, end: number): void {
-  if (mentionsSetval(bytes, start, end)) context.setsSequences = true;
   if (context.link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0)
     context.transaction.mustBeHeld = true;
   if (query.holdsCursor === true) context.backend.holdsCursors = true;

@@ -1,0 +1,26 @@
+/**
+ * A built-in function cannot be replaced, but it can be renamed. These statements give it the suffix `_here`, so that a
+ * wrapper can take its name.
+ */
+export const renameBuiltIn = (name: string, parameters: string): string => `
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.${name}_here(${parameters})') IS NULL THEN
+    ALTER FUNCTION pg_catalog.${name}(${parameters}) RENAME TO ${name}_here;
+  END IF;
+END
+$do$;
+`;
+
+/** If a user's object depends on the wrapper, the wrapper stays. Without the proxy it behaves like the original. */
+export const restoreBuiltIn = (name: string, parameters: string): string => `
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.${name}_here(${parameters})') IS NULL THEN RETURN; END IF;
+  DROP FUNCTION pg_catalog.${name}(${parameters});
+  ALTER FUNCTION pg_catalog.${name}_here(${parameters}) RENAME TO ${name};
+EXCEPTION WHEN dependent_objects_still_exist THEN
+  RAISE WARNING '${name}() stays as a function of this program, since other objects need it';
+END
+$do$;
+`;
