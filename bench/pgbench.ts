@@ -20,6 +20,8 @@ export interface PgbenchRun {
   readonly seconds: number;
   readonly scale: number;
   readonly maxTries: number;
+  /** Parameters of the sessions, as in PGOPTIONS. */
+  readonly options?: string | undefined;
 }
 
 export interface PgbenchResult {
@@ -67,7 +69,7 @@ export class Pgbench {
     if (result.code !== 0) throw new Error(`pgbench could not load its tables:\n${result.stderr}`);
   }
 
-  async measure({ workload, port, clients, seconds, scale, maxTries }: PgbenchRun): Promise<PgbenchResult> {
+  async measure({ workload, port, clients, seconds, scale, maxTries, options }: PgbenchRun): Promise<PgbenchResult> {
     const dir = mkdtempSync(join(tmpdir(), 'pgmm-bench-'));
     try {
       const args = ['-n', '-c', String(clients), '-j', String(Math.min(clients, 2)), '-T', String(seconds)];
@@ -78,7 +80,8 @@ export class Pgbench {
         writeFileSync(file, workload.script);
         args.push('-f', file, '-s', String(scale));
       }
-      const { stdout, stderr } = await this.#run([...args, ...connection(port), 'postgres'], seconds + 120);
+      const database = options === undefined ? 'postgres' : `dbname=postgres options='${options}'`;
+      const { stdout, stderr } = await this.#run([...args, ...connection(port), database], seconds + 120);
       const logs = readdirSync(dir).filter((name) => name.startsWith('log.'));
       const times = logs.flatMap((name) => readTimes(readFileSync(join(dir, name), 'utf8')));
       return { ...parseResult(stdout, stderr), times };

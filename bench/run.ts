@@ -7,6 +7,8 @@ import { Command, InvalidArgumentError } from 'commander';
 import { catchUp } from './catch-up.ts';
 import type { CatchUpOptions } from './catch-up.ts';
 import { compare } from './compare.ts';
+import { contention } from './contention.ts';
+import type { ContentionOptions } from './contention.ts';
 import { loading, LOADING_NAMES } from './loading.ts';
 import { BenchError } from './pgbench.ts';
 import { pooler, POOLER_PARTS } from './pooler.ts';
@@ -18,7 +20,8 @@ import type { VersusOptions } from './versus.ts';
 import { WORKLOAD_NAMES } from './workloads.ts';
 import type { WorkloadName } from './workloads.ts';
 
-const DEFAULT_WORKLOADS = WORKLOAD_NAMES.filter((name) => name !== 'update-prepared');
+const DEFAULT_WORKLOADS: WorkloadName[] = ['select', 'select-prepared', 'simple-update', 'insert', 'update', 'tpcb'];
+const CONTENDED_WORKLOADS: WorkloadName[] = ['tpcb', 'for-update', 'queue', 'simple-update'];
 /** For a look whether all works: the figures say little. */
 const QUICK = { clients: [1, 8], seconds: 2, repeats: 1, scale: 1, warmUp: 2 };
 
@@ -171,6 +174,21 @@ function versusCommand(): Command {
     });
 }
 
+function contentionCommand(): Command {
+  return common(new Command('contention'))
+    .description('transaction blocks without retries, on one node and on all, with and without the write lease')
+    .argument('[workloads...]', `default: ${CONTENDED_WORKLOADS.join(', ')}`)
+    .option('--clients <n>', 'number of clients', integer, 24)
+    .option('--seconds <n>', 'length of one run', integer, 4)
+    .option('--repeats <n>', 'runs of each kind; the median counts', integer, 3)
+    .option('--scale <n>', "pgbench's scale", integer, 10)
+    .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 15)
+    .action(async (names: string[], flags: Omit<ContentionOptions, 'workloads'> & CommonFlags) => {
+      if (flags.build) build();
+      await contention({ ...flags, workloads: names.length > 0 ? names.map(workloadName) : CONTENDED_WORKLOADS });
+    });
+}
+
 function catchUpCommand(): Command {
   return common(new Command('catch-up'))
     .description('how quickly a node that returns has the writes that it missed')
@@ -222,6 +240,7 @@ function workloadList(text: string): WorkloadName[] {
 const program = new Command('bench')
   .addCommand(benchCommand(), { isDefault: true })
   .addCommand(catchUpCommand())
+  .addCommand(contentionCommand())
   .addCommand(loadingCommand())
   .addCommand(poolerCommand())
   .addCommand(profileCommand())
