@@ -19,33 +19,43 @@ export function advise(status: ClusterStatus): string[] {
 
 function adviseElection({ nodes, witnesses, voiceless, voicelessPeers }: ClusterStatus): string {
   if (voiceless !== null || voicelessPeers.length > 0)
-    return 'There is no leader, and a node with a new decision log may not vote yet. Start all nodes: those that kept their log let it in, and a new cluster begins when all are there.';
+    return (
+      'There is no leader, and a node with a new decision log cannot vote yet. Start all nodes: those that kept ' +
+      'their log admit it, and a new cluster starts when all are running.'
+    );
   const silent = [...nodes, ...(witnesses ?? [])].filter(({ reachable }) => !reachable).map(({ id }) => id);
   if (silent.length === 0)
-    return 'There is no leader, though every node answers. An election takes seconds; if this stays, read the log of pgmm on this node.';
-  return `There is no leader, as too few nodes reach each other. Start pgmm on ${named(silent)}, or mend the network between them and this one. Writes go on by themselves then.`;
+    return (
+      'There is no leader, although every node answers. An election takes seconds; if this persists, read the log ' +
+      'of pgmm on this node.'
+    );
+  return (
+    `There is no leader, because too few nodes reach each other. Start pgmm on ${named(silent)}, or repair the ` +
+    'network between them and this node. Writes then resume automatically.'
+  );
 }
 
 function adviseMaintenance({ maintenance, clients }: ClusterStatus): string[] {
   if (maintenance === undefined || maintenance === null) return [];
-  const left = clients === 0 ? 'No client is left.' : `Transactions of ${clients} clients have yet to end.`;
-  return [`This node is in maintenance. ${left} "pgmm maintenance off --config FILE" lets clients in again.`];
+  const left = clients === 0 ? 'No client is left.' : `Transactions of ${clients} clients are still open.`;
+  return [`This node is in maintenance. ${left} "pgmm maintenance off --config FILE" admits clients again.`];
 }
 
 /** About this node's own PostgreSQL and data. */
 function adviseReplica({ postgres, reclone, catchUp, writable }: ClusterStatus): string[] {
   if (reclone?.state === 'held')
     return [
-      `This node needs a copy of another node's data. If its own may go, run "pgmm reclone --config FILE" here (${reclone.problem ?? 'no copy was asked for'}).`,
+      'This node needs a copy of another node\'s data. If its own data can be discarded, run "pgmm reclone ' +
+        `--config FILE" here (${reclone.problem ?? 'no copy was requested'}).`,
     ];
   if (reclone?.state === 'failed')
     return [
-      `The copy of another node's data failed and is tried again. Mend this: ${reclone.problem ?? 'see the log'}.`,
+      `The copy of another node's data failed and will be retried. Fix the cause: ${reclone.problem ?? 'see the log'}.`,
     ];
-  if (reclone !== null) return ["Wait: a copy of another node's data is being made here."];
+  if (reclone !== null) return ["Wait: this node is copying another node's data."];
   if (postgres.state !== 'up')
     return [`PostgreSQL at ${postgres.address} does not answer. Start it, and read its log if it stops again.`];
-  if (catchUp !== null && !writable) return ['Wait: this node is catching up, and takes writes again by itself.'];
+  if (catchUp !== null && !writable) return ['Wait: this node is catching up, and will then accept writes again.'];
   return [];
 }
 
@@ -70,10 +80,10 @@ function adviseOthers(status: ClusterStatus): string[] {
   return [
     ...(silent.length === 0
       ? []
-      : [`Start pgmm on ${named(silent)}, or mend the network there. A node that returns catches up by itself.`]),
+      : [`Start pgmm on ${named(silent)}, or repair the network there. A node that returns catches up automatically.`]),
     ...(isLast ? ['Do not stop another node: if one more fails, all writes stop.'] : []),
     ...idle.map(
-      ({ id }) => `Node ${id} answers and is no member yet. If it does not get nearer, open its own status page.`,
+      ({ id }) => `Node ${id} answers but is not a member yet. If its lag does not decrease, open its own status page.`,
     ),
     ...(referee === null || referee.state === 'active'
       ? []
@@ -93,7 +103,8 @@ function adviseInDoubt({ inDoubt }: ClusterStatus): string[] {
 function adviseBypasses({ bypasses }: ClusterStatus): string[] {
   if (bypasses.last === null) return [];
   return [
-    'Somebody wrote to this PostgreSQL past the proxy, so its data differ from the other nodes\'. "pgmm verify --config FILE" shows where.',
+    'A write bypassed the proxy on this node, so its data differs from that of the other nodes. "pgmm verify ' +
+      '--config FILE" shows where.',
   ];
 }
 

@@ -77,7 +77,7 @@ export class CommitTraces {
     try {
       await this.#provider.shutdown();
     } catch (error) {
-      this.#log.warn(`telemetry.endpoint: the last traces are lost: ${String(error)}`);
+      this.#log.warn(`telemetry.endpoint: could not send the last traces: ${String(error)}`);
     }
   }
 }
@@ -91,7 +91,7 @@ function logFailures(exporter: SpanExporter, log: Logger): SpanExporter {
       exporter.export(spans, (result) => {
         const fails = result.error !== undefined;
         if (fails && !wasFailing) log.warn(`telemetry.endpoint: traces are dropped: ${String(result.error)}`);
-        if (!fails && wasFailing) log.info('telemetry.endpoint: the collector takes traces again');
+        if (!fails && wasFailing) log.info('telemetry.endpoint: the collector accepts traces again');
         wasFailing = fails;
         done(result);
       }),

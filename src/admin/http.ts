@@ -107,7 +107,7 @@ export class AdminServer {
     }
     const token = this.#options.token?.();
     if (token === undefined || hasToken(request, token)) return false;
-    const cure = 'admin.access is "token": give what "pgmm token" prints, as password or bearer token\n';
+    const cure = 'admin.access is "token": send the output of "pgmm token" as password or bearer token\n';
     send(response, 401, 'text/plain', cure, { 'www-authenticate': 'Basic realm="pgmm"' });
     return true;
   }
@@ -140,7 +140,7 @@ export class AdminServer {
       }
       case '/invitation': {
         const invitation = this.#options.invitations?.invite(query);
-        if (invitation === undefined) send(response, 403, 'text/plain', "only for who knows the cluster's secret\n");
+        if (invitation === undefined) send(response, 403, 'text/plain', "this request requires the cluster's secret\n");
         else sendJson(response, 200, invitation);
         return;
       }
@@ -152,7 +152,7 @@ export class AdminServer {
           response,
           404,
           'text/plain',
-          'not found: there are /, /status, /metrics, /healthz, /readyz, /writer and /lag?max=N\n',
+          'not found: the paths are /, /status, /metrics, /healthz, /readyz, /writer and /lag?max=N\n',
         );
     }
   }
@@ -160,7 +160,7 @@ export class AdminServer {
   async #introduce(query: string, response: ServerResponse): Promise<void> {
     try {
       if ((await this.#options.invitations?.introduce(query)) === true) send(response, 200, 'text/plain', 'added\n');
-      else send(response, 403, 'text/plain', 'only with the newest invitation\n');
+      else send(response, 403, 'text/plain', 'this request requires the newest invitation\n');
     } catch (error) {
       send(
         response,

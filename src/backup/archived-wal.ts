@@ -20,7 +20,7 @@ export class ArchivedWal {
   constructor(backup: string, systemIdentifier: string, archive: string | undefined) {
     const label = join(dataOf(backup), 'backup_label');
     const found = /^START WAL LOCATION: (\S+) \(file (\w{24})\)/.exec(readFileSync(label, 'utf8'));
-    if (found === null) throw new Error(`${label} does not say where the backup's WAL begins`);
+    if (found === null) throw new Error(`${label} does not contain the start of the backup's WAL`);
     this.start = parseLsn(found[1]);
     this.#first = found[2];
     // In the order in which PostgreSQL looks.
@@ -58,7 +58,7 @@ export class ArchivedWal {
     if (path === undefined) throw new Error(`WAL segment ${name} is missing in ${this.#directories[0]}`);
     const segment = readFileSync(path);
     if (segment.length < HEADER.length || segment.readUInt32LE(HEADER.segmentSize) !== segment.length)
-      throw new Error(`${path} is no whole, uncompressed WAL segment`);
+      throw new Error(`${path} is not a complete, uncompressed WAL segment`);
     if (segment.readBigInt64LE(HEADER.system).toString() !== this.#systemIdentifier)
       throw new Error(`${path} is from another PostgreSQL server than the backup`);
     return segment;

@@ -40,15 +40,17 @@ export function planRecovery(
     if (event.index > last + OVERTAKING) break;
   }
   if (wanted !== undefined && reached < wanted)
-    throw new Error(`the WAL ends at entry ${reached}, before entry ${wanted}: --wal has to name an archive with more`);
+    throw new Error(
+      `the WAL ends at entry ${reached}, before entry ${wanted}: --wal must name an archive that reaches further`,
+    );
   const target = stops.reduce((a, b) => (a < b ? a : b));
   if (wanted === undefined && consistent === undefined) throw new Error('the backup lacks the end of its own WAL');
   if (last < before || consistent === undefined || target <= consistent)
-    throw new Error(`the backup holds commits behind entry ${last}: take an older one, or an entry after ${after}`);
+    throw new Error(`the backup contains commits after entry ${last}: use an older backup, or an entry after ${after}`);
   const overtaken = recent.filter(({ previous }) => previous >= target);
   if (overtaken.some(({ held }) => held === true))
     throw new Error(
-      `on this node a later entry has overtaken a held transaction up to entry ${last}: choose another entry`,
+      `this node committed a later entry before an unprepared transaction up to entry ${last}: choose another entry`,
     );
   const toCommit = overtaken.map(({ gid }) => gid);
   return { index: wanted ?? reached, target, toCommit };
@@ -57,7 +59,7 @@ export function planRecovery(
 /** Of several points with one name the first counts, as in PostgreSQL. */
 export function indexOfPoint(events: Iterable<WalEvent>, name: string): number {
   for (const event of events) if (event.kind === 'point' && event.name === name) return event.index;
-  throw new Error(`the WAL behind this backup has no restore point "${name}": --list shows those that it has`);
+  throw new Error(`the WAL after this backup has no restore point "${name}": --list shows the restore points`);
 }
 
 /** The entry before the first one that was decided later than `time`. */
@@ -74,6 +76,6 @@ export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
     if (event.index > found + OVERTAKING) break;
   }
   if (!isCovered)
-    throw new Error(`the WAL has nothing later than ${time.toISOString()}: leave out --to-time to restore all of it`);
+    throw new Error(`the WAL has nothing later than ${time.toISOString()}: omit --to-time to restore all of it`);
   return Math.min(found, highest);
 }

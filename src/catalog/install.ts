@@ -273,12 +273,12 @@ function checkInstalled(installed: Installed | undefined, { stride }: CatalogOpt
   if (installed === undefined) return;
   if (installed.version !== CATALOG_VERSION) {
     throw new CatalogError(
-      `the objects of schema multimaster are of version ${installed.version}, this program needs ${CATALOG_VERSION}`,
+      `schema multimaster has version ${installed.version}, but this program requires version ${CATALOG_VERSION}`,
     );
   }
   if (installed.stride !== stride) {
     throw new CatalogError(
-      `sequences are divided among ${installed.stride} nodes already: sequences.stride can't be changed to ${stride}`,
+      `cannot change sequences.stride to ${stride}: sequences are already divided among ${installed.stride} nodes`,
     );
   }
 }
@@ -288,9 +288,7 @@ async function refuseFiringOnReplay(client: ClientBase): Promise<void> {
   if (found.length === 0) return;
   const [{ what, cure }] = found;
   const others = found.length === 1 ? '' : `, and ${found.length - 1} more (see "pgmm check")`;
-  throw new CatalogError(
-    `${what} fires on replay, so what it does would be done again on every node${others}: ${cure}`,
-  );
+  throw new CatalogError(`${what} fires on replay, so its effects would be repeated on every node${others}: ${cure}`);
 }
 
 async function noteInstallation(client: ClientBase, { nodeId, stride }: CatalogOptions): Promise<void> {

@@ -81,9 +81,9 @@ function ofFunction({ stack, tag }: NestedStatement, source: string): Found {
 }
 
 const unknownText = (tag: string): PgError =>
-  new PgError('0A000', `the text of ${tag} inside a function cannot be told`, {
-    detail: 'The other nodes have to run the same statement.',
-    hint: 'Send it as a statement of its own.',
+  new PgError('0A000', `could not determine the text of ${tag} inside a function`, {
+    detail: 'The other nodes must run the same statement.',
+    hint: 'Send it as a separate statement.',
   });
 
 /**

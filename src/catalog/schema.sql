@@ -428,7 +428,7 @@ BEGIN
     RAISE EXCEPTION 'sequence % has fewer values than there can be nodes', def.sequence
       USING ERRCODE = '0A000', HINT = format('Give it room for at least %s values (MINVALUE, MAXVALUE).', stride);
   END IF;
-  RAISE WARNING 'sequence % has fewer values than there can be nodes: the nodes will hand out the same values', def.sequence;
+  RAISE WARNING 'sequence % has fewer values than there can be nodes: the nodes will return the same values', def.sequence;
   RETURN false;
 END
 $function$;
@@ -467,9 +467,9 @@ BEGIN
   IF known AND multimaster.is_origin() AND def.increment <> (SELECT s.seqincrement FROM pg_sequence s WHERE s.seqrelid = relation)
     AND (is_called OR NOT multimaster.restarts_with(current_query(), last_value))
   THEN
-    RAISE EXCEPTION 'the increment of sequence % can''t be changed without a new start', relation
+    RAISE EXCEPTION 'the increment of sequence % cannot be changed without a restart', relation
       USING ERRCODE = '0A000',
-        DETAIL = 'Nodes would hand out values that others have handed out already, of which this node need not know.',
+        DETAIL = 'Nodes could return values that other nodes have already returned.',
         HINT = 'Add RESTART WITH and a value that no node has reached.';
   END IF;
   IF NOT multimaster.sequence_is_divisible(def, stride) THEN RETURN; END IF;
@@ -1094,8 +1094,8 @@ $function$;
 -- Replay: this node must not have returned the values that another node takes from it. Values beyond its block were
 -- never its own, and the transactions that have them fail at COMMIT.
 DROP FUNCTION IF EXISTS multimaster.keep_used(regclass, nummultirange);
-CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, before nummultirange, held nummultirange) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, before nummultirange, held nummultirange)
+RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   run multimaster.sequence_run;
@@ -1251,8 +1251,8 @@ DECLARE
   proxy text := multimaster.way_through_proxy();
 BEGIN
   IF proxy IS NULL THEN RETURN; END IF;
-  RAISE EXCEPTION 'cannot execute % past the proxy', what USING ERRCODE = 'read_only_sql_transaction',
-    DETAIL = format('Database "%s" is one of a cluster: what is written straight on this server would be missing on the others.', current_database()),
+  RAISE EXCEPTION 'cannot execute % while bypassing the proxy', what USING ERRCODE = 'read_only_sql_transaction',
+    DETAIL = format('Database "%s" belongs to a cluster, and a direct write to this server would be missing on the other nodes.', current_database()),
     HINT = format('Connect to the proxy: %s.', proxy);
 END
 $function$;
@@ -1954,7 +1954,7 @@ BEGIN
   IF differing IS NULL THEN RETURN; END IF;
   RAISE EXCEPTION 'a generated column of table % has another value on another node', differing
     USING ERRCODE = '42P17',
-      DETAIL = 'Every node computes it, by a function that is declared IMMUTABLE and is not.',
+      DETAIL = 'Every node computes it, and its function is wrongly declared IMMUTABLE.',
       HINT = 'Make it an ordinary column (ALTER COLUMN ... DROP EXPRESSION), and fill it by a default or a trigger.';
 END
 $function$;
@@ -2067,7 +2067,7 @@ BEGIN
   IF NOT FOUND THEN RETURN; END IF;
   RAISE EXCEPTION 'could not serialize access due to concurrent renaming of role "%"', renamed
     USING ERRCODE = 'serialization_failure', HINT = 'The transaction might succeed if retried.',
-      DETAIL = 'The other nodes are told of its schema statements by the names that roles had then.';
+      DETAIL = 'Its schema statements are replicated with the role names that were valid when they ran.';
 END
 $function$;
 
@@ -2153,7 +2153,7 @@ BEGIN
     PERFORM multimaster.execute_quietly(format('ALTER TABLE %s %s %s %I', relation,
       CASE one.mode WHEN 'A' THEN 'ENABLE' ELSE 'DISABLE' END, one.kind, one.name));
     RAISE NOTICE '% "%" of "%" does not fire where session_replication_role is "replica"', lower(one.kind), one.name, relation
-      USING DETAIL = 'What it does where the client is reaches the other nodes as rows.';
+      USING DETAIL = 'It fires on the node of the client, and its changes are replicated as rows.';
   END LOOP;
 END
 $function$;
@@ -2182,7 +2182,7 @@ FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled IN ('A', 'R') AND e.evtnam
 ORDER BY 1) f LIMIT 1;
   IF NOT FOUND THEN RETURN; END IF;
   RAISE EXCEPTION '% is not supported: % fires on replay', tag, found_one
-    USING ERRCODE = '0A000', DETAIL = 'What it does would be done once more on every other node.';
+    USING ERRCODE = '0A000', DETAIL = 'Its effects would be repeated on every other node.';
 END
 $function$;
 
@@ -2340,8 +2340,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.refuse_bypass(tag);
   RAISE EXCEPTION '% is not supported here', tag
-    USING ERRCODE = '0A000', DETAIL = 'The other nodes could not be told: it did not come through the proxy, or its text is not known.',
-      HINT = 'Send it through the proxy, as a statement of its own.';
+    USING ERRCODE = '0A000', DETAIL = 'It cannot be replicated, because it bypassed the proxy or its text is unknown.',
+      HINT = 'Send it through the proxy as a separate statement.';
 END
 $function$;
 
@@ -2854,7 +2854,7 @@ BEGIN
     WHERE s.subenabled OR tg_tag = 'CREATE SUBSCRIPTION' AND EXISTS (SELECT FROM pg_subscription_rel r WHERE r.srsubid = s.oid)
   ) THEN
     RAISE EXCEPTION 'a subscription cannot be started inside a transaction block or a function' USING ERRCODE = 'feature_not_supported',
-      HINT = 'Send the statement through a proxy, as one of its own.';
+      HINT = 'Send it through a proxy as a separate statement.';
   END IF;
 END
 $function$;
@@ -3027,7 +3027,7 @@ BEGIN
     IF inserted <> (SELECT sum(pg_stat_get_xact_tuples_inserted(c.oid))::text FROM pg_class c
   WHERE c.oid >= 16384 AND c.relkind = 'r' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema())) THEN
       RAISE EXCEPTION 'a table cannot be rewritten by a function that inserts rows' USING ERRCODE = 'feature_not_supported',
-        DETAIL = 'The other nodes would insert them once more.', HINT = 'Add the column without a default, and fill it by UPDATE.';
+        DETAIL = 'The other nodes would insert them again.', HINT = 'Add the column without a default, and fill it by UPDATE.';
     END IF;
   END IF;
   IF written !~* '[''{[(,]\s*(now|today|tomorrow|yesterday)\M(?!\s*\()' THEN RETURN; END IF;
@@ -3039,7 +3039,7 @@ BEGIN
       AND strpos(definition, m.moment) > 0 AND strpos(written, m.moment) = 0
   ) THEN
     RAISE EXCEPTION '''now'', ''today'' and the like are not supported as constants of a definition' USING ERRCODE = 'feature_not_supported',
-      DETAIL = 'They stand for the moment of the statement, which is another on each node.',
+      DETAIL = 'They denote the time of the statement, which differs between nodes.',
       HINT = 'Write the date itself, or now() or current_date for the moment of each use.';
   END IF;
 END
@@ -3100,7 +3100,7 @@ BEGIN
   )) FROM reached r);
     IF writer IS NOT NULL AND multimaster.is_active() THEN
       RAISE EXCEPTION 'existing rows cannot be checked or indexed by function %, which writes rows', writer
-        USING ERRCODE = 'feature_not_supported', DETAIL = 'The other nodes would write those rows once more.',
+        USING ERRCODE = 'feature_not_supported', DETAIL = 'The other nodes would write those rows again.',
           HINT = 'Let a trigger do the writing. A CHECK of a table can be added NOT VALID.';
     END IF;
   END LOOP;
@@ -3524,7 +3524,7 @@ DECLARE
   answers text := current_setting('multimaster.answers', true);
 BEGIN
   IF coalesce(answers, '') = '' THEN
-    RAISE EXCEPTION 'the cluster can only be asked through its proxy' USING ERRCODE = 'object_not_in_prerequisite_state',
+    RAISE EXCEPTION 'the state of the cluster can be queried only through its proxy' USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Connect to the port of pgmm, and call the function in a statement of your own rather than in a function or view.';
   END IF;
   RETURN answers::jsonb;
@@ -3544,8 +3544,8 @@ BEGIN
     RAISE EXCEPTION '%', error ->> 'message' USING ERRCODE = error ->> 'sqlstate',
       DETAIL = coalesce(error ->> 'detail', ''), HINT = coalesce(error ->> 'hint', '');
   END IF;
-  RAISE EXCEPTION '"%" is not the name of a transaction, or was not given as it is', gid USING ERRCODE = 'invalid_parameter_value',
-    HINT = 'Give the name as a literal, or as a parameter in text form, in the statement that calls multimaster.outcome().';
+  RAISE EXCEPTION '"%" is not the name of a transaction, or was not passed directly', gid USING ERRCODE = 'invalid_parameter_value',
+    HINT = 'Pass the name as a literal, or as a parameter in text form, in the statement that calls multimaster.outcome().';
 END
 $function$;
 COMMENT ON FUNCTION multimaster.outcome(text) IS 'committed, aborted, in progress, or unknown (too long ago)';
@@ -3734,7 +3734,7 @@ BEGIN
     -- Told without knowing that it had another name.
     IF before <> told ->> ('first ' || role.oid) THEN
       RAISE EXCEPTION 'role "%" cannot be renamed before a schema statement of the same function', before
-        USING ERRCODE = '0A000', HINT = 'Send ALTER ROLE ... RENAME as a statement of its own.';
+        USING ERRCODE = '0A000', HINT = 'Send ALTER ROLE ... RENAME as a separate statement.';
     END IF;
     before := coalesce(told ->> role.oid::text, before);
     IF before <> role.rolname THEN
@@ -3880,7 +3880,7 @@ DECLARE
   known jsonb := objects::jsonb;
 BEGIN
   IF seal IS DISTINCT FROM multimaster.seal_of(objects) THEN
-    RAISE EXCEPTION 'this is not what the proxy has found' USING ERRCODE = 'insufficient_privilege';
+    RAISE EXCEPTION 'the changes of roles or databases differ from those that the proxy has found' USING ERRCODE = 'insufficient_privilege';
   END IF;
   -- What was there before can't be told from what others have made since.
   IF current_setting('transaction_isolation') <> 'read committed' AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
@@ -3898,7 +3898,7 @@ BEGIN
     FROM (SELECT (r.maker::text::bigint - own) & 4294967295) d (later)))
   THEN
     RAISE EXCEPTION 'databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement'
-      USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and the like as statements of their own.';
+      USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and similar statements separately.';
   END IF;
   PERFORM multimaster.tell_roles(known), multimaster.tell_members(known), multimaster.tell_settings(known), multimaster.tell_comments(known);
   PERFORM multimaster.tell_event_triggers(known);
@@ -4073,7 +4073,8 @@ CREATE OR REPLACE VIEW multimaster.lease AS
   FROM (SELECT multimaster.answers() -> 'cluster' -> 'lease') a (lease)
   LEFT JOIN LATERAL pg_catalog.jsonb_to_recordset(a.lease -> 'transactions')
     t (pid integer, gid text, state text, seconds float8) ON true;
-COMMENT ON VIEW multimaster.lease IS 'who holds the write lease, and the transactions here that wait for it or have outlasted it';
+COMMENT ON VIEW multimaster.lease IS
+  'who holds the write lease, and the transactions here that wait for it or have outlasted it';
 
 CREATE OR REPLACE VIEW multimaster.conflicts AS
   SELECT c."table", c.count, c.last
@@ -4335,7 +4336,7 @@ END$gone$, ARRAY(SELECT e.evtname FROM pg_event_trigger e), former)));
     IF one.evtname IN ('multimaster_04_catalogs', '_multimaster_00_catalogs', 'multimaster_05_own', '_multimaster_01_caller', '_multimaster_02_statement', '_multimaster_03_second_run', 'multimaster_05_caller', 'multimaster_10_start', 'multimaster_15_all_triggers', 'multimaster_20_rewrite', 'multimaster_30_drop_check', 'multimaster_40_drop', 'multimaster_45_own', 'multimaster_46_writing', 'multimaster_47_rows', 'multimaster_50_check', 'multimaster_55_all_triggers', 'multimaster_60_end', 'multimaster_70_subscription', 'multimaster_71_subscription') THEN PERFORM multimaster.refuse_own('ALTER EVENT TRIGGER'); END IF;
     IF one.evtevent = 'login' AND one.clause = 'ENABLE' THEN
       RAISE EXCEPTION 'event triggers on login are not supported' USING ERRCODE = 'feature_not_supported',
-        HINT = 'What they write at a connection to one node would reach no other.';
+        HINT = 'Their writes would reach only one node.';
     END IF;
     IF one.evtenabled IN ('A', 'R') THEN
       EXECUTE format('ALTER EVENT TRIGGER %I %s', one.evtname, one.clause);
@@ -4540,7 +4541,7 @@ BEGIN
   PERFORM set_config('multimaster.password_judged', 'on', true);
   IF role.is_new THEN
     RAISE WARNING 'the proxies connect as role "%", whose password has changed', role.name
-      USING DETAIL = 'With another password in its configuration a proxy can make no new connection, and its node drops out.',
+      USING DETAIL = 'A proxy with the old password cannot open new connections, and its node leaves the cluster.',
         HINT = 'Put the new one into postgres.password or postgres.password_file on every node now, and restart the proxies one by one.';
   END IF;
   IF isfinite(role.until) THEN
@@ -4650,7 +4651,7 @@ BEGIN
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
     FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)))$sql$, own));
     IF is_used THEN
-      RAISE EXCEPTION 'values of a row type cannot be written in the transaction that makes or changes it in a coordinated database'
+      RAISE EXCEPTION 'values of a row type cannot be written in the transaction that creates or alters it in a coordinated database'
         USING ERRCODE = 'feature_not_supported', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = kept.attname,
           DETAIL = format('Column "%s" of table "%s" has values of type %s.', kept.attname, kept.relname, kept.type),
           HINT = 'Commit the schema changes first, then write the rows.';
@@ -5215,7 +5216,7 @@ BEGIN
   IF (last <> 'do' OR outcome IS NULL) AND NOT EXISTS (
     SELECT FROM multimaster.job_state s WHERE s.job = end_job.job AND s.goal = last AND s.failure IS NULL
   ) THEN
-    RAISE EXCEPTION 'job % is still to be done on this node', found.number USING ERRCODE = '55000';
+    RAISE EXCEPTION 'job % is still pending on this node', found.number USING ERRCODE = '55000';
   END IF;
   UPDATE multimaster.job j SET ended = true, outcome = coalesce(j.outcome, end_job.outcome) WHERE j.id = job;
   DELETE FROM multimaster.job_report r WHERE r.job = end_job.job;
@@ -5497,8 +5498,8 @@ BEGIN
   UPDATE pg_namespace SET nspname = 'pgmm_' || nspname WHERE oid = pg_my_temp_schema() RETURNING nspname INTO entered;
   PERFORM multimaster.explain_locks('{pg_namespace}');
   IF entered IS NULL THEN
-    RAISE EXCEPTION 'temporary tables cannot be made in this transaction' USING ERRCODE = 'feature_not_supported',
-      HINT = 'Run it again: there is a schema for them now.';
+    RAISE EXCEPTION 'cannot create temporary tables in this transaction' USING ERRCODE = 'feature_not_supported',
+      HINT = 'Retry the transaction: the temporary schema now exists.';
   END IF;
   PERFORM set_config('multimaster.has_temporary', 'on', false);
   -- Triggers stay on: whoever may call this may not switch them off.
@@ -5839,7 +5840,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.refuse_own(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  RAISE EXCEPTION 'cannot execute % on what belongs to pgmm', tag USING ERRCODE = 'insufficient_privilege',
+  RAISE EXCEPTION 'cannot execute % on an object of pgmm', tag USING ERRCODE = 'insufficient_privilege',
     DETAIL = 'Schema multimaster, its event triggers and publication "pgmm" are the proxy''s own, on every node.',
     HINT = 'Leave it out of the statement.';
 END

@@ -22,7 +22,7 @@ export function backupCommand(print: Print = console.log): Command {
     .option('--point <name>', 'create a restore point, and wait until it is archived', pointName)
     .option('--dry-run', 'show what would be done, but change nothing')
     .action(async ({ config: file, to, point, dryRun }: Options) => {
-      if (to === undefined && point === undefined) throw new Error('give --to DIRECTORY, --point NAME, or both');
+      if (to === undefined && point === undefined) throw new Error('specify --to DIRECTORY, --point NAME, or both');
       const config = loadConfig(file);
       if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no data to back up`);
       if (to !== undefined) await takeBackup(config, resolve(to), dryRun === true, print);

@@ -73,7 +73,7 @@ async function checkAccess(config: Config): Promise<CheckResult[]> {
   const name = 'pg_hba.conf';
   try {
     const advice = await adviseOnAccess(config);
-    if (advice.length === 0) return [ok(name, 'clients are judged as by PostgreSQL itself')];
+    if (advice.length === 0) return [ok(name, 'clients are authenticated as by PostgreSQL itself')];
     return advice.map((one) => ({ name, ...one }));
   } catch (error) {
     // What the role lacks is said elsewhere.
@@ -91,7 +91,7 @@ export function formatResults(results: readonly CheckResult[]): string[] {
     ...(cure === undefined ? [] : cure.split('\n').map((line) => `${' '.repeat(9)}${line}`)),
   ]);
   const count = (wanted: CheckResult['status']): number => results.filter(({ status }) => status === wanted).length;
-  return [...lines, '', `${count('ok')} ok, ${count('warning')} to look at, ${count('failed')} failed`];
+  return [...lines, '', `${count('ok')} ok, ${count('warning')} warnings, ${count('failed')} failed`];
 }
 
 const message = (error: unknown): string => (error instanceof Error ? error.message || error.name : String(error));

@@ -145,7 +145,7 @@ async function up(io: DevIo, options: UpOptions): Promise<void> {
   const user = runUser();
   const usual = options.dir === undefined ? defaultDirectory(user) : undefined;
   if (usual?.elsewhere === true) {
-    io.print(`user ${user?.name ?? ''} can't reach the current directory, so the playground is in ${usual.path}`);
+    io.print(`user ${user?.name ?? ''} cannot access the current directory, so the playground is in ${usual.path}`);
   }
   const playground = new Playground({
     directory: new PlaygroundDirectory(options.dir ?? usual!.path),
@@ -202,7 +202,7 @@ async function down(io: DevIo, options: DirOption): Promise<void> {
   const leftovers = findLeftovers(directory, settings === undefined ? [] : nodeIds(settings));
   if (leftovers.length === 0) throw new DevError(`no playground is running in ${directory.path}`);
   await endLeftovers(leftovers);
-  io.print(`ended what a killed playground had left: ${leftovers.map(({ name }) => name).join(', ')}`);
+  io.print(`stopped the processes of a killed playground: ${leftovers.map(({ name }) => name).join(', ')}`);
 }
 
 function welcome({ nodes }: PlaygroundStatus, dir: string | undefined): string {

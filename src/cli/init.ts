@@ -31,8 +31,10 @@ export function initCommand(print: (line: string) => void = console.log): Comman
     const needsRestart = await prepareServer(config, Number(nodes), { alter: alterSystem, dryRun, print });
     const admin = config.nodes.find(({ id }) => id === config.node)?.peer.host ?? config.admin.host;
     const steps = [
-      ...(needsRestart ? [alterSystem ? 'restart PostgreSQL' : 'set what is named above, and restart PostgreSQL'] : []),
-      `see that nothing is left: pgmm check --config ${file}`,
+      ...(needsRestart
+        ? [alterSystem ? 'restart PostgreSQL' : 'apply the settings above, and restart PostgreSQL']
+        : []),
+      `check that no problem remains: pgmm check --config ${file}`,
       `start the proxy: systemctl enable --now pgmm, or pgmm run --config ${file}`,
       `let applications connect to port ${config.listen.port} instead of PostgreSQL's`,
       `on each further machine, one after the other: pgmm join --member http://${admin}:${config.admin.port} --secret-file FILE --config ${file}`,

@@ -44,7 +44,7 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   const isFirstCall = !existsSync(file);
   const config = await writeConfig({ file, dryRun, print }, () => joiningConfig(options, replaces));
   if (node !== undefined && Number(node) !== config.node)
-    throw new Error(`${file} is that of node ${config.node}, not of node ${node}`);
+    throw new Error(`${file} belongs to node ${config.node}, not to node ${node}`);
   if (config.nodes.length === 1) throw new Error(`${file} names no other node whose data could be copied`);
   // A third node follows a second one, and should not cost it another restart of PostgreSQL.
   const planned = Math.max(config.nodes.length, replaces ? 0 : 3);
@@ -57,10 +57,11 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   const { dataDir, postgres } = config;
   const isNewNode = (new IdentityFile(dataDir).current?.postgres ?? null) === null;
   const needsCopy = replaces ? await inDatabase(config, postgres.database, isUntouched) : isNewNode;
-  if (replaces && !needsCopy) print('this PostgreSQL has data of a cluster, which only "pgmm reclone" replaces');
+  if (replaces && !needsCopy) print('this PostgreSQL contains data of a cluster, which only "pgmm reclone" replaces');
   if (dryRun) {
     const others = config.nodes.filter(({ id }) => id !== config.node).map(({ id }) => id);
-    if (isNewNode) print(`node ${config.node} would have to be made known to node ${others.join(', ')}`);
+    if (isNewNode)
+      print(`node ${config.node} would have to be added to the configuration of node ${others.join(', ')}`);
     print(`node ${config.node} would ${needsCopy ? "take a copy of another node's data" : 'keep its data'}`);
     return;
   }
@@ -71,17 +72,17 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   } catch (error) {
     throw error instanceof Overtaken ? giveWay(error, config, file, isFirstCall) : error;
   }
-  const restart = alterSystem ? 'restart PostgreSQL' : 'set what is named above, and restart PostgreSQL';
+  const restart = alterSystem ? 'restart PostgreSQL' : 'apply the settings above, and restart PostgreSQL';
   if (lockHolder(dataDir) !== undefined) {
     if (needsRestart) print(`still to be done: ${restart}`);
-    for (const step of untold) print(`unless it is done already, ${step}`);
+    for (const step of untold) print(`unless it is already done, ${step}`);
     return watchCopy(config, print);
   }
   const steps = [
     ...(needsRestart ? [restart] : []),
     ...untold,
     `here: start the proxy (systemctl enable --now pgmm, or pgmm run --config ${file}), which copies the data`,
-    `see how far it is: pgmm ${replaces ? 'replace' : 'join'} --config ${file}`,
+    `show the progress: pgmm ${replaces ? 'replace' : 'join'} --config ${file}`,
   ];
   for (const line of ['', 'Next:', ...steps.map((step, index) => `${index + 1}. ${step}`)]) print(line);
 }

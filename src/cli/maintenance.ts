@@ -34,7 +34,7 @@ export function maintenanceCommand(print: (line: string) => void = console.log):
     .option('--no-wait', 'do not wait for clients to leave, or for the node to accept writes')
     .action(async (wanted: 'on' | 'off', { config: file, dryRun, wait }: Options) => {
       const config = loadConfig(file);
-      if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no clients to send away`);
+      if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no clients`);
       const running = await runningNode(config);
       await (wanted === 'on' ? begin : end)(config, { running, dryRun: dryRun === true, wait, print });
     });
@@ -53,8 +53,9 @@ async function begin(config: Config, { running, dryRun, wait, print }: Step): Pr
   if (dryRun) {
     print(
       running === undefined
-        ? `node ${node} would take no clients when its proxy is started`
-        : `node ${node} would take no new clients, and end the sessions of ${running.clients} when their transactions end`,
+        ? `node ${node} would accept no clients when its proxy is started`
+        : `node ${node} would accept no new clients, and end the sessions of ${running.clients} when their ` +
+            'transactions end',
     );
     return;
   }
@@ -77,23 +78,25 @@ async function end(config: Config, { running, dryRun, wait, print }: Step): Prom
   const path = join(dataDir, MAINTENANCE_FILE);
   const isOn = statSync(path, { throwIfNoEntry: false }) !== undefined;
   if (dryRun) {
-    print(isOn ? `node ${node} would take clients again` : `node ${node} is not in maintenance`);
+    print(isOn ? `node ${node} would accept clients again` : `node ${node} is not in maintenance`);
     return;
   }
   if (wait && isOn && running !== undefined) await untilFit(config, print);
   await removeDurably(path);
   if (running !== undefined) await noticed(config, (since) => since === null);
   if (!isOn) print(`node ${node} is not in maintenance`);
-  else print(`node ${node} takes clients again${running === undefined ? ' when its proxy is started' : ''}`);
+  else print(`node ${node} accepts clients again${running === undefined ? ' when its proxy is started' : ''}`);
 }
 
 /** Undefined while no proxy runs here. */
 async function runningNode(config: Config): Promise<ClusterStatus | undefined> {
   if (lockHolder(config.dataDir) === undefined) return undefined;
   // A proxy that has just been started holds data_dir before it listens.
-  const status = await poll(`node ${config.node} tells its state`, () => askOwnStatus(config), { timeoutMs: NOTICED });
+  const status = await poll(`node ${config.node} reports its state`, () => askOwnStatus(config), {
+    timeoutMs: NOTICED,
+  });
   if (status.maintenance !== undefined) return status;
-  throw new Error(`the proxy of node ${config.node} is of an earlier version, which knows no maintenance: restart it`);
+  throw new Error(`the proxy of node ${config.node} runs an earlier version without maintenance mode: restart it`);
 }
 
 async function noticed(config: Config, isSo: (since: string | null) => boolean): Promise<ClusterStatus> {
@@ -101,7 +104,7 @@ async function noticed(config: Config, isSo: (since: string | null) => boolean):
     const status = await askOwnStatus(config);
     return isSo(status.maintenance ?? null) ? status : undefined;
   };
-  return await poll(`the proxy of node ${config.node} sees it`, probe, { timeoutMs: NOTICED });
+  return await poll(`the proxy of node ${config.node} has applied the change`, probe, { timeoutMs: NOTICED });
 }
 
 async function untilAlone(config: Config, begun: ClusterStatus, print: (line: string) => void): Promise<void> {
@@ -109,7 +112,7 @@ async function untilAlone(config: Config, begun: ClusterStatus, print: (line: st
   const probe = async (): Promise<boolean> => {
     const { clients, maintenance } = await askOwnStatus(config);
     if (maintenance === null) throw new Error('maintenance was ended meanwhile');
-    if (clients !== told && clients > 0) print(`waits for the transactions of ${clients} clients to end`);
+    if (clients !== told && clients > 0) print(`waiting for the transactions of ${clients} clients to end`);
     told = clients;
     return clients === 0;
   };
@@ -123,7 +126,7 @@ async function untilFit(config: Config, print: (line: string) => void): Promise<
   let told: string | undefined;
   const probe = async (): Promise<boolean> => {
     const others = whyUnfit(await askUnlessSilent(config));
-    if (others !== told && others !== '') print(`waits until node ${config.node} could take writes: ${others}`);
+    if (others !== told && others !== '') print(`waiting until node ${config.node} can accept writes: ${others}`);
     told = others;
     return others === '';
   };
@@ -140,7 +143,6 @@ function whyUnfit(status: ClusterStatus | undefined): string {
 /** Who takes clients meanwhile. */
 function whatOthersDo({ nodes, node }: ClusterStatus): string[] {
   const others = nodes.filter(({ id, state, reachable }) => id !== node && state === 'member' && reachable);
-  if (others.length === 0)
-    return ['attention: no other node is a member that can be reached, so clients have nowhere to go'];
-  return [`clients are taken by node ${others.map(({ id }) => id).join(', ')}, unless they are in maintenance, too`];
+  if (others.length === 0) return ['warning: no other member is reachable, so clients cannot connect anywhere'];
+  return [`node ${others.map(({ id }) => id).join(', ')} can accept the clients, unless also in maintenance`];
 }

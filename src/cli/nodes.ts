@@ -54,9 +54,9 @@ export function nodesCommand(print: Print = console.log): Command {
 async function change(id: NodeId, entry: Entry | undefined, options: Options, print: Print): Promise<void> {
   const { config: file, replace, dryRun } = options;
   const config = loadConfig(file);
-  if (id === config.node) throw new Error(`${file} is that of node ${id} itself: run this on each other node`);
+  if (id === config.node) throw new Error(`${file} belongs to node ${id} itself: run this command on each other node`);
   if (lockHolder(config.dataDir) === undefined)
-    throw new Error(`the proxy of node ${config.node} has to run: it knows whether the other nodes are ready`);
+    throw new Error(`the proxy of node ${config.node} must be running to check whether the other nodes are ready`);
   const before = readFileSync(file, 'utf8');
   const text = withNode(file, id, entry);
   const next = parseConfig(text, file);
@@ -67,7 +67,7 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
   if (differs && !isMoved) await untilAgreed(config, id, entry === undefined, options.wait, print);
   const ids = next.nodes.map((one) => one.id).join(', ');
   if (dryRun) {
-    print(`node ${config.node} would go on with nodes ${ids}`);
+    print(`node ${config.node} would continue with nodes ${ids}`);
     return;
   }
   // Another node may have made the same change since this proxy agreed, which it has to catch up with first.
@@ -80,10 +80,10 @@ async function change(id: NodeId, entry: Entry | undefined, options: Options, pr
     },
   );
   for (const setting of applied) print(`applied: ${setting}`);
-  for (const setting of afterRestart) print(`takes a restart of the proxy: ${setting}`);
-  print(`node ${config.node} goes on with nodes ${ids}`);
+  for (const setting of afterRestart) print(`requires a restart of the proxy: ${setting}`);
+  print(`node ${config.node} continues with nodes ${ids}`);
   if (next.nodes.length === 2 && next.referee === undefined)
-    print('attention: two nodes write only while both are there');
+    print('warning: two nodes accept writes only while both are running');
 }
 
 /** Reloads the file, with a new text if there is one. Where the proxy refuses that, the former text is put back. */
@@ -111,7 +111,7 @@ async function untilAgreed(
   const isAgreed = async (): Promise<boolean> => {
     const { objection } = await askToReload(config.dataDir, { dryRun: true, about: { node, leaves } });
     if (objection === undefined)
-      throw new FatalProbeError(`the proxy of node ${config.node} is of an earlier version: restart it`);
+      throw new FatalProbeError(`the proxy of node ${config.node} runs an earlier version: restart it`);
     if (objection === null) return true;
     if (objection !== told) print(`waiting: ${objection}`);
     told = objection;

@@ -27,7 +27,7 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       const { dataDir, node, reclone } = config;
       if (isWitness(config)) throw new Error(`node ${node} is a witness: it has no data to replace`);
       if (reclone.method === 'physical' && reclone.dataDirectory === undefined)
-        throw new Error(`${file} does not say how: set reclone.data_directory, stop and start`);
+        throw new Error(`${file} is not set up for a copy: set reclone.data_directory, stop and start`);
       const others = otherNodes(config).map(String);
       if (from !== undefined && !others.includes(from))
         throw new Error(`--from: expected another node with data (${others.join(', ')}), got ${from}`);
@@ -40,9 +40,7 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       writeFileSync(`${request}.new`, from ?? '');
       chmodSync(`${request}.new`, 0o644);
       renameSync(`${request}.new`, request);
-      print(
-        `asked for: the proxy of node ${node} copies another node's data and puts them in place; see "pgmm status"`,
-      );
+      print(`requested: the proxy of node ${node} copies and installs another node's data; see "pgmm status"`);
       if (wait) await watchCopy(config, print);
     });
 }

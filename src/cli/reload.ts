@@ -22,8 +22,8 @@ export function reloadCommand(print: (line: string) => void = console.log): Comm
       const { applied, afterRestart, problems } = await askToReload(dataDir, { dryRun });
       if (problems.length > 0) throw new Error(`nothing was changed:\n${problems.join('\n')}`);
       for (const setting of applied) print(`${dryRun ? 'would be applied' : 'applied'}: ${setting}`);
-      for (const setting of afterRestart) print(`takes a restart of the proxy: ${setting}`);
-      if (applied.length + afterRestart.length === 0) print('the proxy runs with what the file says');
+      for (const setting of afterRestart) print(`requires a restart of the proxy: ${setting}`);
+      if (applied.length + afterRestart.length === 0) print('the proxy already uses this configuration');
     });
 }
 
@@ -33,7 +33,7 @@ export async function askToReload(dataDir: string, wanted: Omit<ReloadRequest, '
   if (holder === undefined) throw new Error(`no proxy runs with data_dir ${dataDir}, so there is nothing to reload`);
   if (holder.reloads !== true)
     throw new Error(
-      `process ${holder.pid}, which uses ${dataDir}, can't reload: it is no proxy, or one of an earlier version`,
+      `process ${holder.pid}, which uses ${dataDir}, cannot reload: it is not a proxy, or runs an earlier version`,
     );
   const request: ReloadRequest = { id: randomUUID(), ...wanted };
   const path = join(dataDir, RELOAD_REQUEST);

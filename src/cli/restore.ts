@@ -53,11 +53,11 @@ export function restoreCommand(print: Print = console.log): Command {
       const config = loadConfig(options.config);
       if (isWitness(config)) return restoreWitness(config, options, print);
       if (options.from === undefined || options.witnessOf !== undefined)
-        throw new Error(`node ${config.node} has data: give --from with a backup, and no --witness-of`);
+        throw new Error(`node ${config.node} has data: specify a backup with --from, and omit --witness-of`);
       const directory = resolve(options.from);
       const archive = options.wal === undefined ? undefined : resolve(options.wal);
       const backup = readDescription(directory);
-      if (backup === undefined) throw new Error(`${directory} holds no complete backup of "pgmm backup"`);
+      if (backup === undefined) throw new Error(`${directory} does not contain a complete backup of "pgmm backup"`);
       if (familyOf(backup.cluster) !== familyOf(config.cluster.name))
         throw new Error(`${directory} is a backup of cluster "${backup.cluster}", not of "${config.cluster.name}"`);
       const wal = new ArchivedWal(directory, backup.systemIdentifier, archive);
@@ -75,13 +75,13 @@ async function restore(config: Config, restoration: Restoration, options: Option
   const note = new RestoreNote(config, restoration);
   const outcome = `to entry ${plan.index}, as cluster "${note.cluster}"`;
   if (note.isDone) {
-    print(`node ${node} is restored already ${outcome}`);
+    print(`node ${node} is already restored ${outcome}`);
     return;
   }
   const renamed = editedConfig(options.config, (document) => document.setIn(['cluster', 'name'], note.cluster));
   await examineServer(config, restoration);
   if (options.dryRun) {
-    print(`would put ${server.dataDirectory} aside, and restore node ${node} ${outcome}`);
+    print(`would move ${server.dataDirectory} aside, and restore node ${node} ${outcome}`);
     return;
   }
   const release = lockDirectory(dataDir);
@@ -112,13 +112,13 @@ function wantedIndex(options: Options, takenAt: string, events: Iterable<WalEven
 function serverControl({ reclone }: Config, options: Options): ServerControl {
   const { dataDirectory = reclone.dataDirectory, stop = reclone.stop, start = reclone.start } = options;
   if (dataDirectory === undefined || stop === undefined || start === undefined)
-    throw new Error(`give --data-directory, --stop and --start, or set them under reclone in ${options.config}`);
+    throw new Error(`specify --data-directory, --stop and --start, or set them under reclone in ${options.config}`);
   return { dataDirectory: resolve(dataDirectory), stop, start };
 }
 
 function entry(text: string): number {
   if (/^\d{1,15}$/.test(text)) return Number(text);
-  throw new InvalidArgumentError('expected the index of an entry of the log.');
+  throw new InvalidArgumentError('expected the index of a log entry.');
 }
 
 /** Without a zone, the same words could mean another moment on each node. */

@@ -53,14 +53,17 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
   const life = { isOver: false };
   const failed = (error: Error): void => {
     // What is not known to be durable must not be acted upon: a new run begins from the disk.
-    log.fatal({ err: error }, 'the proxy cannot go on');
+    log.fatal({ err: error }, 'the proxy cannot continue');
     process.exit(70);
   };
   const stop = (signal: NodeJS.Signals): void => {
     if (life.isOver) return;
     life.isOver = true;
     log.info(`stopping on ${signal}`);
-    Promise.race([proxy?.stop(), deadline(STOP_LIMIT, 'something does not end, such as a connection').passed]).then(
+    Promise.race([
+      proxy?.stop(),
+      deadline(STOP_LIMIT, 'shutdown timed out, probably on a connection that did not close').passed,
+    ]).then(
       () => process.exit(0),
       (error: unknown) => {
         log.error({ err: error }, 'could not stop cleanly');
@@ -72,14 +75,15 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
   if (keepalive.status !== 'ok') log.warn(`keepalive: ${keepalive.found}. ${keepalive.cure}`);
   const { host, access } = config.admin;
   if (access === 'open' && !/^(127\.|::1$|localhost$)/.test(host))
-    log.warn(`whoever reaches admin.host ${host} can read status and metrics: set admin.access to token`);
+    log.warn(`anyone who reaches admin.host ${host} can read status and metrics: set admin.access to token`);
   try {
     const reloader = new Reloader({
       file,
       config,
       log,
       reloaded: () => proxy?.reloaded(),
-      objection: (node, leaves) => (proxy === undefined ? 'the proxy has yet to start' : proxy.objection(node, leaves)),
+      objection: (node, leaves) =>
+        proxy === undefined ? 'the proxy has not started yet' : proxy.objection(node, leaves),
     });
     const invitations = new Invitations(config, (entry) => reloader.addNode(entry));
     process.on('SIGHUP', () => void reloader.onSignal());
@@ -89,7 +93,7 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
     if (!isWitness(config)) await examineAccess(config, log);
     for (;;) {
       await installCopy(config, log).catch((error: unknown) => {
-        log.error({ err: error }, `the copy of the data could not be put in place yet: ${(error as Error).message}`);
+        log.error({ err: error }, `could not install the copy of the data yet: ${(error as Error).message}`);
       });
       let over: (reason: string) => void = () => undefined;
       const end = new Promise<string>((done) => (over = done));
@@ -97,12 +101,12 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       await proxy.start();
       const reason = await end;
       if (life.isOver) return;
-      log.warn(`stopping for a moment: ${reason}`);
+      log.warn(`stopping, to start again: ${reason}`);
       await proxy.stop();
       proxy = undefined;
     }
   } catch (error) {
-    log.fatal({ err: error }, `the proxy cannot start: ${(error as Error).message}`);
+    log.fatal({ err: error }, `could not start the proxy: ${(error as Error).message}`);
     process.exit(1);
   }
 }

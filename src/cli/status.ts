@@ -34,7 +34,7 @@ export function statusCommand(print: (line: string) => void = console.log): Comm
 
 function addresses(urls: readonly string[], { config, dir }: Options): string[] {
   if ([urls.length > 0, config !== undefined, dir !== undefined].filter(Boolean).length !== 1)
-    throw new InvalidArgumentError('Give one of --config, --dir, or addresses.');
+    throw new InvalidArgumentError('Specify one of --config, --dir, or addresses.');
   if (config !== undefined) return [adminAddress(loadConfig(config))];
   if (dir === undefined) return [...urls];
   const { nodes, witnesses } = JSON.parse(readFileSync(join(dir, 'cluster.json'), 'utf8')) as Record<

@@ -76,10 +76,10 @@ export function verifyCommand(print: (line: string) => void = console.log): Comm
 
 function chooseTargets(uris: readonly string[], { config, dir }: CommandOptions, command: Command): Targets {
   const ways = [uris.length > 0, config !== undefined, dir !== undefined].filter(Boolean).length;
-  if (ways !== 1) command.error('error: give one of --config, --dir, or two or more URIs');
+  if (ways !== 1) command.error('error: specify one of --config, --dir, or two or more URIs');
   if (config !== undefined) return targetsOfConfig(config);
   if (dir !== undefined) return targetsOfPlayground(dir);
-  if (uris.length < 2) command.error('error: one server has nothing to be compared with');
+  if (uris.length < 2) command.error('error: at least two servers are required');
   return targetsOfUris(uris);
 }
 

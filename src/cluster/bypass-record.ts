@@ -84,7 +84,7 @@ export class BypassRecord {
     try {
       replaceFile(this.#path, JSON.stringify(this.#current));
     } catch (error) {
-      this.#log.error({ err: error }, `writes past the proxy could not be noted down in ${this.#path}`);
+      this.#log.error({ err: error }, `could not record in ${this.#path} that writes bypassed the proxy`);
       this.#saveLater();
     }
   }

@@ -37,10 +37,10 @@ export class Departure {
     const begun = performance.now();
     node.step({ type: 'leave' });
     const hasLeft = await node.conditions.until(() => node.core.hasLeft, Math.min(heartbeatTimeout, LIMIT));
-    if (!hasLeft) log.warn('this node stops as a member: no leader of the decision log has excluded it in time');
+    if (!hasLeft) log.warn('stopping as a member: no leader has excluded this node in time');
     else if (node.core.logState.members.has(this.#self))
-      log.warn('this node stops as a member: without it there are too few for writes');
-    else log.info('this node has left the members');
+      log.warn('stopping as a member: too few members would remain for writes');
+    else log.info('this node is no longer a member');
     await this.handOver(begun + LIMIT);
   }
 
@@ -53,8 +53,8 @@ export class Departure {
       raft.transferLeadership(next);
       const isNext = () => raft.status.leader !== null && raft.status.leader !== this.#self;
       if (await node.conditions.until(isNext, Math.min(electionTimeout, left)))
-        log.info(`node ${raft.status.leader} leads the decision log now`);
-      else log.warn(`node ${next} has not taken over the decision log`);
+        log.info(`node ${raft.status.leader} is now the leader of the decision log`);
+      else log.warn(`node ${next} has not taken over as the leader of the decision log`);
     }
   }
 

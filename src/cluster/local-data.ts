@@ -122,7 +122,10 @@ export class LocalData implements ReplicaEvents {
       case 'missing':
         return catchUp.need(effect);
       case 'gap':
-        log.warn({ from: effect.from, to: effect.to }, 'the log begins after what PostgreSQL has: asking the others');
+        log.warn(
+          { from: effect.from, to: effect.to },
+          'PostgreSQL is behind the start of the decision log: requesting history from other nodes',
+        );
         void catchUp.fillGap(effect.from, effect.to);
         return;
     }
@@ -134,7 +137,7 @@ export class LocalData implements ReplicaEvents {
       this.#options.node().step({
         type: 'applied',
         gid,
-        error: { sqlstate: 'XX000', message: `the changes of "${gid}" are not here` },
+        error: { sqlstate: 'XX000', message: `the changes of "${gid}" are not available on this node` },
       });
     } else {
       this.#options.replica().apply(gid, database, source);
@@ -250,10 +253,7 @@ export class LocalData implements ReplicaEvents {
     const { bypasses, observer, log } = this.#options;
     bypasses.add({ database, xid, tables: relations, at: new Date().toISOString() });
     observer.bypassed(database);
-    log.error(
-      { database, xid, relations },
-      'a write went to PostgreSQL without the proxy: this node now differs from the others',
-    );
+    log.error({ database, xid, relations }, 'a write bypassed the proxy: this node now differs from the others');
   }
 
   unseen(database: string, { from }: UnseenWal): void {

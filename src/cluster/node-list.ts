@@ -66,36 +66,36 @@ export class NodeList {
     if (leaves) return this.#objectionToLeaving(node);
     const { configured } = this.#options;
     const { newcomer } = this;
-    if (newcomer !== undefined) return `node ${newcomer} has yet to become a voter, and only one may be new at a time`;
+    if (newcomer !== undefined) return `node ${newcomer} is not a voter yet, and only one node can be added at a time`;
     const known = nodeNames(configured());
     const after = nodeNames([...configured(), node]);
     const other = this.#others().find((one) => ![known, after].includes(this.#namedBy(one) ?? ''));
     if (other === undefined) return undefined;
     return this.#namedBy(other) === undefined
-      ? `node ${other} can't be reached, or is of an earlier version, and has to agree on which nodes there are`
+      ? `node ${other} is unreachable or runs an earlier version, but must agree on the list of nodes`
       : `node ${other} has other nodes in its configuration (${this.#namedBy(other)})`;
   }
 
   #objectionToLeaving(node: NodeId): string | undefined {
     const { self, configured, heardOf, isUp, isExcluded } = this.#options;
-    if (node === self || isUp(node)) return `the proxy of node ${node} still runs, and has to be stopped first`;
+    if (node === self || isUp(node)) return `the proxy of node ${node} is still running, and must be stopped first`;
     const { newcomer = node } = this;
-    if (newcomer !== node) return `node ${newcomer} has yet to become a voter, and one node changes at a time`;
+    if (newcomer !== node) return `node ${newcomer} is not a voter yet, and only one node can change at a time`;
     const staying = configured().filter((one) => one !== node);
     const lists = [nodeNames(configured()), nodeNames(staying)];
     for (const other of staying.filter((one) => one !== self)) {
-      if (!isUp(other)) return `node ${other} can't be reached, and has to agree on which nodes there are`;
+      if (!isUp(other)) return `node ${other} is unreachable, but must agree on the list of nodes`;
       const { nodes = '', voters, votes } = heardOf(other) ?? {};
-      if (voters === undefined) return `node ${other} is of an earlier version, and has to be upgraded first`;
+      if (voters === undefined) return `node ${other} runs an earlier version, and must be upgraded first`;
       if (!lists.includes(nodes) || !lists.includes(voters))
-        return `node ${other} is in the middle of another change (nodes ${nodes}, voters ${voters})`;
+        return `node ${other} has another change in progress (nodes ${nodes}, voters ${voters})`;
       if (votes === false) return `the vote of node ${other} does not count yet`;
     }
     const excluded = staying.find(isExcluded);
-    if (excluded !== undefined) return `node ${excluded} is no member, and may lack what node ${node} has committed`;
+    if (excluded !== undefined) return `node ${excluded} is not a member, and may lack what node ${node} has committed`;
     this.#noteLists();
     const behind = staying.find((one) => this.#decidedAt(one) < this.#seen.decided);
-    return behind === undefined ? undefined : `node ${behind} has yet to get entry ${this.#seen.decided} of the log`;
+    return behind === undefined ? undefined : `node ${behind} has not received log entry ${this.#seen.decided} yet`;
   }
 
   #noteLists(): void {
@@ -142,7 +142,7 @@ export class NodeList {
     if (![newcomer, ...this.#others()].every((node) => this.#namedBy(node) === names)) return;
     this.#voters = [...this.#voters, newcomer];
     raft.changeVoters(this.#voters, []);
-    log.info({ voters: this.#voters }, `node ${newcomer} is a voter now`);
+    log.info({ voters: this.#voters }, `node ${newcomer} is now a voter`);
   }
 
   #others(): readonly NodeId[] {

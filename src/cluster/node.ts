@@ -175,7 +175,7 @@ export class ClusterNode implements LocalNode {
     const at = this.#options.raft.propose(encodeCommand(command), term);
     faultPoint('leader.entry.appended');
     if (at === undefined) this.#events.unshift({ type: 'append-refused', index });
-    else if (at !== index) throw new Error(`log entry stands at ${at}, not at ${index}`);
+    else if (at !== index) throw new Error(`log entry has index ${at}, expected ${index}`);
     return at !== undefined;
   }
 
@@ -214,7 +214,7 @@ export class ClusterNode implements LocalNode {
         void this.#count(effect.founders);
         return;
       case 'fenced':
-        log.fatal(`this node takes no part any more: ${effect.reason}`);
+        log.fatal(`this node no longer takes part in the cluster: ${effect.reason}`);
         return;
       default:
         return data?.perform(effect);
@@ -234,10 +234,12 @@ export class ClusterNode implements LocalNode {
     try {
       await this.#options.keepVoice(founders);
     } catch (error) {
-      this.#options.log.fatal({ err: error }, "that this node's vote counts could not be noted down: it goes without");
+      this.#options.log.fatal({ err: error }, "could not record this node's voting right, so it does not vote");
       return;
     }
-    this.#options.log.info(founders === null ? 'let in: the vote of this node counts' : 'the vote of this node counts');
+    this.#options.log.info(
+      founders === null ? 'admitted: the vote of this node counts' : 'the vote of this node counts',
+    );
     this.#options.raft.counts();
   }
 
@@ -253,7 +255,7 @@ export class ClusterNode implements LocalNode {
     if (own !== undefined) return own;
     const others = this.voiceless;
     if (others.length === 0) return undefined;
-    return `node ${others.join(', ')} came with a new decision log and can't vote: a majority of the others has to let it in`;
+    return `node ${others.join(', ')} has a new decision log and cannot vote until a majority of the others admits it`;
   }
 
   // ---- what the other parts report

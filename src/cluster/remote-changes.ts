@@ -57,6 +57,6 @@ export class RemoteChanges {
 
   /** Nobody reads this transaction any more. */
   drop(gid: Gid): void {
-    this.#fail(gid, 'the transaction is over');
+    this.#fail(gid, 'the transaction has ended');
   }
 }

@@ -169,7 +169,7 @@ function readFields(payload: Uint8Array): unknown[] {
     fields = undefined;
   }
   if (Array.isArray(fields) && typeof fields[0] === 'number') return fields as unknown[];
-  throw new Error('a decision log entry is damaged: it says nothing that a proxy writes');
+  throw new Error('a decision log entry is damaged: its content is invalid');
 }
 
 export function encodeSnapshot(snapshot: LogSnapshot): Uint8Array {
@@ -184,5 +184,5 @@ export function decodeSnapshot(state: Uint8Array): LogSnapshot {
     snapshot = null;
   }
   if (typeof snapshot?.index === 'number' && Array.isArray(snapshot.members)) return snapshot as LogSnapshot;
-  throw new Error('a snapshot of the decision log is damaged: it says nothing that a proxy writes');
+  throw new Error('a snapshot of the decision log is damaged: its content is invalid');
 }

@@ -35,11 +35,11 @@ export function garbledScalars(document: Document.Parsed): number[] {
 
 /** What keeps a text from being YAML, as the parser would not say it. */
 const CAUSES: readonly (readonly [pattern: RegExp, message: string])[] = [
-  [/^ *```.*$/m, 'is a fence of Markdown around the text: remove the line'],
-  [/(?<=^ *)\t/m, 'is a tab: YAML indents by spaces only'],
+  [/^ *```.*$/m, 'is a Markdown code fence: remove the line'],
+  [/(?<=^ *)\t/m, 'is a tab: YAML allows only spaces for indentation'],
   [
     /(?<=^[^#\n"']*)[\u00A0\u2000-\u200B\u202F\u3000]/m,
-    'is a space that YAML does not know, such as a non-breaking one: type an ordinary one',
+    'is a space that YAML does not allow, such as a non-breaking one: use an ordinary space',
   ],
 ];
 

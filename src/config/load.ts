@@ -46,7 +46,7 @@ export function loadConfig(file: string): Config {
   try {
     text = readText(readFileSync(file));
   } catch (error) {
-    throw new ConfigError([{ file, line: 1, column: 1, setting: '', message: `can't be read: ${reason(error)}` }]);
+    throw new ConfigError([{ file, line: 1, column: 1, setting: '', message: `cannot be read: ${reason(error)}` }]);
   }
   return parseConfig(text, file);
 }
@@ -145,7 +145,7 @@ function finish(
     try {
       return readSecret(at(name)).replace(/\r?\n$/, '');
     } catch (error) {
-      complain({ path, message: `expected a file that can be read: ${reason(error)}` });
+      complain({ path, message: `expected a readable file: ${reason(error)}` });
       return '';
     }
   };

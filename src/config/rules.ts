@@ -36,11 +36,11 @@ function checkNodes({ node, nodes, sequences }: FileConfig): Complaint[] {
     const peer = `${entry.peer.host}:${entry.peer.port}`;
     const [sameId, samePeer] = [ids.get(entry.id), peers.get(peer)];
     if (sameId !== undefined)
-      complaints.push({ path: [...path, 'id'], message: `expected an id of its own, got that of nodes[${sameId}]` });
+      complaints.push({ path: [...path, 'id'], message: `expected a unique id, got that of nodes[${sameId}]` });
     if (samePeer !== undefined)
       complaints.push({
         path: [...path, 'peer'],
-        message: `expected an address of its own, got that of nodes[${samePeer}]`,
+        message: `expected a unique address, got that of nodes[${samePeer}]`,
       });
     if (entry.id > sequences.stride) {
       const message = `expected at most sequences.stride (${sequences.stride}), got ${entry.id}: there would be no sequence values for this node`;
@@ -87,7 +87,8 @@ function checkReclone({ reclone, databases, postgres }: FileConfig): Complaint[]
     ['postgres', 'template1', postgres.database].some((name) => !databases.includes(name))
   )
     return [];
-  const message = `expected another method, or a database that is not among databases: a logical copy is made from there`;
+  const message =
+    'expected another method, or a database that is not listed under "databases": a logical copy connects to it';
   return [{ path: ['reclone', 'method'], message }];
 }
 
@@ -140,7 +141,7 @@ function checkTimes({ heartbeat, election }: FileConfig): Complaint[] {
 
 function checkDatabases({ databases, postgres }: FileConfig): Complaint[] {
   if (homeFirst(databases, postgres.database) === undefined) {
-    const message = 'expected one database by name beside patterns: it keeps what concerns all of them';
+    const message = 'expected one database by name besides the patterns: it stores the state of all databases';
     return [{ path: ['databases'], message }];
   }
   return databases.flatMap((name, index) =>

@@ -92,9 +92,9 @@ function scan(path: string, bytes: Buffer, last: boolean, replay: Replay): Tail 
     at = decoded.next;
   }
   if (at === 0) throw new LogCorruption(path, 0, 'the segment has no header');
-  if (!last && !sealed) throw new LogCorruption(path, at, 'a segment that another follows ends early');
+  if (!last && !sealed) throw new LogCorruption(path, at, 'a segment other than the last is truncated');
   const proof = findProofOfDamage(bytes, at);
-  if (proof !== null) throw new LogCorruption(path, at, `broken record, but a later one at ${proof} is sound`);
+  if (proof !== null) throw new LogCorruption(path, at, `invalid record, followed by a valid one at ${proof}`);
   return { end: at, torn: !isZero(bytes.subarray(at)), sealed };
 }
 
@@ -102,7 +102,7 @@ function read(path: string, bytes: Buffer, at: number): Decoded | null {
   try {
     return decodeRecord(bytes, at);
   } catch (error) {
-    throw new Error(`${path} cannot be read: ${(error as Error).message}`, { cause: error });
+    throw new Error(`could not read ${path}: ${(error as Error).message}`, { cause: error });
   }
 }
 

@@ -185,6 +185,6 @@ const ACTIONS: Readonly<Record<JobAction, Action>> = {
 
 export function actionOf({ job }: JobCommand): Action {
   const action = (ACTIONS as Partial<Record<string, Action>>)[job.action];
-  if (action === undefined) throw new PgError('0A000', `this node does not know jobs of the kind "${job.action}" yet`);
+  if (action === undefined) throw new PgError('0A000', `this node does not support jobs of type "${job.action}" yet`);
   return action;
 }

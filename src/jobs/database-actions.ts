@@ -13,7 +13,7 @@ import type { WorkSession } from './work-session.ts';
  * `ServerObjects.hold` keeps new clients waiting from the first step to the job's end.
  */
 export const sharedOf = ({ job }: JobCommand): SharedObject => {
-  if (job.shared === undefined) throw new Error(`a job of the kind "${job.action}" does not say what it is about`);
+  if (job.shared === undefined) throw new Error(`a job of type "${job.action}" does not name its object`);
   return job.shared;
 };
 
@@ -55,9 +55,9 @@ export const createDatabase: Action = {
   async finish(session, command, note) {
     const { name, template = '', key = name } = sharedOf(command);
     if (await session.server.isIncomplete(template, key))
-      throw new PgError('55000', `database "${template}" lacks what the other nodes had in it when they copied it`, {
-        detail: 'This node was away, and they have dropped it since.',
-        hint: "Copy another node's data: pgmm reclone.",
+      throw new PgError('55000', `database "${template}" lacks changes that it had when the other nodes copied it`, {
+        detail: 'This node was absent, and the others have dropped the database since.',
+        hint: 'Copy another node\'s data with "pgmm reclone".',
       });
     await vacate(session, template);
     try {

@@ -59,7 +59,7 @@ const OF_SERVER = '';
 const SINCE = 2;
 
 const TOO_EARLY = new PgError('0A000', 'this statement is not supported until all nodes are upgraded', {
-  detail: 'Every node runs it for itself, and one of them runs a version that does not know how.',
+  detail: 'Every node must run it, and one node runs a version that does not support it.',
   hint: 'Upgrade the proxies of all nodes, or run the statement without CONCURRENTLY.',
 });
 const CANCELLED: JobFailure = { sqlstate: '57014', message: 'canceling statement due to user request' };
@@ -208,7 +208,7 @@ export class JobCenter implements ClusterJobs {
       this.#waiting.delete(id);
       waiting.wait.finish(
         new PgError(CANCELLED.sqlstate, CANCELLED.message, {
-          detail: 'What has begun on the nodes goes on to its end: it cannot be taken back.',
+          detail: 'The statement has started on the nodes and cannot be undone, so it runs to completion.',
         }),
       );
       return;
@@ -217,7 +217,7 @@ export class JobCenter implements ClusterJobs {
       await this.#writer(database).write(changes.lead(id, 'do', 'undo', CANCELLED));
       this.#queue(database).look();
     } catch (error) {
-      this.#options.log.warn({ err: error, database }, 'a job could not be cancelled');
+      this.#options.log.warn({ err: error, database }, 'could not cancel a job');
     }
   }
 
@@ -298,7 +298,7 @@ const isUndoable = ({ action }: JobStatement): boolean =>
   action !== 'drop-index' && action !== 'detach-partition' && action !== 'drop-database';
 
 function toError({ sqlstate, message, detail, hint, fields, position, node }: JobFailure): PgError {
-  const from = node === undefined ? undefined : `This is what node ${node} says.`;
+  const from = node === undefined ? undefined : `This error was reported by node ${node}.`;
   return new PgError(sqlstate, message, {
     detail: [detail, from].filter((part) => part !== undefined).join(' ') || undefined,
     hint,

@@ -83,7 +83,10 @@ export class JobQueue {
         if (!isMoving) await this.#pause();
       } catch (error) {
         // PostgreSQL is gone, or this node takes no writes now.
-        this.#options.log.debug({ err: error, database: this.#options.database }, 'jobs have to wait');
+        this.#options.log.debug(
+          { err: error, database: this.#options.database },
+          'could not run the pending jobs; retrying',
+        );
         await this.#disconnect();
         await this.#pause();
       }
@@ -187,14 +190,14 @@ export class JobQueue {
       if (result === undefined) return;
       const { failure } = result;
       if (failure !== undefined && !members().has(self)) {
-        log.warn({ job: job.number, failure }, 'a job failed, and is tried again: this node is not up to date');
+        log.warn({ job: job.number, failure }, 'a job failed and will be retried: this node is not up to date');
         this.#retryAt = performance.now() + RETRY;
       } else {
         this.#failedAt = performance.now();
         await this.#noteDown(job, failure);
       }
     } catch (error) {
-      log.warn({ err: error, job: job.number }, 'a job was cut off, and will go on');
+      log.warn({ err: error, job: job.number }, 'a job was interrupted and will be resumed');
       this.#retryAt = performance.now() + RETRY;
     } finally {
       if (this.#work === work) this.#work = undefined;
@@ -207,7 +210,7 @@ export class JobQueue {
     try {
       await (await this.#table()).reached(id, goal, failure);
     } catch (error) {
-      this.#options.log.debug({ err: error }, 'the end of a job is noted down over another connection');
+      this.#options.log.debug({ err: error }, 'recording the end of a job over another connection');
       await this.#disconnect();
       await (await this.#table()).reached(id, goal, failure);
     }

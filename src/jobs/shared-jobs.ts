@@ -41,7 +41,7 @@ const refuse = (refusal: PgError) => ({ refusal, finishes: false });
 
 const keepsAll = (name: string, doing: string): PgError =>
   new PgError('0A000', `database "${name}" cannot be ${doing} through a proxy`, {
-    detail: 'It is the first one of databases: in the configuration, and keeps what the cluster knows of all others.',
+    detail: "It is the first database in the configuration, and stores the cluster's state for all others.",
   });
 
 /** The databases that clients have to wait for while a job is under way. */

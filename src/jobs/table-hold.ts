@@ -19,7 +19,7 @@ export class TableHold implements ConflictVictim {
     this.#registry = registry;
     this.#hold(table).catch((error: unknown) => {
       // The table is gone, or a replay needs it: nothing is left to be kept away.
-      if (!this.#ended) log.debug({ err: error, table }, 'a table is not held for a job');
+      if (!this.#ended) log.debug({ err: error, table }, 'could not lock a table for a job');
       this.end();
     });
   }

@@ -82,7 +82,7 @@ export class Work {
       // Cancelled by `stop`: the loop ends.
       if (!this.#stopped && !mustBeDone && !this.#gaveWay && (error.sqlstate !== '40P01' || deadlocks > DEADLOCKS))
         return { failure: { ...toFailure(error), ...(this.#left.length > 0 && { left: this.#left }) } };
-      this.#options.log.info({ job: job.number, reason: error.message }, 'a job is tried again');
+      this.#options.log.info({ job: job.number, reason: error.message }, 'retrying a job');
       await pause(PAUSE);
     }
     return undefined;

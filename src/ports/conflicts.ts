@@ -5,7 +5,8 @@ import type { Gid } from '../runtime/ids.ts';
 export interface ConflictVictim {
   /**
    * The name of the transaction in progress, where it does not give way to every other but to older ones only: when it
-   * has taken the write lease, or while it runs a statement that locks whole tables. Undefined for every other transaction that is not prepared.
+   * has taken the write lease, or while it runs a statement that locks whole tables. Undefined for every other
+   * transaction that is not prepared.
    */
   readonly precedence: Gid | undefined;
   /**

@@ -76,7 +76,7 @@ export class ServerAdmission implements ServerCheck {
   async unlessMissing<T>(read: () => Promise<T>): Promise<T> {
     if (await this.#awaitsCopy())
       throw new Error(
-        "this PostgreSQL has never been part of the cluster, and is to get a copy of another node's data",
+        "this PostgreSQL has never been part of the cluster, and will receive a copy of another node's data",
       );
     try {
       return await read();

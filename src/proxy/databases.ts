@@ -168,10 +168,7 @@ export class Databases implements ServerObjects {
   async leaveOut(key: string): Promise<boolean> {
     if (this.#known === undefined || isCreated(key) || this.#former.has(key)) return false;
     if (this.#known.some((one) => one.key === key)) return false;
-    this.#options.log.warn(
-      { database: key },
-      'the log has changes of a database that is not among databases: they are left out',
-    );
+    this.#options.log.warn({ database: key }, 'ignoring changes of a database that is not listed under "databases"');
     await this.#ask((client) => noteLeftOut(client, key));
     return true;
   }
@@ -315,9 +312,7 @@ export class Databases implements ServerObjects {
             await this.#open(database);
       });
     } catch (error) {
-      this.#options.log.warn(
-        `the databases of this node's PostgreSQL could not be looked at: ${(error as Error).message}`,
-      );
+      this.#options.log.warn(`could not list the databases of PostgreSQL: ${(error as Error).message}`);
     } finally {
       this.#isLooking = false;
     }
@@ -341,10 +336,12 @@ export class Databases implements ServerObjects {
 /** Each database takes slots, origins and connections, which PostgreSQL has only so many of. */
 function noRoom(error: unknown): unknown {
   const { message } = error as Error;
-  if (isDiskFull(error)) return new PgError('53100', `there is no room for another database: ${message}`);
+  if (isDiskFull(error)) return new PgError('53100', `cannot add another database: ${message}`);
   const state = errorCode(error);
   if (!state.startsWith('53')) return error;
-  return new PgError(state, `there is no room for another database: ${message}`, {
-    hint: 'Raise max_replication_slots, max_wal_senders and max_connections (and max_active_replication_origins from PostgreSQL 18 on) to what "pgmm check" says, or drop databases that nobody needs.',
+  return new PgError(state, `cannot add another database: ${message}`, {
+    hint:
+      'Raise max_replication_slots, max_wal_senders and max_connections (and max_active_replication_origins from ' +
+      'PostgreSQL 18 on) as "pgmm check" recommends, or drop unused databases.',
   });
 }

@@ -34,7 +34,7 @@ export async function examineAccess(config: Config, log: Logger): Promise<void> 
   try {
     advice = await adviseOnAccess(config);
   } catch (error) {
-    log.warn(`pg_hba.conf cannot be looked at yet: ${(error as Error).message}`);
+    log.warn(`could not read pg_hba.conf yet: ${(error as Error).message}`);
     return;
   }
   for (const { status, found } of advice) if (status === 'warning') log.warn(`pg_hba.conf: ${found}`);

@@ -227,7 +227,7 @@ export class Proxy {
       replica: this.#replica,
       bypasses: this.#bypasses,
       client: cloneClient,
-      complete: () => over("a copy of another node's data takes the place of this node's"),
+      complete: () => over("a copy of another node's data replaces this node's data"),
     });
     const registry = victimRegistry(victims);
     const jobParts = { node, commits, registry, databases: this.#databases, log };
@@ -490,7 +490,7 @@ export class Proxy {
   objection(node: NodeId, leaves: boolean): string | undefined {
     return this.#referee === undefined
       ? this.#nodes.objection(node, leaves)
-      : 'there is a referee, whose vote is for two nodes';
+      : 'the cluster has a referee, which supports only two nodes';
   }
 
   /** A peer found that this log was restored from an older copy. The proxy restarts, and then does not use the log. */
@@ -501,7 +501,7 @@ export class Proxy {
       if (isNews && this.#logRefusal === undefined) over(reason);
     } catch (error) {
       // It is told again with the next attempt to reach that node.
-      this.#log.error({ err: error }, 'that the decision log went back could not be noted down');
+      this.#log.error({ err: error }, 'could not record that the decision log was restored from an older copy');
     }
   }
 
@@ -510,7 +510,7 @@ export class Proxy {
     await this.#identity
       .note(this.#raft.status.deliveredIndex, stored, this.#replica.flushed, this.#peerLogs.notes)
       .catch((error: unknown) => {
-        this.#log.error({ err: error }, 'how far this node has come could not be noted down');
+        this.#log.error({ err: error }, "could not record this node's position");
       });
   }
 

@@ -189,13 +189,13 @@ function worthKeeping({ bypasses, replica }: RecloneParts): string | undefined {
   const { count, last, unseen } = bypasses.current;
   if (last !== null)
     return (
-      `${count} transactions went past the proxy of this node, the last at ${last.at} on ${last.tables.join(', ')}, and their changes would be lost: ` +
-      'see what is to be saved, then "pgmm reclone"'
+      `${count} transactions bypassed the proxy of this node, the last at ${last.at} on ` +
+      `${last.tables.join(', ')}, and their changes would be lost: save what you need, then run "pgmm reclone"`
     );
   if (unseen.length > 0)
     return (
-      `writes may have gone past the proxy of this node before ${unseen[0].at}, in WAL that was lost, and their changes would be lost, too: ` +
-      'see what is to be saved (pgmm verify), then "pgmm reclone"'
+      `writes may have bypassed the proxy of this node before ${unseen[0].at}, in WAL that was lost, and their ` +
+      'changes would be lost too: save what you need (see "pgmm verify"), then run "pgmm reclone"'
     );
-  return replica.hasReadWal ? undefined : 'it is not known yet whether writes went past the proxy of this node';
+  return replica.hasReadWal ? undefined : 'it is not known yet whether writes bypassed the proxy of this node';
 }

@@ -75,7 +75,7 @@ export class Witness {
     if (identity.current !== undefined) refuseForeignLog(identity.current, config.cluster.name, config.node);
     const lost = judgeLog(identity.current, lastIndexOf(restored), isNew);
     if (lost !== undefined)
-      log.error(`${lost.reason}: this witness begins anew, and does not vote until it was let in`);
+      log.error(`${lost.reason}: this witness starts with a new decision log, and does not vote until it is admitted`);
     const known = lost === undefined ? identity.current : undefined;
     // What is remembered of the others stays true.
     const own = known ?? { ...newIdentity(config.cluster.name, config.node), peers: identity.current?.peers ?? {} };
@@ -233,7 +233,7 @@ export class Witness {
     const peers = this.#peerLogs.notes;
     if (decided <= this.#own.decided && peers === this.#own.peers) return;
     await this.#keep({ decided: Math.max(decided, this.#own.decided) as LogIndex, peers }).catch((error: unknown) => {
-      this.#log.error({ err: error }, 'how far this node has come could not be noted down');
+      this.#log.error({ err: error }, "could not record this node's position");
     });
   }
 
@@ -249,7 +249,7 @@ export class Witness {
     } catch (error) {
       // It is told again with the next attempt to reach that node, and must be news then.
       this.#own = { ...this.#own, decided };
-      this.#log.error({ err: error }, 'that the decision log went back could not be noted down');
+      this.#log.error({ err: error }, 'could not record that the decision log was restored from an older copy');
     }
   }
 

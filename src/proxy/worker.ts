@@ -129,7 +129,7 @@ class Worker {
 
   #end(error: unknown): never {
     if (error === undefined) process.exit(0);
-    this.#log.fatal({ err: error }, 'a worker cannot go on');
+    this.#log.fatal({ err: error }, 'a worker cannot continue');
     process.exit(1);
   }
 }

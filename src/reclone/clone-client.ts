@@ -42,7 +42,7 @@ export class CloneClient implements CloneReceiver {
   read(donor: NodeId, from: number, request: CopyRequest): Promise<ClonePiece> {
     return new Promise((resolve, reject) => {
       const id = ++this.#id;
-      const timer = setTimeout(() => this.#fail('no answer in time'), TIMEOUT);
+      const timer = setTimeout(() => this.#fail('request timed out'), TIMEOUT);
       this.#pending = { donor, id, resolve, reject, timer };
       if (this.#stopped) return this.#fail('stopped');
       if (!this.#send(donor, { t: 'clone', id, from, limit: PIECE, ...request })) this.#fail('no link');

@@ -29,7 +29,7 @@ export class CloneServer implements CloneSender {
       reading = { source: await this.#begin(copy), position: 0, idle: undefined };
       this.#readings.set(reader, reading);
     }
-    if (reading?.position !== from) throw new Error('this copy is not under way any more');
+    if (reading?.position !== from) throw new Error('this copy is no longer in progress');
     clearTimeout(reading.idle);
     const held = reading;
     try {

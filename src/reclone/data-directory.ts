@@ -71,7 +71,7 @@ export class DataDirectory {
     await forEachFile(manifest, (file) => checkFile(staged.files.get(file.path) ?? join(this.copy, file.path), file));
     const unknown = [...own, ...staged.files.keys()].filter((path) => !expected.has(path));
     const strange = unknown.find((path) => !path.startsWith('pg_wal/'));
-    if (strange !== undefined) throw new Error(`the copy has a file that its manifest does not know: ${strange}`);
+    if (strange !== undefined) throw new Error(`the copy has a file that is not in its manifest: ${strange}`);
     await this.#takeOwnFiles();
     await amend?.();
     await this.#makeDurable();

@@ -65,9 +65,9 @@ export interface RecloneOptions {
   readonly log: Logger;
 }
 
-const ASKED = 'a copy of the data was asked for';
-const HOPELESS = "no other node has the history any more that this node's data lack";
-const BY_HAND = 'take a copy of the data of another one with "pgmm reclone" (docs/how-to/reclone.md)';
+const ASKED = 'a copy of the data was requested';
+const HOPELESS = 'no other node still has the history that this node lacks';
+const BY_HAND = 'copy another node\'s data with "pgmm reclone" (docs/how-to/reclone.md)';
 /** Milliseconds between looks, and after a failure. */
 const INTERVAL = 1000;
 const RETRY_DELAY = 5000;
@@ -122,7 +122,7 @@ export class Recloner {
       } catch (error) {
         log.error(
           { err: error },
-          `whether a ${target.method} copy is complete can't be seen: ${(error as Error).message}`,
+          `could not check whether a ${target.method} copy is complete: ${(error as Error).message}`,
         );
         continue;
       }
@@ -200,7 +200,7 @@ export class Recloner {
   #choice({ asked, reason, from }: Need): Choice | undefined {
     const donors = this.#options.donors().filter(({ node }) => from === undefined || node === from);
     if (from !== undefined && donors.length === 0) {
-      this.#hold(`${reason} from node ${from}, which is no member that can be reached`);
+      this.#hold(`${reason} from node ${from}, which is not a reachable member`);
       return undefined;
     }
     const clean = donors.filter(({ bypassed }) => !bypassed);
@@ -209,8 +209,8 @@ export class Recloner {
       const bypassed = donors.map(({ node }) => node).join(' and ');
       this.#hold(
         donors.length === 0
-          ? `${reason}, but no member of the cluster that takes part can be reached`
-          : `${reason}, but writes went past the proxy of node ${bypassed}, and a copy would have them: ${BY_HAND}`,
+          ? `${reason}, but no member of the cluster is reachable`
+          : `${reason}, but writes bypassed the proxy of node ${bypassed}, and a copy would contain them: ${BY_HAND}`,
       );
       return undefined;
     }
@@ -223,7 +223,7 @@ export class Recloner {
       this.#unlike.clear();
       this.#notBefore = performance.now() + RETRY_DELAY;
     } else if (usable.some(({ node, bypassed }) => node === choice.donor && bypassed))
-      this.#options.log.warn(`the copy will have the writes that went past the proxy of node ${choice.donor}`);
+      this.#options.log.warn(`the copy will contain the writes that bypassed the proxy of node ${choice.donor}`);
     return choice;
   }
 
@@ -246,7 +246,7 @@ export class Recloner {
     } catch (error) {
       this.#standsAt = undefined;
       const problem = (error as Error).message;
-      if (!this.#stopped) log.error({ donor, err: error }, `the data of node ${donor} could not be copied: ${problem}`);
+      if (!this.#stopped) log.error({ donor, err: error }, `could not copy the data of node ${donor}: ${problem}`);
       this.#status = { ...(this.#status ?? NOTHING), state: 'failed', method, donor, problem };
       if (error instanceof UnlikeDonor) {
         this.#unlike.add(nameOf({ method, donor }));
@@ -256,7 +256,7 @@ export class Recloner {
         this.#failed.add(donor);
       }
       await target.discard().catch((failure: unknown) => {
-        log.error({ err: failure }, `what has come of the copy could not be removed: ${target.place}`);
+        log.error({ err: failure }, `could not remove the incomplete copy: ${target.place}`);
       });
     }
   }

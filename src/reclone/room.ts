@@ -21,7 +21,8 @@ export async function checkRoom(bytes: number, directories: readonly string[]): 
   const room = [...free.values()].reduce((a, b) => a + b, 0);
   if (bytes + RESERVE <= room) return;
   throw new Error(
-    `there is no room for it: ${mib(bytes)} MiB are to come and ${mib(RESERVE)} to be left, ${directories.join(' and ')} have ${mib(room)}`,
+    `not enough disk space: the copy needs ${mib(bytes)} MiB and a reserve of ${mib(RESERVE)}, but ` +
+      `${directories.join(' and ')} have ${mib(room)}`,
   );
 }
 

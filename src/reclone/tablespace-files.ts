@@ -57,7 +57,8 @@ async function makeLocation(location: string, name: string, data: string): Promi
   if (!(await exists(location))) {
     if (!(await exists(dirname(location))))
       throw new Error(
-        `tablespace "${name}" would go to ${location}, and there is no ${dirname(location)}: set reclone.tablespaces`,
+        `tablespace "${name}" would go to ${location}, but ${dirname(location)} does not exist: set ` +
+          'reclone.tablespaces',
       );
     await mkdir(location, { mode: 0o700 });
     const { uid, gid } = await stat(data);

@@ -35,9 +35,10 @@ function locate({ name, location }: Tablespace, { set, present }: OwnPlaces): st
   if (named !== undefined) return named.location;
   if ('problem' in present)
     throw new Error(
-      `where tablespace "${name}" is to go must be set in reclone.tablespaces, as this node's PostgreSQL can't be asked where it has it: ${present.problem}`,
+      `could not query the location of tablespace "${name}" on this node, so it must be set in ` +
+        `reclone.tablespaces: ${present.problem}`,
     );
   const same = present.find((place) => place.name === name)?.location ?? location;
   if (isAbsolute(same)) return same;
-  throw new Error(`tablespace "${name}" lies in the data directory, and such are not copied`);
+  throw new Error(`tablespace "${name}" cannot be copied, because it is inside the data directory`);
 }

@@ -99,7 +99,7 @@ const FLUSH = `SELECT pg_catalog.set_config('synchronous_commit', 'local', true)
   pg_catalog.pg_logical_emit_message(true, '${FLUSH_PREFIX}', '')`;
 const UNDEFINED_OBJECT = '42704';
 
-const GUARD_WAITS = 'the guard waits for tables that are in use';
+const GUARD_WAITS = 'installing the guard waits for tables that are in use';
 
 /** Everything that this program has open in one coordinated database of the local PostgreSQL. */
 export class DatabaseReplica {
@@ -296,7 +296,7 @@ export class DatabaseReplica {
     });
     if (this.#closed) {
       connection.end();
-      throw new PgError('08003', `the connections to database "${database}" were given up`);
+      throw new PgError('08003', `the connections to database "${database}" were closed`);
     }
     this.#keep(connection);
     return connection;
@@ -363,7 +363,10 @@ export class DatabaseReplica {
         applied(gid, result);
       },
       notGrown: (error) =>
-        log.warn({ err: error, database }, 'transactions wait: PostgreSQL takes no more connections to replay them'),
+        log.warn(
+          { err: error, database },
+          'transactions wait because PostgreSQL accepts no more connections to replay them',
+        ),
       closed: (error) => this.#onClosed(error),
     });
   }
@@ -497,7 +500,7 @@ export class DatabaseReplica {
       await (await this.#rollbackConnection()).query(`ROLLBACK PREPARED ${literal(gid)}`);
     } catch (error) {
       if (!(error instanceof PgError) || error.sqlstate !== UNDEFINED_OBJECT) throw error;
-      this.#options.log.warn({ gid }, 'nothing was prepared under the name of a transaction to roll back');
+      this.#options.log.warn({ gid }, 'the transaction to roll back is not prepared');
     }
   }
 
@@ -527,7 +530,7 @@ export class DatabaseReplica {
     const notifier = this.#notifier;
     notifications.deliver(notifier).catch((error: unknown) => {
       this.#notifier = undefined;
-      log.warn({ err: error, database }, 'notifications wait until there is a connection to PostgreSQL for them');
+      log.warn({ err: error, database }, 'notifications wait for a connection to PostgreSQL');
     });
   }
 
@@ -542,7 +545,7 @@ export class DatabaseReplica {
     for (const connection of this.#connections) connection.end();
     for (const client of [this.#control, this.#watch, this.#keeper]) {
       client.end().catch((error: unknown) => {
-        this.#options.log.debug({ err: error }, 'a control connection did not end cleanly');
+        this.#options.log.debug({ err: error }, 'could not close a control connection cleanly');
       });
     }
   }

@@ -85,7 +85,7 @@ export class Housekeeping {
         await database.history.advance(needed);
         this.#retainedWal.set(name, await database.history.retainedWal());
       } catch (error) {
-        this.#options.log.warn({ err: error, database: name }, 'the history slot could not be advanced');
+        this.#options.log.warn({ err: error, database: name }, 'could not advance the history slot');
       }
     }
   }
@@ -96,7 +96,7 @@ export class Housekeeping {
     try {
       await noteCommitted();
     } catch (error) {
-      log.warn({ err: error }, 'how far everything is committed could not be noted');
+      log.warn({ err: error }, 'could not record the commit position');
     }
   }
 
@@ -116,7 +116,7 @@ export class Housekeeping {
     try {
       for (const database of which(databases).values()) await database.fixGuard();
     } catch (error) {
-      this.#options.log.warn({ err: error }, 'the guard could not be brought to all tables');
+      this.#options.log.warn({ err: error }, 'could not install the guard on all tables');
     } finally {
       this.#fixingGuards = false;
     }

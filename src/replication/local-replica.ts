@@ -369,7 +369,7 @@ export class LocalReplica {
 
   /** Adds a database that nobody writes to yet. `created`: nobody ever has. Leaves nothing open when it rejects. */
   async add(database: KnownDatabase, created?: Created): Promise<void> {
-    if (!this.#connector.isUp) throw new Error('the local PostgreSQL is not in use now');
+    if (!this.#connector.isUp) throw new Error('the local PostgreSQL is not connected');
     if (this.#databases.lastKnown(database.key) === undefined) await this.#connector.add(database, created);
   }
 
@@ -419,7 +419,7 @@ export class LocalReplica {
     if (await this.#held.rollBack(gid)) return;
     await this.#databases.lost.need(database);
     const replica = this.#databases.getOrHome(database);
-    if (replica === undefined) throw new Error('the local PostgreSQL is not in use now');
+    if (replica === undefined) throw new Error('the local PostgreSQL is not connected');
     await replica.rollbackPrepared(gid);
   }
 
@@ -429,7 +429,7 @@ export class LocalReplica {
       return (await (database as DatabaseReplica | undefined)?.lockQueries.allWaits()) ?? new Map<number, never>();
     } catch (error) {
       // Whoever waits asks again.
-      this.#options.log.warn({ err: error }, 'PostgreSQL could not be asked who waits for a lock');
+      this.#options.log.warn({ err: error }, 'could not query the waits for locks');
       return new Map();
     }
   }
@@ -437,7 +437,7 @@ export class LocalReplica {
   async #connectStandIn(database: string): Promise<ApplySession> {
     await this.#databases.lost.need(database);
     const replica = this.#databases.get(database);
-    if (replica === undefined) throw new Error(`database "${database}" is not in use now`);
+    if (replica === undefined) throw new Error(`database "${database}" is not connected`);
     return await replica.pool.connectStandIn();
   }
 

@@ -136,7 +136,7 @@ export class Notifications {
           await connection.query(notify(withSender(said)));
         } catch (error) {
           if (connection.closed !== undefined) throw error;
-          this.#log.error({ err: error }, 'the notifications of a transaction could not be delivered on this node');
+          this.#log.error({ err: error }, 'could not deliver the notifications of a transaction on this node');
         }
         this.#due.delete(gid);
         said.delivery.come();

@@ -15,7 +15,7 @@ export function createLogger(
   destination?: pino.DestinationStream,
 ): Logger {
   const output =
-    destination ?? new LogOutput(2, (lines, err) => log.warn({ err, lines }, 'lines of this log were lost'));
+    destination ?? new LogOutput(2, (lines, err) => log.warn({ err, lines }, 'some log lines were dropped'));
   const log: Logger = pino(
     {
       level,

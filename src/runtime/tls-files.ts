@@ -64,7 +64,7 @@ export class TlsFiles {
     try {
       this.#current = readCredentials(this.#files, this.#more);
     } catch (error) {
-      this.#report(`${(error as Error).message}; what was read before goes on to hold`);
+      this.#report(`${(error as Error).message}; the previous files remain in use`);
     }
     return this.#current;
   }
@@ -102,7 +102,7 @@ function read(file: NamedFile): Buffer {
   } catch (error) {
     throw new UnusableFile(
       file,
-      `can't be read: ${(error as Error).message.replace(/^[A-Z]+: |, open .*$/g, '')}`,
+      `cannot be read: ${(error as Error).message.replace(/^[A-Z]+: |, open .*$/g, '')}`,
       error,
     );
   }
@@ -112,6 +112,6 @@ function parse<Parsed>(file: NamedFile, what: string, make: () => Parsed): Parse
   try {
     return make();
   } catch (error) {
-    throw new UnusableFile(file, `has no ${what} in PEM form`, error);
+    throw new UnusableFile(file, `contains no ${what} in PEM format`, error);
   }
 }

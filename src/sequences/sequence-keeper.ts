@@ -131,7 +131,7 @@ export class SequenceKeeper implements Sequences {
       if (!this.#options.isDue() || now < (this.#nextScan.get(database) ?? 0)) continue;
       this.#nextScan.set(database, Infinity);
       void this.#run(database, 'multimaster.take_over_steps($1::pg_catalog.int4[])').then((done) => {
-        if (done === true) this.#options.log.info({ database }, 'sequences that counted in steps are being taken over');
+        if (done === true) this.#options.log.info({ database }, 'converting sequences from steps to blocks');
         // No session from before the upgrade is in a database that was created since.
         const idle = isCreated(database) ? Infinity : IDLE_INTERVAL;
         this.#nextScan.set(database, performance.now() + (done === false ? idle : INTERVAL));

@@ -458,7 +458,7 @@ export class Engine implements ConflictVictim {
       return 'drop';
     }
     return editError(message, () => undefined, {
-      H: 'The statement was taken for a read, but it writes. It is known now: repeat it, or run it in a transaction block.',
+      H: 'The statement was classified as a read, but it writes. Retry it, or run it in a transaction block.',
     });
   }
 }

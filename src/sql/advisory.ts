@@ -5,23 +5,23 @@ import { child, descendants, flag, list, text, tokensOf } from './parser.ts';
 import type { Node, RawStatement } from './parser.ts';
 
 const SETTING_HINT =
-  'Set advisory_locks to local in the configuration of the nodes if locks that hold on one node only will do.';
+  'If locks that are valid on only one node suffice, set advisory_locks to local in the configuration of the nodes.';
 
 const refused = (reason: string, hint: string): StatementKind => unsupported(reason, `${hint} ${SETTING_HINT}`);
 
 const PREPARED = refused(
   'PREPARE and cursors cannot take advisory locks in a coordinated database',
-  'Call the function in a SELECT of its own, such as SELECT pg_advisory_lock(1).',
+  'Call the function in a separate SELECT, such as SELECT pg_advisory_lock(1).',
 );
 
 /** What is gone when the statement ends, nobody can claim for it any more. */
 const RELEASED = refused(
   'a statement cannot take an advisory lock for the session and release it in a coordinated database',
-  'Take it by pg_advisory_xact_lock(), or take and release it by statements of their own.',
+  'Use pg_advisory_xact_lock(), or take and release the lock in separate statements.',
 );
 
 const BY_OID = refused(
-  'the key of an advisory lock cannot be made of an object id, which is another one on each node',
+  'the key of an advisory lock cannot be derived from an OID, which differs between nodes',
   "Use the object's name: pg_advisory_lock(hashtext('public.t')).",
 );
 

@@ -93,7 +93,7 @@ export class BackgroundThread {
     worker.unref();
     worker.on('message', (answer: Answer) => this.#take(answer));
     worker.on('error', (error) => this.#lose(worker, error instanceof Error ? error.message : String(error)));
-    worker.on('exit', () => this.#lose(worker, 'the thread that examines long queries has ended'));
+    worker.on('exit', () => this.#lose(worker, 'the thread that parses long queries has exited'));
     return worker;
   }
 

@@ -28,7 +28,8 @@ const SETS_STATISTICS: StatementKind = {
 
 const REFUSED = unsupported(
   'this change of a system catalog cannot be repeated on the other nodes',
-  'Send it as a statement of its own, without parameters, and find objects by name: their numbers differ between nodes.',
+  'Send it as a separate statement without parameters, and identify objects by name, because their OIDs differ ' +
+    'between nodes.',
 );
 
 /**

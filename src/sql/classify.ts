@@ -152,7 +152,7 @@ const asksReadOnly = (sql: string): boolean => /'default_transaction_read_only'/
 function byRule(name: string, node: Node): StatementKind {
   const rule = RULES[name] ?? DDL_RULES[name];
   if (rule === undefined)
-    return unsupported(`${name} is not supported in a coordinated database`, 'Ask for it to be added.');
+    return unsupported(`${name} is not supported in a coordinated database`, 'Report it if you need this statement.');
   return typeof rule === 'function' ? rule(node) : rule;
 }
 
@@ -187,7 +187,7 @@ function declareCursor(node: Node): StatementKind {
     for (const call of descendants(node, 'FuncCall')) {
       const name = text(child(list(call, 'funcname').at(-1) ?? {}, 'String'), 'sval');
       if (LARGE_OBJECT_FUNCTIONS.includes(name))
-        return unsupported(`${name}() is not supported in a cursor WITH HOLD`, 'Call it in a statement of its own.');
+        return unsupported(`${name}() is not supported in a cursor WITH HOLD`, 'Call it in a separate statement.');
     }
     return { type: 'local', forgets: { what: 'nothing' }, holdsCursor: true };
   }

@@ -19,11 +19,11 @@ import { alterSubscription, createSubscription, dropSubscription } from './subsc
 /** Marks what temporary-tables.ts makes. As a refusal it is left under EXPLAIN, of which no event trigger hears. */
 export const TEMPORARY = unsupported(
   'EXPLAIN ANALYZE cannot create a temporary table in a coordinated database',
-  'Explain its query, and create the table by a statement of its own.',
+  'Explain its query, and create the table in a separate statement.',
 );
 const LOGIN_TRIGGER = unsupported(
   'event triggers on login are not supported',
-  'What they write at a connection to one node would reach no other. Let the application write it, or read the log of each server.',
+  'Their writes would reach only one node. Let the application write instead, or read the log of each server.',
 );
 const LABEL = unsupported(
   'security labels of large objects are not replicated',

@@ -8,7 +8,7 @@ const TAG = 'ALTER EVENT TRIGGER';
 /** The names in catalog/sql/triggers.ts. */
 const OWN_NAME = /^_?multimaster_\d\d_/;
 const OF_PROXY: StatementKind = {
-  ...unsupported(`cannot execute ${TAG} on what belongs to pgmm`, 'Leave its event triggers as they are.'),
+  ...unsupported(`cannot execute ${TAG} on an object of pgmm`, 'Do not change its event triggers.'),
   sqlstate: '42501',
 };
 

@@ -88,7 +88,7 @@ export class Grammar {
       return (JSON.parse(escaped) as { tokens: RawToken[] }).tokens;
     } catch {
       // The answer is the lexer's complaint, such as a quote that does not end: no fault of the instance's.
-      throw new LexicalError(`the text cannot be divided into words: ${answer.slice(0, 100)}`);
+      throw new LexicalError(`could not tokenize the text: ${answer.slice(0, 100)}`);
     }
   }
 
@@ -96,7 +96,7 @@ export class Grammar {
     const tree = this.#guarded((module) => readTree(module, KNOWN, 'latin1'));
     if (JSON.stringify(tree ?? {}).includes(KNOWN_KIND)) return;
     this.#replace();
-    throw new GrammarFailure('the SQL parser refuses every text');
+    throw new GrammarFailure('the SQL parser rejects every text');
   }
 
   #guarded<Result>(use: (module: PgQueryModule) => Result): Result {

@@ -40,7 +40,8 @@ export class ProcedureText {
   }
 
   get #tokens(): readonly Token[] {
-    if (this.#text.length > MAX_LENGTH) throw new GrammarFailure('the text is too long to be read while others wait');
+    if (this.#text.length > MAX_LENGTH)
+      throw new GrammarFailure('the text is too long to parse without delaying other sessions');
     return (this.#scanned ??= scan(this.#text));
   }
 

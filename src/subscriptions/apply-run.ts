@@ -163,7 +163,7 @@ export class ApplyRun {
     this.#progress.set(part, position);
     this.underWay = undefined;
     if (this.#rows.missing > 0)
-      log.warn({ rows: this.#rows.missing }, 'a subscription did not find rows that the publisher has changed');
+      log.warn({ rows: this.#rows.missing }, 'a subscription could not find rows that the publisher has changed');
     this.#rows.missing = 0;
   }
 }

@@ -33,7 +33,7 @@ export function cannotConnect({ name, serverVersion }: Definition, reason: strin
 /** The proxy connects, reads files and writes rows for it with a superuser's rights. */
 export function requireSuperuser({ name, isOfSuperuser }: Definition): void {
   if (isOfSuperuser) return;
-  throw new PgError('0A000', `subscription "${name}" cannot run, as its owner is no superuser`, {
+  throw new PgError('0A000', `subscription "${name}" cannot run because its owner is not a superuser`, {
     hint: 'Let a superuser create it, or use ALTER SUBSCRIPTION … OWNER TO.',
   });
 }

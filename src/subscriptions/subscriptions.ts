@@ -94,7 +94,7 @@ export class Subscriptions implements ClusterJobs {
   /** Starts and stops workers. To be called now and then. */
   look(): void {
     this.#looking ??= this.#look()
-      .catch((error: unknown) => this.#options.log.warn({ err: error }, 'subscriptions could not be looked at'))
+      .catch((error: unknown) => this.#options.log.warn({ err: error }, 'could not read the subscriptions'))
       .finally(() => (this.#looking = undefined));
   }
 

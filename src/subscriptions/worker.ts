@@ -66,7 +66,7 @@ export class SubscriptionWorker {
     const isAmongSeveral = underWay !== undefined && underWay > this.#aloneUntil && !PASSES.test(sqlstate);
     if (isAmongSeveral) this.#aloneUntil = underWay;
     if (isAmongSeveral || sqlstate.startsWith('40')) {
-      this.#log.debug({ sqlstate }, `a subscription tries again: ${message}`);
+      this.#log.debug({ sqlstate }, `retrying a subscription: ${message}`);
       return SOON;
     }
     const lsn = underWay === undefined ? undefined : formatLsn(underWay);
@@ -82,7 +82,7 @@ export class SubscriptionWorker {
       `ALTER SUBSCRIPTION ${quote(this.definition.name)} DISABLE`,
     ).then(
       () => this.#log.warn('a subscription has been disabled because of an error'),
-      (error: unknown) => this.#log.warn({ err: error }, 'a subscription could not be disabled after its error'),
+      (error: unknown) => this.#log.warn({ err: error }, 'could not disable a subscription after its error'),
     );
   }
 }

@@ -86,7 +86,7 @@ export class WorkerPool implements Listener {
   /** `failure`: how one of the first workers has ended before it was ready. */
   #watch(failure: string | undefined): void {
     if (this.#isStopped) return;
-    if (failure !== undefined) throw new Error(`a worker has ended before it took clients: ${failure}`);
+    if (failure !== undefined) throw new Error(`a worker exited before it accepted clients: ${failure}`);
     this.#looking = setInterval(() => this.#look(), LOOK_INTERVAL);
   }
 
@@ -120,7 +120,7 @@ export class WorkerPool implements Listener {
     try {
       this.#stamp.advance();
     } catch (error) {
-      this.#options.log.error({ err: error }, 'the workers could not be told of a change, and are replaced');
+      this.#options.log.error({ err: error }, 'could not send a change to the workers; replacing them');
       for (const worker of this.#workers) worker.kill();
     }
   }
@@ -133,7 +133,7 @@ export class WorkerPool implements Listener {
 
   #spawn(): WorkerProcess {
     const { program, ports, log, metrics } = this.#options;
-    if (program.isReplaced) throw new Error('pgmm has been installed anew since it was started: restart it');
+    if (program.isReplaced) throw new Error('pgmm has been reinstalled since it was started: restart it');
     const worker = new WorkerProcess({
       program: program.path,
       ports,
@@ -146,7 +146,7 @@ export class WorkerPool implements Listener {
     });
     this.#workers.add(worker);
     void worker.ready.then(() => {
-      log.info({ pid: worker.pid }, 'a worker takes clients');
+      log.info({ pid: worker.pid }, 'a worker accepts clients');
       metrics.workers(this.#ready.length);
       for (const socket of this.#waiting.splice(0)) this.#accept(socket);
     });
@@ -155,7 +155,7 @@ export class WorkerPool implements Listener {
       metrics.workers(this.#ready.length);
       if (this.#isStopped) return;
       metrics.workerLost();
-      log.error({ pid: worker.pid, clients: worker.sockets }, `a worker has ended (${how}), and is replaced`);
+      log.error({ pid: worker.pid, clients: worker.sockets }, `a worker exited (${how}); replacing it`);
     });
     return worker;
   }
@@ -168,14 +168,14 @@ export class WorkerPool implements Listener {
     const { count, log, program, failed } = this.#options;
     for (const worker of this.#workers) {
       if (worker.countSilence() < SILENT_LOOKS) continue;
-      log.error({ pid: worker.pid }, 'a worker does not answer, and is ended');
+      log.error({ pid: worker.pid }, 'a worker does not answer; terminating it');
       worker.kill();
     }
     try {
       while (this.#workers.size < count) this.#spawn();
     } catch (error) {
       if (this.#workers.size === 0 && program.isReplaced) failed(error as Error);
-      else if (!this.#lacks) log.error({ err: error }, 'a worker could not be started');
+      else if (!this.#lacks) log.error({ err: error }, 'could not start a worker');
     }
     this.#lacks = this.#workers.size < count;
   }

@@ -55,7 +55,7 @@ export class WorkerProcess {
       send: (frame) => events?.write(frame),
       answer: (frame) => calls?.write(frame),
       failed: (error) => {
-        log.error({ err: error, pid: this.pid }, 'a call of a worker could not be carried out');
+        log.error({ err: error, pid: this.pid }, 'could not execute a call of a worker');
         this.kill();
       },
     });

@@ -89,14 +89,14 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     const [one, two, three] = all;
     const target = ['--to-index', String(dropped - 1)];
     await Promise.all([one, two].map((machine) => restore(machine, ...target)));
-    expect(await restore(one, ...target)).toContain('is restored already');
+    expect(await restore(one, ...target)).toContain('is already restored');
 
     await Promise.all([one.startProxy(), three.startProxy()]);
     await waitFor('the node that was forgotten is refused', () => three.log.includes('this is cluster \\"test-r'));
     await three.stopProxy();
 
     await expect(restore(three, ...target, '--start', 'echo no start >&2; false')).rejects.toThrow('no start');
-    await expect(three.pgmm('run')).rejects.toThrow('has not come to its end');
+    await expect(three.pgmm('run')).rejects.toThrow('has not finished');
     await restore(three, ...target);
 
     for (const machine of all) expect(await machine.values('TABLE pg_prepared_xacts', DIRECT)).toEqual([]);

@@ -86,7 +86,7 @@ describe('what a node reports of its commits', () => {
     await logged('telemetry.endpoint: traces are dropped');
     collector.authorization = TOKEN;
     await client.query(`INSERT INTO t VALUES ('c')`);
-    await logged('the collector takes traces again');
+    await logged('the collector accepts traces again');
     expect(cluster.log(1, 'proxy')).not.toContain(TOKEN);
   });
 

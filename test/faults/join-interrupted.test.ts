@@ -10,7 +10,7 @@ import { installedBin } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const DIRECT = { direct: true };
-const IS_MEMBER = 'is a member, and takes writes';
+const IS_MEMBER = 'is a member, and accepts writes';
 
 /** Copies are logical ones, for which the donor needs pg_dump: npm's PostgreSQL has none. */
 describe.skipIf(installedBin === undefined)('a cluster that grows while things go wrong', () => {
@@ -85,7 +85,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
       file.set('data_dir', spare.dataDir);
     });
     writeFileSync(spare.config, outdated);
-    await expect(enter(spare)).rejects.toThrow('node 1 has nodes 1 2 by now, not 1: with the proxy stopped, remove');
+    await expect(enter(spare)).rejects.toThrow('node 1 now has nodes 1 2, not 1: with the proxy stopped, remove');
     rmSync(spare.config);
   });
 
@@ -106,7 +106,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     expect(await enter(two)).toContain('start the proxy');
     await midCopy(two, [one]);
     await one.stopProxy('SIGKILL');
-    await waitFor('the copy fails', () => two.log.includes('could not be copied'));
+    await waitFor('the copy fails', () => two.log.includes('could not copy the data'));
     await one.startProxy();
     expect(await enter(two)).toContain(IS_MEMBER);
     await expectSame([one, two], new Inserters([one, two]));
@@ -117,7 +117,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     // Unlike a file's mode, this stops root as well.
     mkdirSync(`${two.config}.new`);
     const load = new Inserters([one, two]);
-    const told = /node 2 has to be told: .*can't write[^]*on node 2:\s+pgmm nodes add/;
+    const told = /node 2 must be configured manually: .*cannot write[^]*on node 2:\s+pgmm nodes add/;
     expect(await enter(three)).toMatch(told);
     expect(readFileSync(two.config, 'utf8')).toBe(before);
     await three.startProxy();
@@ -130,7 +130,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
 
   it('takes another donor when the first is killed, and outlives a leader that dies amid its own writes', async () => {
     const members = [one, two, three];
-    expect(await enter(four, ['join', '--dry-run'])).toMatch(/known to node 1, 2, 3\n.*would take a copy/);
+    expect(await enter(four, ['join', '--dry-run'])).toMatch(/configuration of node 1, 2, 3\n.*would take a copy/);
     expect([existsSync(four.config), nodesOf(one)]).toEqual([false, [1, 2, 3]]);
     await enter(four);
     const { donor, leader } = await midCopy(four, members);
@@ -138,7 +138,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     const load = new Inserters([third]);
     await limitCopies([third, leader], '1MB');
     await donor.stopProxy('SIGKILL');
-    await waitFor('the copy fails', () => four.log.includes('could not be copied'));
+    await waitFor('the copy fails', () => four.log.includes('could not copy the data'));
     await load.advance(5);
     await startAll([donor]);
     await waitFor('the next copy is under way', async () => (await askStatus(four.admin)).reclone?.state === 'copying');
@@ -166,12 +166,12 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     vi.stubEnv('PGMM_FAULT_DIR', spare.directory('faults'));
     await spare.startProxy();
     vi.unstubAllEnvs();
-    await waitFor('the copy is left waiting', () => spare.log.includes('could not be put in place yet'), {
+    await waitFor('the copy is left waiting', () => spare.log.includes('could not install the copy'), {
       timeoutMs: 60_000,
     });
     await waitFor('PostgreSQL starts again', () => spare.startPostgres().then(() => true));
     expect(await spare.pgmm('replace')).toContain(IS_MEMBER);
-    const [beforeCopy] = spare.log.split('goes on with a copy');
+    const [beforeCopy] = spare.log.split('continues with a copy');
     expect(beforeCopy.includes('connected to the local PostgreSQL'), 'the empty server was used').toBe(false);
     await spare.values('INSERT INTO t DEFAULT VALUES');
     await expectSame([...members, spare], load);

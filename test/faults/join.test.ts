@@ -121,9 +121,9 @@ describe.skipIf(installedBin === undefined)('a new machine with an empty Postgre
     const words = ['--import', import.meta.resolve('tsx'), 'src/main.ts', 'run', '--config', file];
     proxy = spawn(process.execPath, words, { stdio: ['ignore', 'ignore', 'inherit'] });
     await waitFor('its proxy answers', async () => (await fetch(`http://127.0.0.1:${port + 2}/healthz`)).ok, PATIENCE);
-    expect(await joins()).toContain('node 4 is a member, and takes writes');
+    expect(await joins()).toContain('node 4 is a member, and accepts writes');
     for (const node of [1, 2, 3])
-      await waitFor(`node ${node} counts its vote`, () => cluster.log(node, 'proxy').includes('node 4 is a voter now'));
+      await waitFor(`node ${node} counts its vote`, () => cluster.log(node, 'proxy').includes('node 4 is now a voter'));
 
     const before = [...writers.done];
     await waitFor('all go on', () => [1, 2, 3].every((node) => writers.done[node] > before[node] + 3), PATIENCE);

@@ -40,7 +40,7 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     expect(told.includes('nodes add')).toBe(others.length > 0);
     for (const other of others) expect(await other.pgmm(...command.split(' '), entry)).not.toContain('restart');
     await startAll([machine]);
-    expect(await machine.pgmm(words[0])).toContain('is a member, and takes writes');
+    expect(await machine.pgmm(words[0])).toContain('is a member, and accepts writes');
     await load.advance(5);
   }
 
@@ -107,16 +107,16 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
     load = new Inserters([two]);
     await load.advance(5);
     const before = readFileSync(two.config, 'utf8');
-    await expect(two.pgmm('nodes', 'remove', '1', '--wait', '0')).rejects.toThrow('node 1 still runs');
+    await expect(two.pgmm('nodes', 'remove', '1', '--wait', '0')).rejects.toThrow('node 1 is still running');
     await one.stopProxy();
-    expect(await two.pgmm('nodes', 'remove', '1', '--dry-run')).toContain('would go on with nodes 2, 3');
+    expect(await two.pgmm('nodes', 'remove', '1', '--dry-run')).toContain('would continue with nodes 2, 3');
     expect(readFileSync(two.config, 'utf8')).toBe(before);
     for (const machine of [two, two, spare])
-      expect(await machine.pgmm('nodes', 'remove', '1')).toContain('goes on with nodes 2, 3');
+      expect(await machine.pgmm('nodes', 'remove', '1')).toContain('continues with nodes 2, 3');
     expect(await (await fetch(`${two.admin}/metrics`)).text()).not.toContain('node="1"');
 
     await one.startProxy();
-    await waitFor('it is refused', () => one.log.includes('node 1 is not one of nodes'));
+    await waitFor('it is refused', () => one.log.includes('node 1 is not listed under'));
     await one.stopProxy('SIGKILL');
     await load.advance(5);
     await load.stop();

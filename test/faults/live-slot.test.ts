@@ -41,8 +41,8 @@ describe('a node whose live slot is lost', () => {
   const statusOf = async (node: number) =>
     (await (await fetch(new URL('/status', cluster.node(node).metrics))).json()) as ClusterStatus;
   const times = (message: string) => cluster.log(3, 'proxy').split(message).length - 1;
-  const anew = () => times('and begins anew');
-  const made = () => times('the replication slots of this database are there');
+  const anew = () => times("re-creating this node's decoding slot");
+  const made = () => times('the replication slots of this database are ready');
   const unseen = async () => (await statusOf(3)).bypasses.unseen;
 
   async function expectSame(): Promise<void> {
@@ -80,7 +80,7 @@ describe('a node whose live slot is lost', () => {
     await back();
     // The slot could not be made while that one was open.
     const refusal: unknown = await client.query('COMMIT').catch((error: unknown) => error);
-    expect(refusal).toMatchObject({ code: '40001', message: expect.stringContaining('begins anew') as string });
+    expect(refusal).toMatchObject({ code: '40001', message: expect.stringContaining('re-creat') as string });
     await client.end();
     await expectSame();
   });

@@ -219,7 +219,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     const other = await connect(3 - first, 'app');
     await other.query('ALTER TABLE shop.zoo ADD COLUMN more int DEFAULT 5');
     await other.end();
-    const gaveWay = () => /still to be copied|due to administrator command/.test(cluster.log(3, 'proxy'));
+    const gaveWay = () => /was not copied yet|due to administrator command/.test(cluster.log(3, 'proxy'));
     await waitFor('the copy is given up', gaveWay, PATIENCE);
 
     const donor = await isCopying();
@@ -242,7 +242,7 @@ describe.skipIf(installedBin === undefined)('a node whose data are replaced by a
     })();
     load.catch(() => writing.abort());
     await cluster.dev('start', String(donor), 'both');
-    await waitFor('a copy is in place', () => cluster.log(3, 'proxy').includes('goes on with a copy'), PATIENCE);
+    await waitFor('a copy is in place', () => cluster.log(3, 'proxy').includes('continues with a copy'), PATIENCE);
     await back(3);
     await back(donor);
     // Nothing is committed before a second node is back, and both may come at the same moment.

@@ -85,7 +85,7 @@ describe('a node in maintenance', () => {
     const open = await connect(AWAY);
     await open.query('BEGIN');
     await open.query("INSERT INTO t VALUES ('open')");
-    expect(await maintenance('on', '--dry-run')).toContain('would take no new clients, and end the sessions of 2');
+    expect(await maintenance('on', '--dry-run')).toContain('would accept no new clients, and end the sessions of 2');
     expect(await isReady(cluster, AWAY)).toBe(true);
 
     await maintenance('on', '--no-wait');
@@ -145,10 +145,10 @@ describe('a node in maintenance', () => {
         async () => (await askStatus(cluster.node(AWAY).metrics)).reasons.length > 1,
       );
       const ended = maintenance('off');
-      await waitFor('the command waits', () => printed.some((line) => line.includes('could take writes')));
+      await waitFor('the command waits', () => printed.some((line) => line.includes('can accept writes')));
       await expect(connect(AWAY)).rejects.toMatchObject(refused);
       await cluster.dev('start', String(AWAY), 'postgres');
-      expect(await ended).toContain(`node ${AWAY} takes clients again`);
+      expect(await ended).toContain(`node ${AWAY} accepts clients again`);
       expect(await isReady(cluster, AWAY)).toBe(true);
       expect(await maintenance('off')).toContain(`node ${AWAY} is not in maintenance`);
       writers.running.push(write(AWAY));

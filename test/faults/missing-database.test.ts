@@ -36,8 +36,10 @@ async function status(node: number): Promise<ClusterStatus> {
 it('votes without its database, says what is missing, and goes on when it is there', { timeout: 300_000 }, async () => {
   const knowsLeader = async () => (await status(1)).leader !== null;
   await waitFor('nodes without their database elect a leader', () => knowsLeader().catch(() => false), PATIENCE);
-  await waitFor('the status says what to do', async () => (await status(1)).reasons.join().includes('create it there'));
-  expect(cluster.log(1, 'proxy')).toContain('database \\"app\\" does not exist on this server');
+  await waitFor('the status says what to do', async () =>
+    (await status(1)).reasons.join().includes('create it, or copy'),
+  );
+  expect(cluster.log(1, 'proxy')).toContain('database \\"app\\" exists in the cluster, but not on this server');
   for (const node of NODES) {
     const client = new pg.Client({ connectionString: cluster.node(node).postgresUri });
     await client.connect();

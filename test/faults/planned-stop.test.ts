@@ -53,7 +53,7 @@ describe('a proxy that is stopped on purpose', () => {
     const lead = await leader();
     const [stopped, other] = [1, 2, 3].filter((node) => node !== lead);
     await stop(stopped);
-    expect(cluster.log(stopped, 'proxy')).toContain('this node has left the members');
+    expect(cluster.log(stopped, 'proxy')).toContain('this node is no longer a member');
     await write(other);
     await write(lead);
     await back(stopped);
@@ -63,7 +63,7 @@ describe('a proxy that is stopped on purpose', () => {
   it('hands over the decision log that it leads', { timeout: 300_000 }, async () => {
     const stopped = await leader();
     await stop(stopped);
-    expect(cluster.log(stopped, 'proxy')).toMatch(/node \d leads the decision log now/);
+    expect(cluster.log(stopped, 'proxy')).toMatch(/node \d is now the leader of the decision log/);
     for (const node of [1, 2, 3]) if (node !== stopped) await write(node);
     await back(stopped);
     await write(stopped);
@@ -78,7 +78,7 @@ describe('a proxy that is stopped on purpose', () => {
     // Nothing has killed the proxy, and PostgreSQL has not answered meanwhile.
     const { nodes } = await cluster.status();
     expect(nodes.find(({ id }) => id === stopped)).toMatchObject({ proxy: 'stopped', postgres: 'paused' });
-    expect(cluster.log(stopped, 'proxy').slice(before)).toContain('this node has left the members');
+    expect(cluster.log(stopped, 'proxy').slice(before)).toContain('this node is no longer a member');
     // The proxy abandons its shutdown before a supervisor would kill it.
     expect(STOP_LIMIT).toBeLessThan(STOP_GRACE_MS);
     await write(lead);
@@ -90,7 +90,7 @@ describe('a proxy that is stopped on purpose', () => {
   it('does not wait for more than it can have when too few would be left', { timeout: 300_000 }, async () => {
     await stop(3);
     await stop(2);
-    expect(cluster.log(2, 'proxy')).toContain('this node stops as a member');
+    expect(cluster.log(2, 'proxy')).toContain('stopping as a member');
     await back(2);
     await write(1);
     await back(3);

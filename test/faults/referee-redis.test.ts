@@ -193,7 +193,7 @@ describe.runIf(has('redis-server'))('a Redis that will not do', () => {
   it('is taken with settings that cannot be asked for only on the operator’s word', async () => {
     redis = await TestRedis.start({}, ['--rename-command', 'CONFIG', '']);
     await expect(RefereeConnection.open(serverOf(redis))).rejects.toThrow(
-      "does not let CONFIG GET be used, so its settings can't be checked",
+      'does not permit CONFIG GET, so its settings cannot be checked',
     );
     const connection = await RefereeConnection.open(serverOf(redis, { trustSettings: true }));
     connection.close('the test is over');

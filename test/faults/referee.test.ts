@@ -119,7 +119,7 @@ describe.runIf(has('redis-server'))('two nodes and a referee', () => {
       await refuses(survivor);
       await waitFor('it says why', async () => (await refereeOf(survivor))?.state === 'waiting', PATIENCE);
       await expect(write(survivor)).rejects.toMatchObject({ code: '57P03' });
-      expect(cluster.log(survivor, 'proxy')).toContain('the referee has lost its memory');
+      expect(cluster.log(survivor, 'proxy')).toContain('the referee has lost its state');
     });
     // The other way round: the one that does not set it up is the survivor.
     await without(1, async (survivor) => {

@@ -52,7 +52,7 @@ describe.runIf(has('redis-server'))('two nodes that are restored', () => {
     await expect(restore(name)).rejects.toThrow('is in use by process');
     await witness.stopProxy();
     await expect(restore('test')).rejects.toThrow('the name that a restored node has printed');
-    expect(await restore(name, '--dry-run')).toContain('would put the decision log aside');
+    expect(await restore(name, '--dry-run')).toContain('would move the decision log aside');
 
     // The new name alone would bring the former log into the restored cluster.
     const before = readFileSync(witness.config, 'utf8');

@@ -109,7 +109,7 @@ describe('a node that is away for longer than others keep what it needs', () => 
       const before = written;
       await waitFor(
         'node 3 puts a copy in place',
-        () => cluster.log(3, 'proxy').includes('goes on with a copy'),
+        () => cluster.log(3, 'proxy').includes('continues with a copy'),
         PATIENCE,
       );
       expect(written).toBeGreaterThan(before);

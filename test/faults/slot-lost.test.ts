@@ -38,7 +38,7 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
       `INSERT INTO t (filler) SELECT repeat(md5(i::text), 30) FROM generate_series(1, ${rows}) i`,
     );
   const back = (node: number) => waitFor(`node ${node} is back`, () => isReady(cluster, node), PATIENCE);
-  const hasBegunAnew = (node: number) => cluster.log(node, 'proxy').includes('had lost its WAL');
+  const hasBegunAnew = (node: number) => cluster.log(node, 'proxy').includes('re-creating slot');
 
   async function expectSame(): Promise<void> {
     for (const node of [1, 2, 3]) await write(node, 3);
@@ -66,7 +66,7 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
     await cluster.dev('start', '3', 'both');
     await waitFor(
       'node 3 puts a copy in place',
-      () => cluster.log(3, 'proxy').includes('goes on with a copy'),
+      () => cluster.log(3, 'proxy').includes('continues with a copy'),
       PATIENCE,
     );
     await back(3);
@@ -88,7 +88,7 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
       }
       for (const node of [1, 2]) await cluster.dev('start', String(node), 'proxy');
       for (const node of [1, 2]) await back(node);
-      const copies = () => cluster.log(3, 'proxy').split('goes on with a copy').length;
+      const copies = () => cluster.log(3, 'proxy').split('continues with a copy').length;
       const before = copies();
       await cluster.dev('start', '3', 'both');
       await waitFor('node 3 puts a copy in place', () => copies() > before, PATIENCE);

@@ -90,7 +90,7 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
       'it has to wait',
       async () => {
         epochs.add((await slowAsSeen()).epoch);
-        return (await statusOf(SLOW)).reasons.some((reason) => reason.includes('did not come in time again and again'));
+        return (await statusOf(SLOW)).reasons.some((reason) => reason.includes('were repeatedly late'));
       },
       PATIENCE,
     );
@@ -111,7 +111,9 @@ describe('a member whose votes take longer than member.vote_timeout', () => {
       waitFor(
         'a commit has waited three times as long as a vote may take',
         async () =>
-          (await statusOf(1)).inDoubt.some(({ ageMs, waitsFor }) => ageMs > 3000 && /out of the WAL/.test(waitsFor[0])),
+          (await statusOf(1)).inDoubt.some(
+            ({ ageMs, waitsFor }) => ageMs > 3000 && /the decoding of/.test(waitsFor[0]),
+          ),
         PATIENCE,
       ),
     );

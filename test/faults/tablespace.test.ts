@@ -102,7 +102,7 @@ describe('tablespaces, of which each node has its own', () => {
       );
     }
     writeFileSync(join(files(3).proxyData, REQUEST_FILE), '');
-    await waitFor('a copy is in place', () => cluster.log(3, 'proxy').includes('goes on with a copy'), {
+    await waitFor('a copy is in place', () => cluster.log(3, 'proxy').includes('continues with a copy'), {
       ...PATIENCE,
       describe: () => cluster.log(3, 'proxy').split('\n').slice(-10).join('\n'),
     });

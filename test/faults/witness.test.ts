@@ -148,11 +148,11 @@ describe('two nodes and a witness', () => {
       await cluster.dev('kill', '1', 'both');
       await cluster.dev('start', WITNESS);
       await cluster.dev('start', '2', 'both');
-      const knows = async () => (await status()).voiceless?.includes('has begun without it') === true;
+      const knows = async () => (await status()).voiceless?.includes('has started without it') === true;
       await waitFor('the witness holds back', knows, PATIENCE);
       const reason = async () => {
         const text = await (await fetch(new URL('/readyz', cluster.node(2).metrics))).text();
-        return text.includes(`node ${WITNESS} came with a new decision log`);
+        return text.includes(`node ${WITNESS} has a new decision log`);
       };
       await waitFor('node 2 says why it takes no writes', reason, PATIENCE);
       await expect(write(2)).rejects.toMatchObject({ code: '57P03' });

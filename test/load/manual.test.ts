@@ -84,7 +84,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
 
   async function joined(): Promise<Host> {
     const host = await withService();
-    expect(await host.run(block(INSTALL, 'pgmm join'))).toContain('is a member, and takes writes');
+    expect(await host.run(block(INSTALL, 'pgmm join'))).toContain('is a member, and accepts writes');
     application.nodes = [...application.nodes, host];
     return host;
   }
@@ -203,7 +203,7 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
     for (const [n, host] of [one, two, witness].entries())
       await host.run(fed(`mkdir /etc/pgmm; cat >${CONFIG}`, config.replace('node: 1', `node: ${n + 1}`)));
     await one.run(block(MOVE, 'root:postgres'));
-    await expect(two.run(block(MOVE, 'root:postgres'))).rejects.toThrow("a standby can't be written");
+    await expect(two.run(block(MOVE, 'root:postgres'))).rejects.toThrow('a standby is read-only');
     await expect.poll(() => one.run(block(MOVE, 'behind')), { timeout: 30_000 }).toMatch(/10.0.0.2 +\| +0\n/);
     await two.run(block(MOVE, 'pg_promote'));
     await onEach([one, two], block(MOVE, /^sudo systemctl enable/));

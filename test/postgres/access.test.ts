@@ -116,7 +116,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
 
   it('is not those from whom PostgreSQL would ask less behind the proxy', async () => {
     await rule('local all all trust', 'host all mia all trust', 'host all all all scram-sha-256');
-    expect(await outcome(proxy.port, { user: 'ann', password: 'a' })).toMatch(/^28000 PostgreSQL would ask .* less/);
+    expect(await outcome(proxy.port, { user: 'ann', password: 'a' })).toMatch(/^28000 PostgreSQL would request weaker/);
     await same({ user: 'mia' });
     await rule('local all all scram-sha-256', 'host all all all ident');
     expect(await outcome(proxy.port, { user: 'bob', password: 'b' })).toBe(
@@ -127,7 +127,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
   it('is asked for SCRAM where the client is to show it, whatever else its role has', async () => {
     await rule('local all all md5', 'host all all all scram-sha-256');
     await same({ user: 'ann', password: 'a' });
-    expect(await outcome(proxy.port, { user: 'mia', password: 'm' })).toMatch(/^28000 PostgreSQL asked .* for less/);
+    expect(await outcome(proxy.port, { user: 'mia', password: 'm' })).toMatch(/^28000 PostgreSQL requested weaker/);
     await rule('local all all md5', 'host all all all md5');
     await same({ user: 'ann', password: 'a' }, { user: 'mia', password: 'm' }, { user: 'mia', password: 'x' });
   });
@@ -139,8 +139,10 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     const lines = readFileSync(file, 'utf8');
     writeFileSync(file, lines.replaceAll('all all trust', 'all all scram-sha-256'));
     await admin.query(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'doorkeeper'`);
-    expect(await outcome(proxy.port, { user: 'bob' })).toMatch(/^28000 PostgreSQL asked .* for less/);
-    expect(await outcome(proxy.port, { user: 'bob', replication: 'database' })).toMatch(/^28000 PostgreSQL asked/);
+    expect(await outcome(proxy.port, { user: 'bob' })).toMatch(/^28000 PostgreSQL requested weaker/);
+    expect(await outcome(proxy.port, { user: 'bob', replication: 'database' })).toMatch(
+      /^28000 PostgreSQL requested weaker/,
+    );
     writeFileSync(file, lines);
     await admin.query('SELECT pg_reload_conf()');
   });

@@ -619,9 +619,7 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     await client.query('INSERT INTO t VALUES (DEFAULT), (DEFAULT), (100)');
     await installCatalog(client, { nodeId: 5, stride: STRIDE });
     expect(await take('t_id_seq', 2)).toEqual([101, 117]);
-    await expect(installCatalog(client, { nodeId: 5, stride: 32 })).rejects.toThrow(
-      "sequences.stride can't be changed",
-    );
+    await expect(installCatalog(client, { nodeId: 5, stride: 32 })).rejects.toThrow('cannot change sequences.stride');
   });
 
   it('does nothing on a server that a dump of it was restored on', async () => {

@@ -107,7 +107,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
       await admin.query(`BEGIN; ${needed}; ROLLBACK`);
     }
     const role = (await check(configFor(server, '', 'mighty'))).get('role');
-    expect(role).toMatchObject({ status: 'failed', found: expect.stringContaining('no GRANT makes up') as string });
+    expect(role).toMatchObject({ status: 'failed', found: expect.stringContaining('no GRANT can replace') as string });
   });
 
   it('finds databases that are missing or encoded otherwise', async () => {
@@ -190,7 +190,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
       await waitFor('it is read', async () => JSON.stringify(await names()).includes('other'));
       expect((await check(configFor(server))).get('synchronous_standby_names')).toMatchObject({
         status: 'failed',
-        found: expect.stringContaining("'FIRST 1 (other, *)' counts the proxy's own reader") as string,
+        found: expect.stringContaining("'FIRST 1 (other, *)' matches the proxy's own replication connection") as string,
       });
     } finally {
       await client.query('ALTER SYSTEM RESET synchronous_standby_names');

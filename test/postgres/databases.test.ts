@@ -179,7 +179,7 @@ describe('databases', () => {
     await Promise.all([writer.connect(), creator.connect()]);
     const isWaiting = (times: number) => () => {
       const log = readFileSync(join(cluster.cluster.dir, 'node1', 'proxy.log'), 'utf8');
-      return log.split('a new database waits for the end of transactions that write').length > times;
+      return log.split('a new database waits for running write transactions to end').length > times;
     };
     const origins = `SELECT count(*)::int FROM pg_replication_origin o WHERE roname LIKE 'pgmm\\_database\\_%'
       AND NOT EXISTS (SELECT FROM pg_database d WHERE starts_with(o.roname, 'pgmm_database_' || d.oid || '_'))`;

@@ -99,7 +99,7 @@ describe('the life of a playground', () => {
     await cluster.dev('pause', '1');
     await cluster.dev('partition', '1', '2');
     const before = processes(cluster);
-    expect(await cluster.dev('down')).toBe('the playground is down; its data stays');
+    expect(await cluster.dev('down')).toBe('the playground is down; its data is kept');
     expect(before.filter(isAlive)).toEqual([]);
     expect(await cluster.ended()).toBe(0);
     await expect(cluster.dev('status')).rejects.toThrow(`no playground is running in ${cluster.dir}`);
@@ -142,7 +142,7 @@ describe('the life of a playground', () => {
     expect(await second.ended()).toBe(1);
     expect(second.output).toContain(`an earlier playground in ${dir} was killed and left running: node 1's proxy`);
     expect(await killed.dev('down')).toContain(
-      "ended what a killed playground had left: node 1's proxy, node 1's PostgreSQL",
+      "stopped the processes of a killed playground: node 1's proxy, node 1's PostgreSQL",
     );
     expect(left.filter(isAlive)).toEqual([]);
     expect(existsSync(socketDir)).toBe(false);
@@ -177,7 +177,7 @@ describe('the life of a playground', () => {
       await installed.end();
       const other = await start({ dir });
       expect(await other.ended()).toBe(1);
-      expect(other.output).toContain('was made by PostgreSQL 15, and this is 18');
+      expect(other.output).toContain('was initialized by PostgreSQL 15, but this is 18');
     },
   );
 
@@ -185,13 +185,11 @@ describe('the life of a playground', () => {
     const user = runUser();
     const bin = temp();
     const say = (): void => undefined;
-    await expect(findBinaries({ bin, user, say })).rejects.toThrow(`--postgres-bin ${bin}: can't be run`);
+    await expect(findBinaries({ bin, user, say })).rejects.toThrow(`--postgres-bin ${bin}: cannot be run`);
     for (const name of ['postgres', 'initdb']) {
       writeFileSync(join(bin, name), '#!/bin/sh\necho "postgres (PostgreSQL) 14.9 (Debian)"\n', { mode: 0o755 });
     }
-    await expect(findBinaries({ bin, user, say })).rejects.toThrow(
-      'it is PostgreSQL 14, and 15 is the oldest that works',
-    );
+    await expect(findBinaries({ bin, user, say })).rejects.toThrow('it is PostgreSQL 14, but 15 or newer is required');
   });
 
   it('takes an installed PostgreSQL that works and suits the data, else the one from npm', async () => {
@@ -234,7 +232,7 @@ describe.runIf(process.getuid?.() === 0)('as root', () => {
     chmodSync(temp, 0o700);
     const cluster = await startCluster({ stub: true, nodes: 1, dir: join(temp, 'playground') });
     expect(await cluster.ended()).toBe(1);
-    expect(cluster.output).toMatch(/runs as user (postgres|nobody), and that user can't reach .*: choose a --dir/);
+    expect(cluster.output).toMatch(/runs as user (postgres|nobody), who cannot access .*: choose a --dir/);
   });
 
   it("runs PostgreSQL from a copy when the servers' user can't reach the package", async () => {
@@ -259,7 +257,7 @@ describe.runIf(process.getuid?.() === 0)('as root', () => {
       cacheParent: temp,
     });
     expect(found.postgres.startsWith(join(temp, 'pgmm-postgres-'))).toBe(true);
-    expect(lines.join()).toMatch(/copying PostgreSQL to .* can't run it from/);
+    expect(lines.join()).toMatch(/copying PostgreSQL to .* cannot run it from/);
     expect(statSync(join(found.postgres, '../../..')).uid).toBe(0);
     const again = await findBinaries({
       bin: FROM_NPM,

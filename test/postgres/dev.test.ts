@@ -209,14 +209,14 @@ describe('pgmm dev, with stand-ins for the proxies', () => {
   it('refuses a second playground in the same directory', async () => {
     const second = await startCluster({ stub: true, dir: cluster.dir });
     expect(await second.ended()).toBe(1);
-    expect(second.output).toContain(`a playground is running in ${cluster.dir} already (process ${cluster.pid})`);
+    expect(second.output).toContain(`a playground is already running in ${cluster.dir} (process ${cluster.pid})`);
     expect(await answers(1)).toBe(true);
   });
 
   it('says so when a process dies by itself, and keeps the rest', async () => {
     const { proxy } = cluster.node(3).pids;
     process.kill(proxy!, 'SIGKILL');
-    await waitFor('it is told', () => cluster.output.includes("node 3's proxy ended unexpectedly (signal SIGKILL)"));
+    await waitFor('it is told', () => cluster.output.includes("node 3's proxy exited unexpectedly (signal SIGKILL)"));
     expect(cluster.output).toContain('node 3: ready');
     await waitFor('it is published', () => cluster.node(3).pids.proxy === null);
     expect(await Promise.all([1, 2, 3].map(answers))).toEqual([true, true, false]);

@@ -102,7 +102,7 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
       }
     }
     const error = await app.query("INSERT INTO old VALUES (11, 'y')").catch((failure: unknown) => failure);
-    expect(error).toMatchObject({ message: 'cannot execute INSERT on "old" past the proxy' });
+    expect(error).toMatchObject({ message: 'cannot execute INSERT on "old" while bypassing the proxy' });
     expect((error as pg.DatabaseError).hint).toContain(cluster.node(1).uri.replace(/.*@(.*)\/.*/, '$1'));
     for (const attempt of ['RESET ALL', 'DISCARD ALL', 'SET default_transaction_read_only = off']) {
       await app.query(attempt);

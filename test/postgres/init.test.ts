@@ -50,7 +50,7 @@ describe('pgmm init', () => {
   it('writes a configuration that loads, and names what PostgreSQL lacks', async () => {
     const told = await init('--cluster', 'shop');
     expect(told).toContain('to be set: ALTER SYSTEM SET max_prepared_transactions = 240;');
-    expect(told).toMatch(/1\. set what is named above, and restart PostgreSQL\n2\. /);
+    expect(told).toMatch(/1\. apply the settings above, and restart PostgreSQL\n2\. /);
     const { node, cluster, databases, nodes, postgres } = loadConfig(file);
     expect({ node, databases }).toEqual({ node: 1, databases: ['shop'] });
     expect(cluster.name).toBe('shop');
@@ -63,7 +63,7 @@ describe('pgmm init', () => {
   it('keeps the file that is there, and sets what is missing', async () => {
     const text = `${readFileSync(file, 'utf8')}\n# mine\n`;
     writeFileSync(file, text);
-    expect(await init('--alter-system')).toContain('is there already, and stays as it is');
+    expect(await init('--alter-system')).toContain('already exists, and is not changed');
     expect(readFileSync(file, 'utf8')).toBe(text);
     expect(await inFile('wal_level')).toBe('logical');
     expect(await inFile('max_prepared_transactions')).toBe('240');

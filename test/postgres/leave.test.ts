@@ -52,6 +52,9 @@ nodes: [{ id: 1, peer: { host: 127.0.0.1, port: 1 } }]`,
     expect(await leave(config())).toEqual([expect.stringContaining('removed from postgres'), expect.any(String)]);
     expect((await client.query(LEFT)).rows).toEqual([]);
     expect((await client.query('TABLE keyless')).rows).toEqual([{ x: 1 }]);
-    expect(await leave(config())).toEqual([expect.stringContaining('nothing of pgmm'), expect.any(String)]);
+    expect(await leave(config())).toEqual([
+      expect.stringContaining('no database contains objects of pgmm'),
+      expect.any(String),
+    ]);
   });
 });

@@ -175,7 +175,7 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     await waitFor('it has ended', () =>
       copy.take(1).then(
         () => false,
-        (error: unknown) => /to be changed/.test((error as Error).message),
+        (error: unknown) => /was not copied yet/.test((error as Error).message),
       ),
     );
     await change;

@@ -59,7 +59,7 @@ describe.each(methods.filter(([method, bin]) => method === 'physical' || bin !==
       writeFileSync(join(cluster.dir, 'node2', 'pgmm', REQUEST_FILE), '');
       await waitFor(
         'a copy is in place',
-        () => cluster.log(2, 'proxy').includes('goes on with a copy of node'),
+        () => cluster.log(2, 'proxy').includes('continues with a copy of node'),
         PATIENCE,
       );
       await waitFor('the node is back', () => isReady(cluster, 2), PATIENCE);

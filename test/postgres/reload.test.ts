@@ -47,17 +47,17 @@ describe('a configuration that is read anew', () => {
     change({ session: { max_connections: 1 }, heartbeat: { timeout: '3s' } });
     expect(await reload('--dry-run')).toEqual([
       'would be applied: session.max_connections',
-      'takes a restart of the proxy: heartbeat.timeout',
+      'requires a restart of the proxy: heartbeat.timeout',
     ]);
     await (await connect()).end();
     expect(await reload()).toEqual([
       'applied: session.max_connections',
-      'takes a restart of the proxy: heartbeat.timeout',
+      'requires a restart of the proxy: heartbeat.timeout',
     ]);
     await expect(connect()).rejects.toMatchObject({ code: '53300' });
     expect(cluster.log(1, 'proxy')).toContain('takes a restart: heartbeat.timeout');
     // What was applied is no news any more.
-    expect(await reload()).toEqual(['takes a restart of the proxy: heartbeat.timeout']);
+    expect(await reload()).toEqual(['requires a restart of the proxy: heartbeat.timeout']);
 
     const before = state.written;
     await waitFor('writes go on', () => state.written > before + 5);
@@ -72,7 +72,7 @@ describe('a configuration that is read anew', () => {
     change({ session: { max_connections: 5 }, log: { level: 'loud' } });
     await expect(reload()).rejects.toThrow(/pgmm\.yaml:\d+:\d+: log\.level: expected one of trace/);
     process.kill(cluster.node(1).pids.proxy!, 'SIGHUP');
-    const refused = /the configuration stays as it was: \S+:\d+:\d+: log\.level: expected one of trace/;
+    const refused = /the configuration was not changed: \S+:\d+:\d+: log\.level: expected one of trace/;
     await waitFor('the proxy says so, too', () => refused.test(cluster.log(1, 'proxy')));
     change({});
     // Of the wrong file nothing was taken: the limit is still the 1 from before.

@@ -158,7 +158,7 @@ describe.each(servers.filter(([name, bin]) => name === 'npm' || bin !== undefine
       const raw = await RawClient.connect(proxy.port);
       raw.send(send.query('SELECT 1; SELECT hidden_write(1)'));
       const [error] = (await raw.ready()).filter(({ type }) => type === 'E').map(({ body }) => errorFields(body));
-      expect(error).toMatchObject({ C: '25006', H: expect.stringContaining('repeat it') as string });
+      expect(error).toMatchObject({ C: '25006', H: expect.stringContaining('Retry it') as string });
       raw.send(send.query('SELECT 1; SELECT hidden_write(1)'));
       expect(lines(await raw.ready()).at(-1)).toBe('Z I');
       expect(proxy.commits.prepared).toHaveLength(1);

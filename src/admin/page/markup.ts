@@ -4,7 +4,7 @@
  */
 export const MARKUP = `<header>
 <h1 id="title">pgmm</h1>
-<div id="verdict"><p id="state" role="status">Asking this node</p><p id="reasons"></p><p id="since"></p></div>
+<div id="verdict"><p id="state" role="status">Querying this node</p><p id="reasons"></p><p id="since"></p></div>
 </header>
 <section aria-labelledby="h-advice"><h2 id="h-advice">What to do</h2><ol id="advice"></ol><p id="calm"></p></section>
 <main>

@@ -80,7 +80,7 @@ function work(s) {
   const { catchUp, reclone, jobs } = s;
   return [
     ...(catchUp ? [[
-      'Catching up: ' + number(catchUp.remaining) + ' entries of the log to go',
+      'Catching up: ' + number(catchUp.remaining) + ' log entries remaining',
       Math.round(catchUp.entriesPerSecond) + ' a second, ' + (catchUp.secondsLeft === null ? 'no estimate yet' : 'about ' + age(catchUp.secondsLeft * 1000) + ' left'),
     ]] : []),
     ...(reclone ? [[
@@ -89,7 +89,7 @@ function work(s) {
     ]] : []),
     ...(jobs || []).slice(0, MOST).map((job) => [
       job.statement.slice(0, 200),
-      (job.goal === 'undo' ? 'being taken back' : 'runs on every node') + ', database ' + job.database +
+      (job.goal === 'undo' ? 'being undone' : 'runs on every node') + ', database ' + job.database +
         job.nodes.map(({ node, error }) => error === null ? '; done on node ' + node : '; failed on node ' + node + ': ' + error).join(''),
     ]),
   ];
@@ -101,7 +101,7 @@ function doubt({ inDoubt, inDoubtCounts }) {
   return [
     ...late.map((t) => [t.gid, t.state + ' for ' + age(t.ageMs) + ', from node ' + t.origin + ', database ' + t.database + '; waits for ' + t.waitsFor.join(', ')]),
     ...(late.length > 0 && inDoubtCounts.undecided > late.length ? [['and ' + number(inDoubtCounts.undecided - late.length) + ' that are newer']] : []),
-    ...(inDoubtCounts.decided > 100 ? [[number(inDoubtCounts.decided) + ' are decided and yet to be committed here']] : []),
+    ...(inDoubtCounts.decided > 100 ? [[number(inDoubtCounts.decided) + ' are decided but not committed here']] : []),
   ];
 }
 
@@ -126,10 +126,10 @@ function facts(s) {
     ['PostgreSQL is ' + s.postgres.state, s.postgres.address],
     [s.leader === null ? 'No leader' : 'Node ' + s.leader + ' leads', 'this node is ' + s.role + ' in term ' + s.term + '; ' + number(s.log.committed) + ' of ' + number(s.log.last) + ' log entries decided'],
     ...(s.witnesses || []).map((w) => ['Witness ' + w.id, w.reachable ? 'reachable' : 'no answer']),
-    ...(s.links || []).map((l) => ['Link to node ' + l.id + (l.encrypted ? ' is encrypted' : ' is in clear'), l.problem || '']),
+    ...(s.links || []).map((l) => ['Link to node ' + l.id + (l.encrypted ? ' is encrypted' : ' is not encrypted'), l.problem || '']),
     ...(s.referee ? [['Referee is ' + s.referee.state, s.referee.server + (s.referee.problem ? ': ' + s.referee.problem : '')]] : []),
-    ...(s.bypasses.last ? [[plural(s.bypasses.count, 'write') + ' past the proxy', 'last at ' + time(s.bypasses.last.at) + ' in database ' + s.bypasses.last.database]] : []),
-    ...s.bypasses.unseen.map((u) => ['Perhaps writes past the proxy', 'database ' + u.database + ', before ' + time(u.at)]),
+    ...(s.bypasses.last ? [[plural(s.bypasses.count, 'write') + ' bypassed the proxy', 'last at ' + time(s.bypasses.last.at) + ' in database ' + s.bypasses.last.database]] : []),
+    ...s.bypasses.unseen.map((u) => ['Possible writes bypassing the proxy', 'database ' + u.database + ', before ' + time(u.at)]),
   ];
 }
 
@@ -139,7 +139,7 @@ function show(s) {
   setText('title', 'Cluster ' + s.cluster + ', node ' + s.node);
   const shade = !s.writable ? 'bad' : s.advice.length ? 'soso' : 'good';
   verdict(shade, s.writable ? 'Writes are accepted' : 'Writes are refused', s.reasons.join(' '), '');
-  setAdvice(s.advice, s.writable ? 'Nothing.' : 'Wait: this node goes on by itself. If it does not, read its log.');
+  setAdvice(s.advice, s.writable ? 'Nothing.' : 'Wait: this node should recover automatically. If it does not, read its log.');
   setNodes(s.nodes.map((n) => nodeRow(s, n)));
   setList('work', or(work(s), 'Nothing.'));
   setList('doubt', or(doubt(s), 'None for more than a second.'));
@@ -171,7 +171,7 @@ async function poll() {
     document.body.className = '';
   } catch (error) {
     document.body.className = 'old';
-    verdict('bad', 'This node does not answer', 'pgmm is not running, or the network to it is down. What stands below is old.', 'Last answer ' + age(Date.now() - answered) + ' ago (' + error.message + ')');
+    verdict('bad', 'This node does not answer', 'pgmm is not running, or the network to it is down. The information below is out of date.', 'Last answer ' + age(Date.now() - answered) + ' ago (' + error.message + ')');
     setAdvice(['Start pgmm on this node, and read its log if it stops again.', "Open the status page of another node: it says whether the cluster goes on."], '');
   }
   isAsking = false;

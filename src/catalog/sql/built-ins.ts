@@ -20,7 +20,7 @@ BEGIN
   DROP FUNCTION pg_catalog.${name}(${parameters});
   ALTER FUNCTION pg_catalog.${name}_here(${parameters}) RENAME TO ${name};
 EXCEPTION WHEN dependent_objects_still_exist THEN
-  RAISE WARNING '${name}() stays as a function of this program, since other objects need it';
+  RAISE WARNING '${name}() remains a wrapper because other objects depend on it';
 END
 $do$;
 `;

@@ -22,7 +22,8 @@ CREATE OR REPLACE VIEW multimaster.lease AS
   FROM (SELECT multimaster.answers() -> 'cluster' -> 'lease') a (lease)
   LEFT JOIN LATERAL pg_catalog.jsonb_to_recordset(a.lease -> 'transactions')
     t (pid integer, gid text, state text, seconds float8) ON true;
-COMMENT ON VIEW multimaster.lease IS 'who holds the write lease, and the transactions here that wait for it or have outlasted it';
+COMMENT ON VIEW multimaster.lease IS
+  'who holds the write lease, and the transactions here that wait for it or have outlasted it';
 
 CREATE OR REPLACE VIEW multimaster.conflicts AS
   SELECT c."table", c.count, c.last

@@ -45,8 +45,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.refuse_bypass(tag);
   RAISE EXCEPTION '% is not supported here', tag
-    USING ERRCODE = '0A000', DETAIL = 'The other nodes could not be told: it did not come through the proxy, or its text is not known.',
-      HINT = 'Send it through the proxy, as a statement of its own.';
+    USING ERRCODE = '0A000', DETAIL = 'It cannot be replicated, because it bypassed the proxy or its text is unknown.',
+      HINT = 'Send it through the proxy as a separate statement.';
 END
 $function$;
 

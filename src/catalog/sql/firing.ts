@@ -134,7 +134,7 @@ BEGIN
     PERFORM multimaster.execute_quietly(format('ALTER TABLE %s %s %s %I', relation,
       CASE one.mode WHEN 'A' THEN 'ENABLE' ELSE 'DISABLE' END, one.kind, one.name));
     RAISE NOTICE '% "%" of "%" does not fire where session_replication_role is "replica"', lower(one.kind), one.name, relation
-      USING DETAIL = 'What it does where the client is reaches the other nodes as rows.';
+      USING DETAIL = 'It fires on the node of the client, and its changes are replicated as rows.';
   END LOOP;
 END
 $function$;
@@ -148,7 +148,7 @@ BEGIN
   SELECT f.what INTO found_one FROM (${FIRING_ON_REPLAY}) f LIMIT 1;
   IF NOT FOUND THEN RETURN; END IF;
   RAISE EXCEPTION '% is not supported: % fires on replay', tag, found_one
-    USING ERRCODE = '0A000', DETAIL = 'What it does would be done once more on every other node.';
+    USING ERRCODE = '0A000', DETAIL = 'Its effects would be repeated on every other node.';
 END
 $function$;
 

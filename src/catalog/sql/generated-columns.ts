@@ -87,7 +87,7 @@ BEGIN
   IF differing IS NULL THEN RETURN; END IF;
   RAISE EXCEPTION 'a generated column of table % has another value on another node', differing
     USING ERRCODE = '${GENERATED_DIFFERS}',
-      DETAIL = 'Every node computes it, by a function that is declared IMMUTABLE and is not.',
+      DETAIL = 'Every node computes it, and its function is wrongly declared IMMUTABLE.',
       HINT = 'Make it an ordinary column (ALTER COLUMN ... DROP EXPRESSION), and fill it by a default or a trigger.';
 END
 $function$;

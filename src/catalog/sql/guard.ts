@@ -39,8 +39,8 @@ DECLARE
   proxy text := multimaster.way_through_proxy();
 BEGIN
   IF proxy IS NULL THEN RETURN; END IF;
-  RAISE EXCEPTION 'cannot execute % past the proxy', what USING ERRCODE = 'read_only_sql_transaction',
-    DETAIL = format('Database "%s" is one of a cluster: what is written straight on this server would be missing on the others.', current_database()),
+  RAISE EXCEPTION 'cannot execute % while bypassing the proxy', what USING ERRCODE = 'read_only_sql_transaction',
+    DETAIL = format('Database "%s" belongs to a cluster, and a direct write to this server would be missing on the other nodes.', current_database()),
     HINT = format('Connect to the proxy: %s.', proxy);
 END
 $function$;

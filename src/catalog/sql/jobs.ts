@@ -128,7 +128,7 @@ BEGIN
   IF (last <> 'do' OR outcome IS NULL) AND NOT EXISTS (
     SELECT FROM multimaster.job_state s WHERE s.job = end_job.job AND s.goal = last AND s.failure IS NULL
   ) THEN
-    RAISE EXCEPTION 'job % is still to be done on this node', found.number USING ERRCODE = '55000';
+    RAISE EXCEPTION 'job % is still pending on this node', found.number USING ERRCODE = '55000';
   END IF;
   UPDATE multimaster.job j SET ended = true, outcome = coalesce(j.outcome, end_job.outcome) WHERE j.id = job;
   DELETE FROM multimaster.job_report r WHERE r.job = end_job.job;

@@ -41,7 +41,7 @@ BEGIN
       format($sql$SELECT EXISTS (SELECT FROM source r, (SELECT %s::bigint) o (own)
         WHERE r.value IS DISTINCT FROM NULL AND ${madeByOwn('r.xmin')})$sql$, own));
     IF is_used THEN
-      RAISE EXCEPTION 'values of a row type cannot be written in the transaction that makes or changes it in a coordinated database'
+      RAISE EXCEPTION 'values of a row type cannot be written in the transaction that creates or alters it in a coordinated database'
         USING ERRCODE = 'feature_not_supported', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = kept.attname,
           DETAIL = format('Column "%s" of table "%s" has values of type %s.', kept.attname, kept.relname, kept.type),
           HINT = 'Commit the schema changes first, then write the rows.';

@@ -157,7 +157,7 @@ BEGIN
       EXECUTE format('ALTER FUNCTION %s RENAME TO ${EMIT}', ${ORIGINAL});
       DELETE FROM ${INITIAL_PRIVILEGES};
     EXCEPTION WHEN dependent_objects_still_exist THEN
-      RAISE WARNING '${EMIT}() stays as a function of this program, since other objects need it';
+      RAISE WARNING '${EMIT}() remains a wrapper because other objects depend on it';
     END;
   END LOOP;
 END

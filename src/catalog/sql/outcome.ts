@@ -13,7 +13,7 @@ DECLARE
   answers text := current_setting('multimaster.answers', true);
 BEGIN
   IF coalesce(answers, '') = '' THEN
-    RAISE EXCEPTION 'the cluster can only be asked through its proxy' USING ERRCODE = 'object_not_in_prerequisite_state',
+    RAISE EXCEPTION 'the state of the cluster can be queried only through its proxy' USING ERRCODE = 'object_not_in_prerequisite_state',
       HINT = 'Connect to the port of pgmm, and call the function in a statement of your own rather than in a function or view.';
   END IF;
   RETURN answers::jsonb;
@@ -33,8 +33,8 @@ BEGIN
     RAISE EXCEPTION '%', error ->> 'message' USING ERRCODE = error ->> 'sqlstate',
       DETAIL = coalesce(error ->> 'detail', ''), HINT = coalesce(error ->> 'hint', '');
   END IF;
-  RAISE EXCEPTION '"%" is not the name of a transaction, or was not given as it is', gid USING ERRCODE = 'invalid_parameter_value',
-    HINT = 'Give the name as a literal, or as a parameter in text form, in the statement that calls multimaster.outcome().';
+  RAISE EXCEPTION '"%" is not the name of a transaction, or was not passed directly', gid USING ERRCODE = 'invalid_parameter_value',
+    HINT = 'Pass the name as a literal, or as a parameter in text form, in the statement that calls multimaster.outcome().';
 END
 $function$;
 COMMENT ON FUNCTION multimaster.outcome(text) IS 'committed, aborted, in progress, or unknown (too long ago)';

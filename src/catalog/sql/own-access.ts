@@ -43,7 +43,7 @@ BEGIN
   PERFORM set_config('multimaster.password_judged', 'on', true);
   IF role.is_new THEN
     RAISE WARNING 'the proxies connect as role "%", whose password has changed', role.name
-      USING DETAIL = 'With another password in its configuration a proxy can make no new connection, and its node drops out.',
+      USING DETAIL = 'A proxy with the old password cannot open new connections, and its node leaves the cluster.',
         HINT = 'Put the new one into postgres.password or postgres.password_file on every node now, and restart the proxies one by one.';
   END IF;
   IF isfinite(role.until) THEN

@@ -50,7 +50,7 @@ export const OWN_OBJECTS: CatalogModule = {
 CREATE OR REPLACE FUNCTION multimaster.refuse_own(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  RAISE EXCEPTION 'cannot execute % on what belongs to pgmm', tag USING ERRCODE = 'insufficient_privilege',
+  RAISE EXCEPTION 'cannot execute % on an object of pgmm', tag USING ERRCODE = 'insufficient_privilege',
     DETAIL = 'Schema multimaster, its event triggers and publication "pgmm" are the proxy''s own, on every node.',
     HINT = 'Leave it out of the statement.';
 END

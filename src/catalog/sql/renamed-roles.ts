@@ -37,7 +37,7 @@ BEGIN
   IF NOT FOUND THEN RETURN; END IF;
   RAISE EXCEPTION 'could not serialize access due to concurrent renaming of role "%"', renamed
     USING ERRCODE = 'serialization_failure', HINT = 'The transaction might succeed if retried.',
-      DETAIL = 'The other nodes are told of its schema statements by the names that roles had then.';
+      DETAIL = 'Its schema statements are replicated with the role names that were valid when they ran.';
 END
 $function$;
 `,

@@ -51,7 +51,7 @@ BEGIN
     PERFORM set_config('multimaster.inserted', '', true);
     IF inserted <> ${INSERTED_ROWS} THEN
       RAISE EXCEPTION 'a table cannot be rewritten by a function that inserts rows' USING ERRCODE = 'feature_not_supported',
-        DETAIL = 'The other nodes would insert them once more.', HINT = 'Add the column without a default, and fill it by UPDATE.';
+        DETAIL = 'The other nodes would insert them again.', HINT = 'Add the column without a default, and fill it by UPDATE.';
     END IF;
   END IF;
   IF written !~* '[''{[(,]\\s*(now|today|tomorrow|yesterday)\\M(?!\\s*\\()' THEN RETURN; END IF;
@@ -63,7 +63,7 @@ BEGIN
       AND strpos(definition, m.moment) > 0 AND strpos(written, m.moment) = 0
   ) THEN
     RAISE EXCEPTION '''now'', ''today'' and the like are not supported as constants of a definition' USING ERRCODE = 'feature_not_supported',
-      DETAIL = 'They stand for the moment of the statement, which is another on each node.',
+      DETAIL = 'They denote the time of the statement, which differs between nodes.',
       HINT = 'Write the date itself, or now() or current_date for the moment of each use.';
   END IF;
 END

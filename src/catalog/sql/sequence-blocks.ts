@@ -13,8 +13,8 @@ import { wasSet } from './setval.ts';
  * that one node uses counts on without a gap; and who holds what is decided as conflicts over a row are, one row a
  * node.
  *
- * Near the end of a block the session takes the next one, in a transaction of its own (sequence-renewal.ts). Where another
- * node uses what follows, the sequence goes on behind all that is held.
+ * Near the end of a block the proxy takes the next one in a separate transaction (sequence-renewal.ts). If another
+ * node uses the values that follow, the sequence continues behind all blocks.
  *
  * To have one direction only, positions are values times the sign of the increment, as numeric, in ranges without their
  * upper bound: neighbours merge, and nothing overflows.

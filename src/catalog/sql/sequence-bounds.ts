@@ -130,8 +130,8 @@ $function$;
 -- Replay: this node must not have returned the values that another node takes from it. Values beyond its block were
 -- never its own, and the transactions that have them fail at COMMIT.
 DROP FUNCTION IF EXISTS multimaster.keep_used(regclass, nummultirange);
-CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, before nummultirange, held nummultirange) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+CREATE OR REPLACE FUNCTION multimaster.keep_used(relation regclass, before nummultirange, held nummultirange)
+RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   now record := multimaster.sequence_now(relation);
   run multimaster.sequence_run;

@@ -70,7 +70,7 @@ BEGIN
     RAISE EXCEPTION 'sequence % has fewer values than there can be nodes', def.sequence
       USING ERRCODE = '0A000', HINT = format('Give it room for at least %s values (MINVALUE, MAXVALUE).', stride);
   END IF;
-  RAISE WARNING 'sequence % has fewer values than there can be nodes: the nodes will hand out the same values', def.sequence;
+  RAISE WARNING 'sequence % has fewer values than there can be nodes: the nodes will return the same values', def.sequence;
   RETURN false;
 END
 $function$;
@@ -109,9 +109,9 @@ BEGIN
   IF known AND multimaster.is_origin() AND def.increment <> (SELECT s.seqincrement FROM pg_sequence s WHERE s.seqrelid = relation)
     AND (is_called OR NOT multimaster.restarts_with(current_query(), last_value))
   THEN
-    RAISE EXCEPTION 'the increment of sequence % can''t be changed without a new start', relation
+    RAISE EXCEPTION 'the increment of sequence % cannot be changed without a restart', relation
       USING ERRCODE = '0A000',
-        DETAIL = 'Nodes would hand out values that others have handed out already, of which this node need not know.',
+        DETAIL = 'Nodes could return values that other nodes have already returned.',
         HINT = 'Add RESTART WITH and a value that no node has reached.';
   END IF;
   IF NOT multimaster.sequence_is_divisible(def, stride) THEN RETURN; END IF;

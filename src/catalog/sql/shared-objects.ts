@@ -51,7 +51,7 @@ BEGIN
     -- Told without knowing that it had another name.
     IF before <> told ->> ('first ' || role.oid) THEN
       RAISE EXCEPTION 'role "%" cannot be renamed before a schema statement of the same function', before
-        USING ERRCODE = '0A000', HINT = 'Send ALTER ROLE ... RENAME as a statement of its own.';
+        USING ERRCODE = '0A000', HINT = 'Send ALTER ROLE ... RENAME as a separate statement.';
     END IF;
     before := coalesce(told ->> role.oid::text, before);
     IF before <> role.rolname THEN
@@ -179,7 +179,7 @@ DECLARE
   known jsonb := objects::jsonb;
 BEGIN
   IF seal IS DISTINCT FROM multimaster.seal_of(objects) THEN
-    RAISE EXCEPTION 'this is not what the proxy has found' USING ERRCODE = 'insufficient_privilege';
+    RAISE EXCEPTION 'the changes of roles or databases differ from those that the proxy has found' USING ERRCODE = 'insufficient_privilege';
   END IF;
   -- What was there before can't be told from what others have made since.
   IF current_setting('transaction_isolation') <> 'read committed' AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
@@ -191,7 +191,7 @@ BEGIN
     ) r (maker) WHERE ${madeByOwn('r.maker')})
   THEN
     RAISE EXCEPTION 'databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement'
-      USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and the like as statements of their own.';
+      USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and similar statements separately.';
   END IF;
   PERFORM multimaster.tell_roles(known), multimaster.tell_members(known), multimaster.tell_settings(known), multimaster.tell_comments(known);
   PERFORM multimaster.tell_event_triggers(known);

@@ -116,7 +116,7 @@ BEGIN
     WHERE s.subenabled OR tg_tag = 'CREATE SUBSCRIPTION' AND EXISTS (SELECT FROM pg_subscription_rel r WHERE r.srsubid = s.oid)
   ) THEN
     RAISE EXCEPTION 'a subscription cannot be started inside a transaction block or a function' USING ERRCODE = 'feature_not_supported',
-      HINT = 'Send the statement through a proxy, as one of its own.';
+      HINT = 'Send it through a proxy as a separate statement.';
   END IF;
 END
 $function$;

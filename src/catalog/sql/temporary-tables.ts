@@ -48,8 +48,8 @@ BEGIN
   UPDATE pg_namespace SET nspname = 'pgmm_' || nspname WHERE oid = pg_my_temp_schema() RETURNING nspname INTO entered;
   PERFORM multimaster.explain_locks('{pg_namespace}');
   IF entered IS NULL THEN
-    RAISE EXCEPTION 'temporary tables cannot be made in this transaction' USING ERRCODE = 'feature_not_supported',
-      HINT = 'Run it again: there is a schema for them now.';
+    RAISE EXCEPTION 'cannot create temporary tables in this transaction' USING ERRCODE = 'feature_not_supported',
+      HINT = 'Retry the transaction: the temporary schema now exists.';
   END IF;
   PERFORM set_config('multimaster.has_temporary', 'on', false);
   -- Triggers stay on: whoever may call this may not switch them off.

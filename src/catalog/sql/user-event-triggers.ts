@@ -61,7 +61,7 @@ BEGIN
     IF one.evtname IN (${TRIGGER_NAMES}) THEN PERFORM multimaster.refuse_own('ALTER EVENT TRIGGER'); END IF;
     IF one.evtevent = 'login' AND one.clause = 'ENABLE' THEN
       RAISE EXCEPTION 'event triggers on login are not supported' USING ERRCODE = 'feature_not_supported',
-        HINT = 'What they write at a connection to one node would reach no other.';
+        HINT = 'Their writes would reach only one node.';
     END IF;
     IF one.evtenabled IN ('A', 'R') THEN
       EXECUTE format('ALTER EVENT TRIGGER %I %s', one.evtname, one.clause);

@@ -55,7 +55,7 @@ export const computedWith = (table: string): string => `
       ) inside (oid) WHERE inside.oid >= 16384
     ) SELECT part.oid FROM part))`;
 
-export const WRITER_DETAIL = 'The other nodes would write those rows once more.';
+export const WRITER_DETAIL = 'The other nodes would write those rows again.';
 export const WRITER_HINT = 'Let a trigger do the writing.';
 
 const IS_NEW = 'age(k.xmin) <= age(pg_current_xact_id()::xid)';

@@ -22,12 +22,14 @@ const PIECE = 1024 * 1024;
 export async function takeBackup(config: Config, directory: string, dryRun: boolean, print: Print): Promise<void> {
   const present = readDescription(directory);
   if (present !== undefined)
-    throw new Error(`${directory} holds the backup of ${present.takenAt}, which stays: give --to a new directory`);
+    throw new Error(
+      `${directory} already contains the backup of ${present.takenAt}: specify a new directory with --to`,
+    );
   if (existsSync(directory) && readdirSync(directory).length > 0 && !existsSync(join(directory, UNFINISHED)))
-    throw new Error(`${directory} is not empty: give --to a new directory`);
+    throw new Error(`${directory} is not empty: specify a new directory with --to`);
   const { node, cluster } = config;
   const { committed: before, systemIdentifier, archives, bytes } = await examineSource(config);
-  if (!archives) print(`archive_mode is off on node ${node}: the backup can be restored to its own end only`);
+  if (!archives) print(`archive_mode is off on node ${node}: the backup can be restored only to its own end`);
   if (dryRun) {
     print(`would copy about ${megabytes(bytes)} MB from node ${node} to ${directory}`);
     return;
@@ -42,7 +44,7 @@ export async function takeBackup(config: Config, directory: string, dryRun: bool
     const contents = await receive(config, directory, print);
     const { committed: after } = await examineSource(config);
     const takenAt = new Date().toISOString();
-    print('comparing the files with their checksums');
+    print('verifying the checksums of the files');
     await forEachFile(contents.files, (file) => checkFile(fileOf(directory, file.path), file));
     const { files, directories } = await filesBelow(directory);
     await forEachFile([...files, ...directories, dirname(directory)], sync);

@@ -17,7 +17,7 @@ const WAITING = `SELECT FROM pg_catalog.pg_ls_archive_statusdir()
 export async function makePoint(config: Config, name: string, dryRun: boolean, print: Print): Promise<void> {
   const { node } = config;
   const { leader, log } = await askOwnStatus(config);
-  if (leader === null) throw new Error(`node ${node} knows no leader, so it may lack the newest commits`);
+  if (leader === null) throw new Error(`node ${node} has no leader, so it may lack the newest commits`);
   await untilCommitted(config, log.committed);
   const { committed: index, archives } = await examineSource(config);
   if (!archives) throw new Error(`a restore point needs a WAL archive, and archive_mode is off on node ${node}`);

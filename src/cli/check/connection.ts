@@ -31,7 +31,7 @@ export function connectionCure(error: unknown, postgres: PostgresConfig, databas
     default:
       return /password|SASL|SCRAM/.test((error as Error).message)
         ? 'Set postgres.password or postgres.password_file.'
-        : `Connect by hand with: psql -h ${host} -p ${port} -U ${user} ${database}`;
+        : `Test the connection with: psql -h ${host} -p ${port} -U ${user} ${database}`;
   }
 }
 

@@ -45,7 +45,9 @@ async function checkTriggers(config: Config, name: string): Promise<CheckResult[
     if (login !== undefined) return [failed(title, login.why, `In ${name}, on every node:\n${login.cure}`)];
     const firing = await findFiringOnReplay(client);
     if (firing.length === 0) return [ok(title, 'none fires on replay'), ...(await checkNotify(client, name))];
-    const found = `${firing.map(({ what }) => what).join(', ')}: on replay, too, so what they do would be done again on every node`;
+    const found =
+      `${firing.map(({ what }) => what).join(', ')}: these also fire on replay, so their effects would be ` +
+      'repeated on every node';
     return [failed(title, found, `In ${name}, on every node:\n${firing.map(({ cure }) => cure).join('\n')}`)];
   } finally {
     await client.end();

@@ -22,7 +22,7 @@ export async function checkMachine(config: Config): Promise<CheckResult[]> {
 /** Whether this installation can set what `keepalive` says. */
 export function checkKeepalive(missing = missingOptions()): CheckResult {
   if (missing === undefined) return ok('keepalive', 'can be set');
-  const found = `interval, count and user_timeout have no effect, the system's own values hold: ${missing}`;
+  const found = `interval, count and user_timeout have no effect, and the system's values apply: ${missing}`;
   return warning('keepalive', found, 'Install pgmm with its optional packages: npm install --include=optional …');
 }
 
@@ -41,7 +41,7 @@ async function checkDataDir(dataDir: string): Promise<CheckResult> {
     const ms = await measureFsync(existing);
     const found = `${dataDir}${existing === dataDir ? '' : ' (will be created)'}, fsync takes ${ms.toFixed(1)} ms`;
     if (ms <= SLOW_FSYNC_MS) return ok('data_dir', found);
-    return warning('data_dir', found, 'Every commit waits for one fsync or more here: use a quicker disk.');
+    return warning('data_dir', found, 'Every commit waits for at least one fsync here: use a faster disk.');
   } catch (error) {
     const user = process.env['USER'] ?? 'the user of pgmm';
     const cure = `mkdir -p ${dataDir} && chown ${user} ${dataDir}`;

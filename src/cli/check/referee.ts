@@ -9,7 +9,7 @@ export async function checkReferee({ referee }: Pick<Config, 'referee'>): Promis
   const name = nameOf(referee.url);
   try {
     (await RefereeConnection.open(referee)).close('checked');
-    return [ok('referee', `${name} keeps what it is told`)];
+    return [ok('referee', `${name} stores votes durably`)];
   } catch (error) {
     const { message } = error as Error;
     if (error instanceof RefereeRefused) return [failed('referee', `${name}: ${message}`, error.cure)];

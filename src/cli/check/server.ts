@@ -102,7 +102,7 @@ function checkMaxPrepared(settings: Settings, config: Config): CheckResult {
   const { preparedTransactions: least, preparedTransactionsAtMost: most } = needs(config);
   const found = Number(settings.get(name));
   const cure = `ALTER SYSTEM SET ${name} = ${Math.max(least, most)};  ${RESTART}`;
-  if (found === 0) return failed(name, '0: PREPARE TRANSACTION is switched off, and every write needs it', cure);
+  if (found === 0) return failed(name, '0: PREPARE TRANSACTION is disabled, and every write needs it', cure);
   if (found < least) return failed(name, `${found}, at least ${least} needed`, cure);
   if (found < most) {
     return warning(name, `${found}, too few if all ${most} clients of all nodes commit at once`, cure);
@@ -120,11 +120,11 @@ function checkModes(settings: Settings): CheckResult[] {
   );
   if (setting('event_triggers') === 'off') {
     const cure = `ALTER SYSTEM RESET event_triggers;  ${RELOAD}`;
-    results.push(failed('event_triggers', 'off: schema changes inside functions would go unnoticed', cure));
+    results.push(failed('event_triggers', 'off: schema changes inside functions would not be detected', cure));
   }
   if (setting('default_transaction_read_only') === 'on') {
     const cure = `ALTER SYSTEM RESET default_transaction_read_only;  ${RELOAD}`;
-    results.push(failed('default_transaction_read_only', 'on: nothing could be applied', cure));
+    results.push(failed('default_transaction_read_only', 'on: transactions could not be replayed', cure));
   }
   for (const name of ['fsync', 'full_page_writes']) {
     if (setting(name) === 'on') continue;
@@ -135,7 +135,7 @@ function checkModes(settings: Settings): CheckResult[] {
   if (!['', '0'].includes(setting('idle_replication_slot_timeout'))) {
     const cure = `ALTER SYSTEM RESET idle_replication_slot_timeout;  ${RELOAD}`;
     const found =
-      'set: what is kept for nodes that are away is thrown away, and what this node needs itself while its proxy is down';
+      'set: PostgreSQL would remove WAL that absent nodes need, or that this node needs while its proxy is down';
     results.push(warning('idle_replication_slot_timeout', found, cure));
   }
   const standbys = setting('synchronous_standby_names');
@@ -155,7 +155,7 @@ async function checkRole(client: pg.Client, { postgres }: Config): Promise<Check
   );
   if (rows[0].superuser) return ok('role', `${postgres.user} is a superuser`);
   const found =
-    `${postgres.user} is no superuser, and no GRANT makes up for it: the proxy creates event triggers and a ` +
+    `${postgres.user} is not a superuser, and no GRANT can replace that: the proxy creates event triggers and a ` +
     'publication FOR ALL TABLES, and uses SET SESSION AUTHORIZATION (docs/security.md)';
   return failed('role', found, `ALTER ROLE ${quoteIdentifier(postgres.user)} SUPERUSER;`);
 }
@@ -163,11 +163,7 @@ async function checkRole(client: pg.Client, { postgres }: Config): Promise<Check
 async function checkRecovery(client: pg.Client): Promise<CheckResult> {
   const { rows } = await client.query<{ standby: boolean }>('SELECT pg_catalog.pg_is_in_recovery() AS standby');
   if (!rows[0].standby) return ok('recovery', 'a primary');
-  return failed(
-    'recovery',
-    "a standby can't be written",
-    'SELECT pg_promote();  or name the primary under postgres.host.',
-  );
+  return failed('recovery', 'a standby is read-only', 'SELECT pg_promote();  or name the primary under postgres.host.');
 }
 
 async function checkClock(client: pg.Client): Promise<CheckResult> {
@@ -176,7 +172,7 @@ async function checkClock(client: pg.Client): Promise<CheckResult> {
     'SELECT extract(epoch FROM pg_catalog.clock_timestamp())::float8 * 1000 AS ms',
   );
   const difference = Math.round(rows[0].ms - (before + Date.now()) / 2);
-  const found = `PostgreSQL's differs by ${Math.abs(difference)} ms`;
+  const found = `the clock of PostgreSQL differs by ${Math.abs(difference)} ms`;
   if (Math.abs(difference) <= CLOCK_TOLERANCE_MS) return ok('clock', found);
   return warning('clock', found, 'Synchronize the clocks of all nodes (chrony, ntpd).');
 }
@@ -187,9 +183,10 @@ async function checkPrepared(client: pg.Client, { cluster }: Config): Promise<Ch
     'SELECT gid, database, owner FROM pg_catalog.pg_prepared_xacts ORDER BY prepared',
   );
   const foreign = rows.filter(({ gid }) => parseGid(gid)?.cluster !== cluster.name);
-  if (foreign.length === 0) return [ok('prepared transactions', `none of others, ${rows.length} of this cluster`)];
+  if (foreign.length === 0)
+    return [ok('prepared transactions', `none of other programs, ${rows.length} of this cluster`)];
   const shown = foreign.slice(0, 5);
-  const found = `${foreign.length} of others: they hold locks, and replication slots can't be created until they end`;
+  const found = `${foreign.length} of other programs: they hold locks, and block the creation of replication slots`;
   const cure = shown.map(
     ({ gid, database }) => `In ${database}: COMMIT PREPARED or ROLLBACK PREPARED '${gid.replaceAll("'", "''")}';`,
   );

@@ -46,7 +46,7 @@ export class Child {
       });
       await new Promise<void>((resolve, reject) => {
         child.once('spawn', resolve);
-        child.once('error', (error) => reject(new DevError(`can't run ${command}: ${error.message}`)));
+        child.once('error', (error) => reject(new DevError(`could not run ${command}: ${error.message}`)));
       });
       const pid = child.pid!;
       return new Child(child, processInfo(pid) ?? { pid, started: 'gone' });

@@ -69,7 +69,10 @@ export function shortTempDirectory(reachable: (directory: string) => boolean = (
     (path) => fitsSocketPath(join(path, 'pgmm-XXXXXX/.s.PGSQL.65535')) && reachable(path),
   );
   if (parent === undefined)
-    throw new DevError(`${tmpdir()} is too long a path for a socket, or closed: set TMPDIR to another`);
+    throw new DevError(
+      `could not create a socket in ${tmpdir()}, which is too long a path or not writable: set TMPDIR to another ` +
+        'directory',
+    );
   return mkdtempSync(join(parent, 'pgmm-'));
 }
 
@@ -98,7 +101,8 @@ export class ControlServer {
     if (status !== undefined) {
       const pid = status.ok ? ` (process ${status.status.pid})` : '';
       throw new DevError(
-        `a playground is running in ${this.#directory.path} already${pid}: stop it with \`pgmm dev down\`, or choose another --dir`,
+        `a playground is already running in ${this.#directory.path}${pid}: stop it with \`pgmm dev down\`, or ` +
+          'choose another --dir',
       );
     }
     const near = join(this.#directory.path, 'control.sock');
@@ -159,7 +163,7 @@ export async function askRunning(directory: PlaygroundDirectory, request: Reques
     socket.on('close', () => reject(new DevError('the playground ended before it answered')));
     socket.on('error', (error) => {
       if (['ECONNREFUSED', 'ENOENT'].includes(errorCode(error) ?? '')) resolve(undefined);
-      else reject(new DevError(`the playground can't be asked: ${error.message}`));
+      else reject(new DevError(`could not contact the playground: ${error.message}`));
     });
   });
 }
@@ -169,7 +173,7 @@ export async function ask(directory: PlaygroundDirectory, request: Request): Pro
   const reply = await askRunning(directory, request);
   if (reply === undefined) {
     throw new DevError(
-      `no playground is running in ${directory.path}: start one with \`pgmm dev up\`, or give its --dir`,
+      `no playground is running in ${directory.path}: start one with \`pgmm dev up\`, or specify its --dir`,
     );
   }
   if (!reply.ok) throw new DevError(reply.error);

@@ -61,7 +61,7 @@ export class DevNode {
     const fit = named.filter((service) => (from as readonly string[]).includes(service.state));
     if (fit.length === 0) {
       throw new DevError(
-        `can't ${command}: ${named.map((service) => `${service.name} is ${service.state}`).join(', ')}`,
+        `cannot ${command}: ${named.map((service) => `${service.name} is ${service.state}`).join(', ')}`,
       );
     }
     signal.throwIfAborted();

@@ -84,7 +84,7 @@ export class PlaygroundDirectory {
     try {
       return settingsSchema.parse(JSON.parse(readFileSync(this.settingsFile, 'utf8')));
     } catch (error) {
-      throw new DevError(`${this.settingsFile} can't be read: ${reason(error)}`);
+      throw new DevError(`could not read ${this.settingsFile}: ${reason(error)}`);
     }
   }
 
@@ -93,15 +93,15 @@ export class PlaygroundDirectory {
     const before = this.settings();
     if (before !== undefined && asked.nodes !== undefined && asked.nodes !== before.nodes) {
       throw new DevError(
-        `${this.path} holds a playground of ${before.nodes} nodes: leave out --nodes ${asked.nodes}, ` +
-          'choose another --dir, or remove the directory to begin anew',
+        `${this.path} contains a playground of ${before.nodes} nodes: omit --nodes ${asked.nodes}, choose another ` +
+          '--dir, or remove the directory to start again',
       );
     }
     const nodes = before?.nodes ?? asked.nodes ?? 3;
     const witness = (asked.witness ?? false) || (before?.witness ?? false);
     const referee = asked.referee ?? before?.referee;
     if (referee !== undefined && (nodes !== 2 || witness))
-      throw new DevError('a referee is for exactly two nodes and no witness: give --nodes 2, and not --witness');
+      throw new DevError('a referee requires exactly two nodes and no witness: specify --nodes 2 without --witness');
     return {
       nodes,
       witness,
@@ -139,8 +139,8 @@ export class PlaygroundDirectory {
 function unreachable(path: string, user: RunUser | undefined): string {
   const name = user?.name ?? 'of the servers';
   return (
-    `PostgreSQL can't run as root, so it runs as user ${name}, and that user can't reach ${path}: ` +
-    'choose a --dir below a directory that others may enter, such as /var/tmp, or open the directories above it (chmod o+x)'
+    `PostgreSQL cannot run as root, so it runs as user ${name}, who cannot access ${path}: choose a --dir below a ` +
+    'directory that others may enter, such as /var/tmp, or open the directories above it (chmod o+x)'
   );
 }
 
@@ -155,7 +155,7 @@ export function defaultDirectory(user: RunUser | undefined, cwd = process.cwd())
   const path = join('/var/tmp', `${DEFAULT_NAME}-${basename(cwd)}-${tag}`);
   const found = lstatSync(path, { throwIfNoEntry: false });
   if (found !== undefined && (!found.isDirectory() || found.uid !== process.getuid?.())) {
-    throw new DevError(`${path} belongs to someone else: choose a directory with --dir`);
+    throw new DevError(`${path} belongs to another user: choose a directory with --dir`);
   }
   return { path, elsewhere: true };
 }

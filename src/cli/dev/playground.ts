@@ -116,7 +116,8 @@ export class Playground {
     if (leftovers.length > 0) {
       const list = leftovers.map(({ name, process }) => `${name} (process ${process.pid})`).join(', ');
       throw new DevError(
-        `an earlier playground in ${directory.path} was killed and left running: ${list}. End them with \`pgmm dev down\``,
+        `an earlier playground in ${directory.path} was killed and left running: ${list}. Stop them with \`pgmm ` +
+          'dev down`',
       );
     }
     const binaries = await findBinaries({ bin: postgresBin, major: directory.postgresMajor(), user, say });
@@ -147,7 +148,7 @@ export class Playground {
     await all(this.#nodes, async ({ id, proxy, postgres }) => {
       if (postgres === undefined) return;
       await proxy.writable(JOIN_TIMEOUT_MS, signal);
-      say(`node ${id}: takes writes`);
+      say(`node ${id}: accepts writes`);
     });
     signal.throwIfAborted();
     this.#phase = 'up';
@@ -171,7 +172,10 @@ export class Playground {
     });
     for (const service of postgres === undefined ? [proxy] : [postgres, proxy]) {
       service.onUnexpectedEnd = (how, logTail) => {
-        say(`${service.name} ended unexpectedly (${how}); the rest goes on. Its log ${service.logFile} ends:`);
+        say(
+          `${service.name} exited unexpectedly (${how}); the other processes keep running. Its log ` +
+            `${service.logFile} ends:`,
+        );
         for (const line of logTail.split('\n')) say(`    ${line}`);
         this.#publish();
       };
@@ -233,7 +237,7 @@ export class Playground {
   async #handle(request: Request): Promise<Reply> {
     if (request.command === 'down') {
       await this.#servicesDown();
-      return this.#reply('the playground is down; its data stays');
+      return this.#reply('the playground is down; its data is kept');
     }
     if (request.command !== 'status' && this.#phase !== 'up') {
       throw new DevError(`the playground is ${this.#phase}: try again when it is up`);
@@ -257,7 +261,7 @@ export class Playground {
         if (!this.#ports.ids.includes(node))
           throw new DevError(`there is no node ${node}; the nodes are ${this.#ports.ids.join(', ')}`);
         this.#mesh.delay(node, milliseconds);
-        return `what node ${node} sends and gets takes ${milliseconds} ms`;
+        return `the traffic of node ${node} is delayed by ${milliseconds} ms`;
       }
       case 'heal':
         this.#mesh.apply(undefined);
@@ -308,7 +312,7 @@ export class Playground {
     if (this.#socketDir !== undefined) rmSync(this.#socketDir, { recursive: true, force: true });
     // Not awaited here: the one who asked for this may be waiting for its answer, and closing waits for that.
     void this.#control.close().then(this.#resolveEnded);
-    if (failures.length > 0) throw new AggregateError(failures, 'not everything could be stopped');
+    if (failures.length > 0) throw new AggregateError(failures, 'could not stop all processes');
   }
 }
 
@@ -317,7 +321,7 @@ const quoted = (word: string): string => `'${word.replaceAll("'", "'\\''")}'`;
 
 function describePartition({ groups, oneWay, reset }: Partition): string {
   const sides = groups.map((group) => group.join(','));
-  if (oneWay) return `cut: what ${sides[0]} sends to ${sides[1]} is lost`;
+  if (oneWay) return `cut: traffic from ${sides[0]} to ${sides[1]} is blocked`;
   return `cut between ${sides.join(' | ')}${reset ? ', connections are reset' : ''}`;
 }
 

@@ -116,7 +116,7 @@ export async function portProblem(port: number): Promise<string | undefined> {
   return await new Promise((resolve) => {
     const server = createServer();
     server.once('error', (error) =>
-      resolve(errorCode(error) === 'EADDRINUSE' ? 'is in use' : `can't be listened on: ${error.message}`),
+      resolve(errorCode(error) === 'EADDRINUSE' ? 'is in use' : `cannot be bound: ${error.message}`),
     );
     server.listen(port, HOST, () => server.close(() => resolve(undefined)));
   });

@@ -102,7 +102,8 @@ export class PostgresServer extends Service {
       const major = readFileSync(join(dataDir, 'PG_VERSION'), 'utf8').trim();
       if (major === String(binaries.major)) return;
       throw new DevError(
-        `${dataDir} was made by PostgreSQL ${major}, and this is ${binaries.version}: use the same (--postgres-bin), or another --dir`,
+        `${dataDir} was initialized by PostgreSQL ${major}, but this is ${binaries.version}: use the same version ` +
+          '(--postgres-bin), or another --dir',
       );
     }
     const unfinished = `${dataDir}.unfinished`;

@@ -48,7 +48,7 @@ export class ProxyProcess extends Service {
       if (status === 200) return true;
       throw new Error(`/readyz answers ${status}: ${body.trim().slice(0, 300)}`);
     };
-    await poll(`${this.name} takes writes`, probe, { timeoutMs, signal });
+    await poll(`${this.name} accepts writes`, probe, { timeoutMs, signal });
   }
 }
 

@@ -15,7 +15,7 @@ export interface Partition {
 export function assertPartition({ groups, oneWay, reset }: Partition, ids: readonly number[]): void {
   if (groups.length < 2) throw new DevError('a partition has at least two groups, such as: partition 1 2,3');
   if (oneWay && groups.length > 2) throw new DevError('--one-way takes exactly two groups');
-  if (oneWay && reset) throw new DevError("--one-way and --reset don't go together: a reset is seen on both sides");
+  if (oneWay && reset) throw new DevError('--one-way cannot be used with --reset, because both sides see a reset');
   const named = groups.flat();
   const unknown = named.find((id) => !ids.includes(id));
   if (unknown !== undefined) throw new DevError(`there is no node ${unknown}; the nodes are ${ids.join(', ')}`);

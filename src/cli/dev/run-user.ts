@@ -26,8 +26,8 @@ export function runUser(uid = process.getuid?.(), passwd = '/etc/passwd'): RunUs
   const user = [entries.get('postgres'), entries.get('nobody')].find((entry) => entry !== undefined && entry.uid > 0);
   if (user === undefined) {
     throw new DevError(
-      "PostgreSQL doesn't run as root, and there is no user `postgres` or `nobody` to run it as: " +
-        'create one, or run this as another user',
+      'PostgreSQL cannot run as root, and there is no user `postgres` or `nobody`: create one, or run this ' +
+        'command as another user',
     );
   }
   return user;

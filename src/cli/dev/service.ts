@@ -51,7 +51,7 @@ export abstract class Service {
   /** Starts it and waits until it serves. One that doesn't in time is left running, for its log to be looked at. */
   async start(timeoutMs: number, signal?: AbortSignal): Promise<void> {
     signal?.throwIfAborted();
-    if (this.state !== 'stopped') throw new DevError(`${this.name} is ${this.state} already`);
+    if (this.state !== 'stopped') throw new DevError(`${this.name} is already ${this.state}`);
     const logStart = fileSize(this.logFile);
     const child = await this.launch();
     this.#child = child;
@@ -61,7 +61,9 @@ export abstract class Service {
     const probe = async (): Promise<boolean> => {
       if (child.running) return await this.ready();
       const how = await child.ended;
-      throw new FatalProbeError(`${this.name} ended at once (${how}); its log ${this.logFile} ends:\n${logTail()}`);
+      throw new FatalProbeError(
+        `${this.name} exited immediately (${how}); its log ${this.logFile} ends:\n${logTail()}`,
+      );
     };
     try {
       await poll(`${this.name} serves`, probe, { timeoutMs, signal });
@@ -104,7 +106,7 @@ export abstract class Service {
   /** Freezes it and its children. The parent goes first, so that it makes no more of them. */
   async pause(): Promise<void> {
     const child = this.#assertUp();
-    if (this.#paused) throw new DevError(`${this.name} is paused already`);
+    if (this.#paused) throw new DevError(`${this.name} is already paused`);
     this.#paused = true;
     sendSignal(child.ref, 'SIGSTOP');
     await poll(

@@ -21,6 +21,6 @@ export function addressesOf(host: string, port: number): NodeAddresses {
 export function ownAddress(): string {
   const addresses = Object.values(networkInterfaces()).flatMap((found) => found ?? []);
   const reachable = addresses.find(({ internal, family }) => !internal && family === 'IPv4');
-  if (reachable === undefined) throw new Error('this machine has no address that others could reach: give --address');
+  if (reachable === undefined) throw new Error('this machine has no address that others can reach: specify --address');
   return reachable.address;
 }

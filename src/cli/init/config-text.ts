@@ -29,24 +29,24 @@ export function configText(config: WrittenConfig): string {
     [`pgmm on node ${node} of cluster "${cluster}". docs/reference/configuration.md describes every setting.`, {}],
     ['The id of this node: one of those under `nodes`.', { node }],
     [
-      'The same on every node. Who knows the secret can write everything on all of them: only the proxy may read this file.',
+      'The same on every node. The secret gives full access to all nodes, so only the proxy may read this file.',
       { cluster: { name: cluster, secret } },
     ],
-    ["The decision log: on a disk that survives a power failure, and of the proxy's own.", { data_dir: dataDir }],
+    ["The proxy's own directory for the decision log. It must survive a power failure.", { data_dir: dataDir }],
     ['Where applications connect, instead of to PostgreSQL.', { listen: { host: '0.0.0.0', port: own.client.port } }],
     [
       'Where the other nodes connect. Keep it behind a firewall.',
       { peer_listen: { host: '0.0.0.0', port: own.peer.port }, ...(peerTls !== undefined && { peer_tls: peerTls }) },
     ],
     [
-      'Status page, health checks and metrics. With access: token, other machines need what "pgmm token" prints.',
+      'Status page, health checks and metrics. With access: token, other machines need the output of "pgmm token".',
       { admin: { host: '0.0.0.0', port: own.admin.port, ...admin } },
     ],
     [
       'The PostgreSQL beside this proxy, and a superuser for its own connections.',
       { postgres: { ...postgres, ...(passwordFile !== undefined && { password_file: passwordFile }) } },
     ],
-    ['What is one database on all nodes.', { databases }],
+    ['The databases to replicate.', { databases }],
     ...(Object.keys(shared).length === 0 ? [] : [['The same on every node.', shared] as [string, object]]),
     ['All nodes; the same list on every node. With admin.join: automatic, "pgmm join" adds a new one.', { nodes }],
   ];

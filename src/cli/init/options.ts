@@ -66,7 +66,8 @@ export function postgresOf(options: MachineOptions): PostgresConfig {
 export function peerTlsOf(options: MachineOptions, mode: 'prefer' | 'require'): object | undefined {
   const files = [options.peerCaFile, options.peerCertFile, options.peerKeyFile].map(absolute);
   if (files.every((file) => file === undefined)) return undefined;
-  if (files.includes(undefined)) throw new Error('--peer-ca-file, --peer-cert-file and --peer-key-file go together');
+  if (files.includes(undefined))
+    throw new Error('--peer-ca-file, --peer-cert-file and --peer-key-file must be specified together');
   return { mode, ca_file: files[0], cert_file: files[1], key_file: files[2] };
 }
 

@@ -17,7 +17,7 @@ export async function writeConfig(
   create: () => Promise<string>,
 ): Promise<Config> {
   if (existsSync(file)) {
-    print(`${file} is there already, and stays as it is`);
+    print(`${file} already exists, and is not changed`);
     return loadConfig(file);
   }
   const text = await create();
@@ -29,7 +29,7 @@ export async function writeConfig(
   } else {
     mkdirSync(dirname(file), { recursive: true });
     await replaceDurably(file, text);
-    print(`wrote ${file}, which only its owner can read: that has to be the user that the proxy runs as`);
+    print(`wrote ${file}, which only its owner can read: the proxy must run as that user`);
   }
   return config;
 }

@@ -18,7 +18,7 @@ export interface JoinOptions extends MachineOptions {
 export async function joiningConfig(options: JoinOptions, replaces: boolean): Promise<string> {
   const { member, secretFile, certificateName } = options;
   if (member === undefined || secretFile === undefined)
-    throw new Error(`${options.config} is not there yet: --member and --secret-file are needed to write it`);
+    throw new Error(`${options.config} does not exist: --member and --secret-file are required to write it`);
   const secret = readFileSync(secretFile, 'utf8').trim();
   const invitation = await fetchInvitation(member, secret);
   const { cluster, nodes, databases, advisoryLocks, stride, adminAccess = 'open' } = invitation;
@@ -26,7 +26,7 @@ export async function joiningConfig(options: JoinOptions, replaces: boolean): Pr
   const peerTls = peerTlsOf(options, invitation.peerTls ?? 'prefer');
   if (peerTls === undefined && invitation.peerTls === 'require')
     throw new Error(
-      `cluster "${cluster}" requires peer_tls: give --peer-ca-file, --peer-cert-file and --peer-key-file`,
+      `cluster "${cluster}" requires peer_tls: specify --peer-ca-file, --peer-cert-file and --peer-key-file`,
     );
   const host = options.address ?? ownAddress();
   const own = addressesOf(host, options.port);
@@ -60,7 +60,7 @@ export const entryInFile = ({ witness, certificateName, ...one }: NodeConfig): o
 
 function newId({ nodes, cluster }: Invitation, { node }: JoinOptions): number {
   const id = node === undefined ? Math.max(...nodes.map((one) => one.id)) + 1 : Number(node);
-  if (nodes.some((one) => one.id === id)) throw new Error(`there is a node ${id} in cluster "${cluster}" already`);
+  if (nodes.some((one) => one.id === id)) throw new Error(`node ${id} already exists in cluster "${cluster}"`);
   return id;
 }
 
@@ -68,8 +68,8 @@ function formerId({ nodes, hasReferee }: Invitation, { node, config }: JoinOptio
   const ids: number[] = nodes.filter(({ witness }) => !witness).map(({ id }) => id);
   if (!ids.includes(Number(node))) throw new Error(`--node: expected the node to replace, one of ${ids.join(', ')}`);
   if (hasReferee === true)
-    throw new Error(`the settings under referee are not handed out: write ${config} after that of the other node`);
+    throw new Error(`the referee settings are not sent to new nodes: write ${config} based on the other node's file`);
   if (nodes.length < 3)
-    throw new Error('the other nodes are no majority that could let it in: use "pgmm nodes remove" and "pgmm join"');
+    throw new Error('the other nodes are not a majority that could admit it: use "pgmm nodes remove" and "pgmm join"');
   return Number(node);
 }

@@ -35,7 +35,8 @@ export async function fetchInvitation(member: string, secret: string): Promise<I
     throw new Error(`${member} does not answer: ${cause instanceof Error ? cause.message : message}`, { cause: error });
   });
   if (response.status === 403) throw new Error(`${member} belongs to a cluster with another secret`);
-  if (response.status === 404) throw new Error(`${member} is of an earlier version, which can't be asked`);
+  if (response.status === 404)
+    throw new Error(`${member} runs an earlier version, which does not support this request`);
   if (!response.ok) throw new Error(`${member} answers ${response.status}`);
   return acceptInvitation(secret, nonce, (await response.json()) as SignedInvitation);
 }
@@ -48,11 +49,13 @@ export async function introduce(config: Config, entry: object, print: Print): Pr
   const left = config.nodes.filter(({ id }) => id !== config.node).sort((a, b) => a.id - b.id);
   for (const other of [...left]) {
     const isAdded = (): Promise<Answer> => introduceTo(other, config, entry);
-    const answer = await poll(`node ${other.id} lets this node in`, isAdded, PATIENCE);
+    const answer = await poll(`node ${other.id} admits this node`, isAdded, PATIENCE);
     if (answer instanceof Overtaken)
       // Behind the first node, one has this machine's entry already: its configuration is still needed.
       throw left.length === config.nodes.length - 1 ? answer : new Error(answer.message);
-    print(answer === true ? `node ${other.id} knows this node` : `node ${other.id} has to be told: ${answer}`);
+    print(
+      answer === true ? `node ${other.id} knows this node` : `node ${other.id} must be configured manually: ${answer}`,
+    );
     if (answer !== true) break;
     left.shift();
   }
@@ -74,7 +77,7 @@ async function introduceTo({ id, peer }: NodeConfig, config: Config, entry: obje
     nodeNames(nodes.map((one) => one.id).filter((one) => one !== node)),
   );
   // With another list this node would never become a voter, and would hold up every later change.
-  if (theirs !== ours) return new Overtaken(`node ${id} has nodes ${theirs} by now, not ${ours}`);
+  if (theirs !== ours) return new Overtaken(`node ${id} now has nodes ${theirs}, not ${ours}`);
   if (invitation.challenge === undefined) return 'its admin.join is "manual"';
   const url = `${admin}/nodes?${introduction(cluster.secret, invitation.challenge, entry)}`;
   const response = await fetch(url, { method: 'POST', signal: AbortSignal.timeout(TIMEOUT) });

@@ -20,11 +20,11 @@ export async function watchCopy(config: Config, print: Print): Promise<void> {
     if (!isAsked && status?.reclone === null) {
       const { node, writable, maintenance, reasons } = status;
       if (writable) {
-        print(`node ${node} is a member, and takes writes`);
+        print(`node ${node} is a member, and accepts writes`);
         return;
       }
       if (typeof maintenance === 'string' && reasons.length === 1) {
-        print(`node ${node} is a member, and takes writes after "pgmm maintenance off"`);
+        print(`node ${node} is a member, and accepts writes after "pgmm maintenance off"`);
         return;
       }
     }
@@ -41,6 +41,6 @@ export async function watchCopy(config: Config, print: Print): Promise<void> {
 function describe({ reasons, reclone, catchUp }: ClusterStatus): string {
   if (reclone !== null)
     return `copy of the data: ${reclone.state}${reclone.problem === null ? '' : `: ${reclone.problem}`}`;
-  if (catchUp === null) return reasons.join('; ') || 'the copy has yet to begin';
-  return `catching up: ${catchUp.remaining} entries of the log to go${timeLeft(catchUp.secondsLeft)}`;
+  if (catchUp === null) return reasons.join('; ') || 'the copy has not started yet';
+  return `catching up: ${catchUp.remaining} log entries remaining${timeLeft(catchUp.secondsLeft)}`;
 }

@@ -48,7 +48,7 @@ export async function beginAnew(config: Config, { backup, plan }: Restoration, p
   const prepared = await findPrepared(config, backup.cluster);
   const lacking = toCommit.find((gid) => !prepared.some((one) => one.gid === gid));
   if (lacking !== undefined)
-    throw new Error(`node ${backup.node} was beyond entry ${index} before it had ${lacking}: choose an earlier entry`);
+    throw new Error(`node ${backup.node} had passed entry ${index} before it had ${lacking}: choose an earlier entry`);
   await endPrepared(config, prepared, toCommit);
   print(`prepared transactions: ${toCommit.length} committed, ${prepared.length - toCommit.length} rolled back`);
   const nodes = dataNodes(config)

@@ -43,7 +43,7 @@ export async function putLogAside(dataDir: string): Promise<string> {
 /** Throws while a restore is half done: log and data do not belong together then. */
 export function refuseUnfinishedRestore(dataDir: string): void {
   const path = join(dataDir, UNFINISHED);
-  if (existsSync(path)) throw new Error(`"pgmm restore" has not come to its end (${path}): run it again`);
+  if (existsSync(path)) throw new Error(`"pgmm restore" has not finished (${path}): run it again`);
 }
 
 /**

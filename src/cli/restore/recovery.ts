@@ -47,11 +47,15 @@ const LOOK_EVERY = 200;
 export async function examineServer(config: Config, { directory, server }: Restoration): Promise<void> {
   const { dataDirectory } = server;
   if (!existsSync(join(dataDirectory, 'PG_VERSION')))
-    throw new Error(`${dataDirectory} is no data directory: the restored server needs the settings of one, even empty`);
+    throw new Error(
+      `${dataDirectory} is not a data directory: the restored server needs its configuration files, even if it ` +
+        'has no data',
+    );
   const [own, needed] = [dataDirectory, dataOf(directory)].map((one) =>
     readFileSync(join(one, 'PG_VERSION'), 'utf8').trim(),
   );
-  if (own !== needed) throw new Error(`${dataDirectory} is of PostgreSQL ${own}, and the backup needs ${needed}`);
+  if (own !== needed)
+    throw new Error(`${dataDirectory} was initialized by PostgreSQL ${own}, but the backup requires ${needed}`);
   await stateOf(config, dataDirectory);
 }
 
@@ -78,7 +82,7 @@ export async function stageBackup(
     await checkRoom(total, [data.copy, ...places.values()]);
     await cp(dataOf(directory), data.copy, { recursive: true, filter });
     for (const [oid, to] of places) await cp(tablespaceOf(directory, oid), to, { recursive: true, filter });
-    print('comparing the files with their checksums');
+    print('verifying the checksums of the files');
     await data.completeCopy(backup.files, async () => {
       const lines = Object.entries(recoverySettings(restoration)).map(
         ([name, value]) => `${name} = '${value.replaceAll(/['\\]/g, '$&$&')}'\n`,
@@ -111,7 +115,7 @@ export async function recover(config: Config, restoration: Restoration, print: P
   const data = new DataDirectory(server.dataDirectory);
   const old = await data.install(server, true, new Date());
   await data.settle();
-  if (old !== undefined) print(`the former data are in ${old}`);
+  if (old !== undefined) print(`the former data is in ${old}`);
   const progress = new ByteProgress('replaying WAL', print);
   for (;;) {
     const state = await stateOf(config, data.path);
@@ -119,7 +123,7 @@ export async function recover(config: Config, restoration: Restoration, print: P
     if (state === undefined)
       await poll(`PostgreSQL runs in ${data.path}`, () => data.isServed(), {
         timeoutMs: 5000,
-        describe: () => 'its log says why its recovery has failed',
+        describe: () => 'see its log for the cause of the failed recovery',
       });
     else if (state.replayed !== null)
       progress.update(Number(parseLsn(state.replayed) - start), Number(plan.target - start));

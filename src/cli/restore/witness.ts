@@ -16,16 +16,16 @@ export async function restoreWitness(config: Config, options: WitnessOptions, pr
   const { node, cluster, dataDir } = config;
   const { config: file, witnessOf: name = '', dryRun } = options;
   if (!isRestoredFrom(name, cluster.name))
-    throw new Error(`node ${node} is a witness: give --witness-of with the name that a restored node has printed`);
+    throw new Error(`node ${node} is a witness: specify --witness-of with the name that a restored node has printed`);
   const outcome = `a witness of cluster "${name}"`;
   const hasFormerLog = (new IdentityFile(dataDir).current?.cluster ?? cluster.name) !== name;
   if (cluster.name === name && !hasFormerLog) {
-    print(`node ${node} is ${outcome} already`);
+    print(`node ${node} is already ${outcome}`);
     return;
   }
   const renamed = editedConfig(file, (document) => document.setIn(['cluster', 'name'], name));
   if (dryRun) {
-    print(`would put the decision log aside, and make node ${node} ${outcome}`);
+    print(`would move the decision log aside, and make node ${node} ${outcome}`);
     return;
   }
   const release = lockDirectory(dataDir);

@@ -25,7 +25,7 @@ export async function askStatus(url: string): Promise<ClusterStatus> {
     const { message, cause } = error as Error;
     throw new Error(`does not answer: ${cause instanceof Error ? cause.message : message}`, { cause: error });
   }
-  if (response.status === 401) throw new Error('asks for a token: set PGMM_ADMIN_TOKEN to what "pgmm token" prints');
+  if (response.status === 401) throw new Error('requires a token: set PGMM_ADMIN_TOKEN to the output of "pgmm token"');
   if (response.status === 403) throw new Error(`refuses: ${(await response.text()).trim()}`);
   if (!response.ok) throw new Error(`answers ${response.status}`);
   return (await response.json()) as ClusterStatus;

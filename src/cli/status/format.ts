@@ -4,7 +4,7 @@ import type { ClusterStatus, NodeStatus } from '../../admin/status.ts';
 export function formatStatus(status: ClusterStatus): string[] {
   const { cluster, node, role, term, leader, log, postgres, clients, bypasses, inDoubt, nodes } = status;
   const leads = leader === null ? 'no leader' : `node ${leader} leads`;
-  const writes = status.writable ? 'takes writes' : `takes no writes: ${status.reasons.join('; ')}`;
+  const writes = status.writable ? 'takes writes' : `does not accept writes: ${status.reasons.join('; ')}`;
   return [
     `node ${node} of cluster "${cluster}": ${writes}`,
     `  decision log   ${role}, term ${term}, ${leads}; ${log.committed} entries decided`,
@@ -61,15 +61,15 @@ function describeReclone({
   const amount = `${megabytes(bytes)} of about ${megabytes(total)} MB`;
   switch (state) {
     case 'held':
-      return `not made: ${problem}`;
+      return `not started: ${problem}`;
     case 'copying':
       return `${method}, ${amount} from node ${donor}`;
     case 'finishing':
-      return `${method}, all ${megabytes(bytes)} MB have come from node ${donor}, and are being made ready`;
+      return `${method}, received all ${megabytes(bytes)} MB from node ${donor}; preparing`;
     case 'complete':
-      return `complete, ${megabytes(bytes)} MB from node ${donor}; about to be put in place`;
+      return `complete, ${megabytes(bytes)} MB from node ${donor}; about to be installed`;
     case 'failed':
-      return `failed: ${problem}; it is tried again`;
+      return `failed: ${problem}; will be retried`;
   }
 }
 
@@ -78,7 +78,7 @@ function describeJob({ database, statement, goal, nodes }: NonNullable<ClusterSt
   const failed = nodes
     .filter(({ error }) => error !== null)
     .map(({ node, error }) => `failed on node ${node}: ${error}`);
-  const verb = goal === 'undo' ? 'being taken back' : 'running on every node';
+  const verb = goal === 'undo' ? 'being undone' : 'running on every node';
   const state = [verb, ...(done.length === 0 ? [] : [`done on node ${done.join(', ')}`]), ...failed].join('; ');
   return `  job            ${state} (database ${database}): ${statement.replaceAll(/\s+/g, ' ').slice(0, 200)}`;
 }
@@ -87,19 +87,19 @@ const megabytes = (bytes: number): string => (bytes / 1e6).toFixed(0);
 
 function describeVotes({ voiceless, voicelessPeers }: ClusterStatus): string[] {
   return [
-    ...(voiceless === null ? [] : [`this node's does not count: ${voiceless}`]),
+    ...(voiceless === null ? [] : [`this node's vote does not count: ${voiceless}`]),
     ...voicelessPeers.map(
-      (node) => `node ${node}'s does not count: it came with a new decision log, and is to be let in`,
+      (node) => `the vote of node ${node} does not count: it has a new decision log, and must be admitted`,
     ),
   ];
 }
 
 const describeWitness = ({ id, reachable }: NonNullable<ClusterStatus['witnesses']>[number]): string =>
-  `  witness        node ${id}, ${reachable ? 'reachable' : "can't be reached"}`;
+  `  witness        node ${id}, ${reachable ? 'reachable' : 'unreachable'}`;
 
 /** What is wrong with a certificate would keep the node out once TLS is required. */
 function describeLinks(links: NonNullable<ClusterStatus['links']>): string[] {
-  const all = links.map(({ id, encrypted }) => `node ${id} ${encrypted ? 'encrypted' : 'in clear'}`).join(', ');
+  const all = links.map(({ id, encrypted }) => `node ${id} ${encrypted ? 'encrypted' : 'unencrypted'}`).join(', ');
   return [...(links.length === 0 ? [] : [all]), ...links.flatMap(({ problem }) => problem ?? [])];
 }
 
@@ -114,7 +114,7 @@ function describeBypasses(count: number, last: NonNullable<ClusterStatus['bypass
 
 function describeUnseen({ database, from, at }: ClusterStatus['bypasses']['unseen'][number]): string {
   const where = from === null ? '' : ` from ${from} on`;
-  return `perhaps: the WAL of database ${database} was gone${where} at ${at}, before it was looked at`;
+  return `possibly: the WAL of database ${database} was removed${where} at ${at}, before it was checked`;
 }
 
 function describeCatchUp({
@@ -126,7 +126,7 @@ function describeCatchUp({
 }: NonNullable<ClusterStatus['catchUp']>): string {
   const eta = secondsLeft === null ? 'no estimate yet' : `about ${Math.ceil(secondsLeft)} s left`;
   const read = `${(bytes / 1024 / 1024).toFixed(1)} MB read`;
-  return `${remaining} entries to go, ${done} done, ${Math.round(entriesPerSecond)} a second, ${read}, ${eta}`;
+  return `${remaining} entries remaining, ${done} done, ${Math.round(entriesPerSecond)} a second, ${read}, ${eta}`;
 }
 
 function describeNode({ id, state, epoch, reachable, committed, lag }: NodeStatus): string[] {

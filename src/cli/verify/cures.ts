@@ -9,18 +9,19 @@ export function curesFor(differences: readonly Difference[]): string[] {
   const where = (found: readonly Difference[]): string => listed(found.flatMap(({ nodes }) => Object.keys(nodes)));
   if (of('commit index').length > 0)
     return [
-      'the nodes were compared at different entries of the log, so other differences may be none: ' +
-        'pause the writes, wait until "pgmm status" shows all as members without lag, and verify again',
+      'the nodes were compared at different log entries, so the other differences may be spurious: pause the ' +
+        'writes, wait until "pgmm status" shows all as members without lag, and verify again',
     ];
   const [prepared, slots, contents] = [of('prepared'), of('slot'), of('data', 'schema', 'order')];
   const cures = contents.length === 0 ? [] : copyCures(contents);
   if (prepared.length > 0)
     cures.push(
-      `${where(prepared)}: a running proxy ends its prepared transactions by itself, and "pgmm status" says what ` +
-        'they wait for, except those that a client has prepared itself, which wait for its COMMIT PREPARED and ' +
-        'stand in pg_prepared_xacts of any proxy; never end one by hand whose name begins with "pgmm:"',
+      `${where(prepared)}: a running proxy finishes its prepared transactions, and "pgmm status" shows what they ` +
+        'wait for; those that a client has prepared wait for its COMMIT PREPARED, and are listed in ' +
+        'pg_prepared_xacts of any proxy; never finish one manually whose name begins with "pgmm:"',
     );
-  if (slots.length > 0) cures.push(`${where(slots)}: start the proxy, or see in its log why it does not read its slot`);
+  if (slots.length > 0)
+    cures.push(`${where(slots)}: start the proxy, or check in its log why it does not read its slot`);
   return cures;
 }
 
@@ -29,11 +30,11 @@ function copyCures(differences: readonly Difference[]): string[] {
   const alike = (one: string): string[] =>
     all.filter((other) => differences.every(({ nodes }) => nodes[one] === nodes[other]));
   const majority = all.map(alike).find((group) => group.length > all.length / 2);
-  const save = 'first save what only those nodes have and you want to keep, and write it through a proxy afterwards';
+  const save = 'first save any data that only those nodes have, and write it through a proxy afterwards';
   if (majority === undefined)
     return [
-      'no majority of the nodes agrees: choose the node N whose data count, and on each other one in turn run ' +
-        '"pgmm reclone --from N --wait --config FILE"',
+      'no majority of the nodes agrees: choose the node N with the correct data, and on each other node in turn ' +
+        'run "pgmm reclone --from N --wait --config FILE"',
       save,
     ];
   const others = listed(all.filter((one) => !majority.includes(one)));

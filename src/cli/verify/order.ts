@@ -47,7 +47,7 @@ export async function compareOrder(targets: readonly Target[], database: string)
   const lists: History[] = [];
   histories.forEach((history, i) => {
     const { name } = targets[i];
-    if (history === undefined) notes.push(`${name} keeps no history to compare the order of commits by`);
+    if (history === undefined) notes.push(`${name} keeps no history, so its commit order is not compared`);
     else lists.push({ name, ...history });
     if (history?.isSorted === true) notes.push(`${name} commits in the order "relaxed": compared by log index`);
   });

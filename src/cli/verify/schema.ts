@@ -21,7 +21,7 @@ export async function compareSchemas(
       };
     });
   const notes = mixed
-    ? [`PostgreSQL ${[...majors].sort().join(' and ')} write some definitions differently: compared without qualifiers`]
+    ? [`PostgreSQL ${[...majors].sort().join(' and ')} print some definitions differently: compared without qualifiers`]
     : [];
   return { objects: objects.length, differences, notes };
 }

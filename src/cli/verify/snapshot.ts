@@ -76,7 +76,7 @@ export function describeCommitted({ contiguous, highest }: CommitProgress): stri
   if (highest === 0) return 'nothing';
   return highest === contiguous
     ? `up to ${contiguous}`
-    : `up to ${contiguous}, and of what comes later up to ${highest}`;
+    : `up to ${contiguous}, and some later entries up to ${highest}`;
 }
 
 async function connect(client: pg.Client, target: Target, database: string): Promise<void> {

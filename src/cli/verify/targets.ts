@@ -27,7 +27,8 @@ export function targetsOfConfig(file: string): Targets {
     .map(({ id, postgres }): Target => {
       if (id === config.node)
         return { name: `node ${id}`, connection: (database) => clientConfig(config.postgres, database) };
-      if (postgres === undefined) throw new Error(`${file}: nodes: node ${id} has no postgres address to verify it at`);
+      if (postgres === undefined)
+        throw new Error(`${file}: nodes: node ${id} has no postgres address, which verify requires`);
       return {
         name: `node ${id}`,
         connection: (database) => clientConfig({ ...config.postgres, ...postgres }, database),
@@ -67,7 +68,7 @@ export function targetsOfUris(uris: readonly string[]): Targets {
 export function failureAt(target: Target, database: string, error: unknown): Error {
   const { message } = error as Error;
   const reason = message.includes('client password must be a string')
-    ? 'it asks for a password: set PGPASSWORD, or postgres.password in the configuration'
+    ? 'it requires a password: set PGPASSWORD, or postgres.password in the configuration'
     : message;
   return new Error(`${target.name}, database ${database}: ${reason}`, { cause: error });
 }

@@ -87,7 +87,7 @@ export class LockStandIn {
     const settled = this.#last.then(() => this.#settle(free));
     this.#last = settled.catch((error: unknown) => {
       // Claims in the log do without. With the connection the locks are gone, too.
-      this.#options.log.warn({ err: error }, 'advisory locks of other nodes could not be taken in this PostgreSQL');
+      this.#options.log.warn({ err: error }, 'could not take the advisory locks of other nodes in PostgreSQL');
       this.#forget();
     });
     return this.#last;

@@ -165,7 +165,7 @@ export class NodeLocks implements ClusterLocks {
     try {
       await standIn.enqueueWaiters();
     } catch (error) {
-      this.#options.log.warn({ err: error }, 'PostgreSQL could not be asked who waits for an advisory lock');
+      this.#options.log.warn({ err: error }, 'could not query the waits for advisory locks');
     }
   }
 

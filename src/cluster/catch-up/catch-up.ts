@@ -155,7 +155,7 @@ export class CatchUp {
       this.#postpone();
     } else {
       // A deadlock, or a lock that somebody has to be talked out of; anything else will be told again and again.
-      this.#options.log.warn({ gid, index, error }, 'a committed transaction could not be replayed yet');
+      this.#options.log.warn({ gid, index, error }, 'could not replay a committed transaction; retrying');
       setTimeout(() => this.#tryApply(index), error.sqlstate === '40P01' ? 0 : RETRY_DELAY);
     }
     return true;
@@ -260,7 +260,7 @@ export class CatchUp {
           await pause(RETRY_DELAY / 10);
           continue;
         }
-        this.#fail(database, 'no donor could be read', { database, after: cursor.after }, error as Error);
+        this.#fail(database, 'could not read from any donor', { database, after: cursor.after }, error as Error);
         this.#beginAnew(cursor);
         await pause(RETRY_DELAY);
       }
@@ -322,7 +322,7 @@ export class CatchUp {
     }
     const { partial } = cursor;
     if (partial?.key !== key || partial.length !== offset)
-      throw new Error(`a part of log entry ${index} got lost before byte ${offset}`);
+      throw new Error(`part of log entry ${index} is missing before byte ${offset}`);
     partial.length += bytes.byteLength;
     if (bytes.byteLength > 0 && !spool.append(key, Buffer.from(bytes))) await spool.settled(key);
   }
@@ -353,7 +353,7 @@ export class CatchUp {
         );
         return;
       } catch (error) {
-        this.#fail(GAP, 'no donor could say what the log had', { from, to }, error as Error);
+        this.#fail(GAP, 'no donor could supply the missing log entries', { from, to }, error as Error);
         await pause(RETRY_DELAY);
       }
     }

@@ -92,7 +92,7 @@ export class HistoryClient {
         reasons.push(`node ${donor}: ${(error as Error).message}`);
       }
     }
-    throw new NoDonor(reasons.length === 0 ? 'no member of the cluster can be reached' : reasons.join('; '), gone);
+    throw new NoDonor(reasons.length === 0 ? 'no member of the cluster is reachable' : reasons.join('; '), gone);
   }
 
   /** Whether a donor says that the database does not exist any more. */
@@ -108,7 +108,7 @@ export class HistoryClient {
   #ask(donor: NodeId, request: HistoryQuestion): Promise<HistoryPart> {
     return new Promise((resolve, reject) => {
       const id = ++this.#id;
-      const timer = setTimeout(() => this.#fail(id, new Error('no answer in time')), this.#timeout);
+      const timer = setTimeout(() => this.#fail(id, new Error('request timed out')), this.#timeout);
       this.#pending.set(id, { donor, resolve, reject, timer });
       if (!this.#send(donor, { t: 'history', id, ...request })) this.#fail(id, new Error('no link'));
     });

@@ -253,16 +253,16 @@ export class ClientCommits implements Commits {
     const parts = parseGid(text);
     if (parts?.cluster !== cluster || !this.#options.nodes.includes(parts.node)) {
       throw new PgError('22023', `"${text}" is not the name of a transaction of cluster "${cluster}"`, {
-        hint: 'The name stands in the DETAIL of the error 08007, and multimaster.current_gid() tells it before COMMIT.',
+        hint: 'The name is in the DETAIL of error 08007, and multimaster.current_gid() returns it before COMMIT.',
       });
     }
     try {
       return await this.#options.outcomes.outcome(text as Gid);
     } catch (error) {
       if (!(error instanceof OutcomeUnavailable)) throw error;
-      throw new PgError('57P03', 'the outcome of a transaction cannot be found out now', {
+      throw new PgError('57P03', 'could not determine the outcome of the transaction', {
         detail: `Node ${this.#options.self}: ${error.message}.`,
-        hint: 'Ask again, or ask another node, when a majority of the nodes is reachable.',
+        hint: 'Retry on any node when a majority of the nodes is reachable.',
       });
     }
   }

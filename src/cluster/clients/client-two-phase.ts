@@ -58,9 +58,9 @@ export class ClientTwoPhase implements TwoPhase {
       return undefined;
     } catch (error) {
       if (!(error instanceof OutcomeUnavailable)) throw error;
-      return new PgError('57P03', 'which transactions are prepared cannot be found out now', {
+      return new PgError('57P03', 'could not determine which transactions are prepared', {
         detail: `Node ${this.#options.self}: ${error.message}.`,
-        hint: 'Try again, or on another node, when a majority of the nodes is reachable.',
+        hint: 'Retry on any node when a majority of the nodes is reachable.',
       });
     }
   }

@@ -159,7 +159,7 @@ export class Outcomes {
     } catch (error) {
       throw new OutcomeUnavailable((error as Error).message);
     }
-    throw new OutcomeUnavailable(`node ${leader} does not lead the decision log any more`);
+    throw new OutcomeUnavailable(`node ${leader} is no longer the leader of the decision log`);
   }
 
   #ask(to: NodeId, message: OutcomeMessage): Promise<OutcomeMessage> {

@@ -103,18 +103,18 @@ export class ReadBarrier implements Reads {
       new PgError('55P03', 'canceling statement due to reads.wait_timeout', {
         detail:
           index === undefined
-            ? `Node ${self} has not learned from the leader of the decision log what is committed now.`
+            ? `Node ${self} has not received the current commit index from the leader.`
             : `Node ${self} has committed the log up to ${committed()}; the read needs it up to ${index}.`,
-        hint: 'Repeat the read, or read on another node.',
+        hint: 'Retry the read, on this or another node.',
       }),
     );
   }
 
   #unavailable(error: unknown): PgError {
     if (!(error instanceof OutcomeUnavailable)) return new PgError('XX000', (error as Error).message);
-    return new PgError('57P03', 'cannot read at level "strict": this node cannot learn what is committed now', {
+    return new PgError('57P03', 'cannot read at level "strict": could not obtain the current commit index', {
       detail: `Node ${this.#options.self}: ${error.message}.`,
-      hint: 'Connect to another node, or set multimaster.read_level to local where old data will do.',
+      hint: 'Connect to another node, or set multimaster.read_level to local if old data is acceptable.',
     });
   }
 }

@@ -48,12 +48,12 @@ export class SerializableHome {
     if (moves || node === undefined || node === this.#self)
       return new PgError(
         '40001',
-        'could not serialize access, as another node took such transactions when this one began',
+        'could not serialize access because another node held the write lease when the transaction began',
         { hint: 'The transaction might succeed if retried.' },
       );
-    return new PgError('0A000', `SERIALIZABLE transactions that write are taken by node ${node} only`, {
-      detail: 'Some proxy is of an earlier version, with which they stay at one node.',
-      hint: `Connect to node ${node} for them, or use REPEATABLE READ, which works on all nodes.`,
+    return new PgError('0A000', `SERIALIZABLE transactions that write must run on node ${node}`, {
+      detail: 'Some proxy runs an earlier version, with which the write lease cannot move.',
+      hint: `Connect to node ${node}, or use REPEATABLE READ, which works on all nodes.`,
     });
   }
 }

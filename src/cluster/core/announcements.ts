@@ -141,7 +141,7 @@ export class Announcements {
 
   #changes(gid: Gid): Announcement {
     const changes = this.#own.get(gid)?.changes;
-    if (changes === undefined) throw new Error(`the changes of ${gid} are not here`);
+    if (changes === undefined) throw new Error(`the changes of ${gid} are not available on this node`);
     return changes;
   }
 

@@ -57,7 +57,7 @@ export class Finisher {
 
   begin(request: FinishRequest, now: number): void {
     const { gid, name, commit } = request;
-    if (this.#requests.has(gid)) throw new Error(`${gid} is being finished already`);
+    if (this.#requests.has(gid)) throw new Error(`${gid} is already being finished`);
     const logState = this.#view.logState();
     const parked = logState.parked.get(gid);
     if (parked === undefined) return this.#answer(gid, { type: 'aborted', error: reports.notPrepared(name) });

@@ -143,7 +143,7 @@ export class LeaderDuties {
     for (const [node, epoch] of this.#overlay.members) {
       const silent = now - Math.max(this.#lastGood.get(node) ?? 0, this.#born);
       if (silent >= this.#settings.heartbeatTimeout) {
-        overdue.push({ node, epoch, reason: `no sign of life as a member for ${Math.round(silent)} ms` });
+        overdue.push({ node, epoch, reason: `no heartbeat as a member for ${Math.round(silent)} ms` });
       }
     }
     return overdue;

@@ -169,7 +169,7 @@ export class LockAgent {
   #acquire({ session: number, lock, shared, wait, claim }: Extract<LockRequest, { type: 'acquire' }>): void {
     const { self } = this.#settings;
     const epoch = this.#view.epoch();
-    if (epoch === 0) return this.#fail(number, 'this node is no member of the cluster');
+    if (epoch === 0) return this.#fail(number, 'this node is not a member of the cluster');
     const session = this.#session(number);
     session.claim = claim;
     this.#send(session, {
@@ -335,7 +335,7 @@ export class LockAgent {
           sqlstate: '40P01',
           message: 'deadlock detected',
           detail,
-          hint: 'These are sessions of the cluster, numbered by the node that they are connected to.',
+          hint: 'Sessions are numbered by the node that they are connected to.',
         },
       });
   }
@@ -396,13 +396,13 @@ export class LockAgent {
 
   #onTick(session: Session): void {
     if (session.held.size > 0 && this.#now >= this.leaseEnd) {
-      this.#lose(session, 'it has not heard for too long that it still is a member');
+      this.#lose(session, 'its membership has not been confirmed in time');
       return this.#close(session);
     }
     const asked = session.outgoing.find(({ command }) => command.type === 'lock');
     if (asked !== undefined && this.#now - asked.since >= this.#settings.patience) {
       this.#withdraw(session.number);
-      this.#fail(session.number, 'the decision log did not take the request in time');
+      this.#fail(session.number, 'the decision log did not accept the request in time');
     }
     const first = session.outgoing.at(0);
     if (first !== undefined && this.#now - first.sentAt >= this.#settings.resendAfter) this.#propose(session);

@@ -225,10 +225,10 @@ export class NodeCore {
     if (this.#state === 'member' && this.committed >= this.#epoch) return this.#unready;
     const pause = this.#admission.pause(this.#now);
     if (pause > 0)
-      return `its votes did not come in time again and again: it asks to be let in again in ${Math.ceil(pause / 1000)} s`;
+      return `its votes were repeatedly late: it will ask for admission again in ${Math.ceil(pause / 1000)} s`;
     if (this.#state === 'recovering') return 'its PostgreSQL is not available';
     if (this.#isHistoryGone)
-      return "what it lacks is gone from the other nodes' histories: it needs a copy of their data";
+      return 'the other nodes no longer have the history that it lacks: it needs a copy of their data';
     return 'it is catching up with the cluster';
   }
 
@@ -503,7 +503,7 @@ export class NodeCore {
   /** Out of the cluster: find out anew what this node's PostgreSQL has before asking to be let in again. */
   #leave(): void {
     this.#epoch = 0 as Epoch;
-    this.#locks.left('it is no member of the cluster any more');
+    this.#locks.left('it is no longer a member of the cluster');
     if (this.#state === 'recovering') return;
     this.#state = 'recovering';
     this.#participate({ type: 'left' });
@@ -906,7 +906,7 @@ export class NodeCore {
   #fence(reason: string): void {
     if (this.#fenced !== undefined) return;
     this.#fenced = reason;
-    this.#locks.left('it takes no part in the cluster any more');
+    this.#locks.left('it no longer takes part in the cluster');
     this.#effects.push({ type: 'fenced', reason });
   }
 }

@@ -60,11 +60,12 @@ const refusal = (code: Refusal['code'], reason: string): Refusal => ({ code, rea
 export function judgeLog(own: Identity | undefined, lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
   if (own === undefined) return undefined;
   if (isNew && own.voice?.counts === true)
-    return refusal('log-lost', 'there is no decision log in data_dir, and this node has had one');
+    return refusal('log-lost', 'data_dir contains no decision log, but this node had one');
   if (lastIndex >= own.decided) return undefined;
   return refusal(
     'log-lost',
-    `the decision log in data_dir ends at entry ${lastIndex}, and this node has had entry ${own.decided}: it was lost, or an old copy was restored`,
+    `the decision log in data_dir ends at entry ${lastIndex}, but this node had entry ${own.decided}: it was ` +
+      'lost, or an old copy was restored',
   );
 }
 
@@ -82,16 +83,16 @@ export function judgePostgres(
 function judgeMark(own: Identity, isNew: boolean, { mark, committed }: FoundPostgres): Refusal | undefined {
   if (mark === undefined) {
     if (own.postgres !== null)
-      return refusal('other-server', 'PostgreSQL has never been part of a cluster, and this node has had another one');
+      return refusal('other-server', 'PostgreSQL has never been part of a cluster, but this node had another server');
     return committed === 0
       ? undefined
-      : refusal('other-server', 'PostgreSQL has a cluster’s commits and no mark of it');
+      : refusal('other-server', 'PostgreSQL contains commits of a cluster, but no record of which cluster');
   }
   if (mark.cluster !== own.cluster) return refusal('other-cluster', `PostgreSQL belongs to cluster "${mark.cluster}"`);
   if (mark.node !== own.node) return refusal('other-node', `PostgreSQL belongs to node ${mark.node}`);
   if (mark.log === own.log) return undefined;
   return isNew
-    ? refusal('log-lost', 'PostgreSQL has been part of this cluster, and there is no decision log of it in data_dir')
+    ? refusal('log-lost', 'PostgreSQL has been part of this cluster, but data_dir contains no decision log')
     : refusal('other-log', 'PostgreSQL belongs to another decision log of this node');
 }
 
@@ -105,17 +106,18 @@ function judgeHistory(own: PostgresIdentity | null, found: FoundPostgres): Refus
   if (own.timeline !== found.timeline)
     return refusal(
       'other-timeline',
-      `PostgreSQL is on timeline ${found.timeline}, and was on ${own.timeline}: a standby was promoted, or a backup restored`,
+      `PostgreSQL is on timeline ${found.timeline}, but was on ${own.timeline}: a standby was promoted, or a ` +
+        'backup restored',
     );
   if (found.committed < own.committed)
     return refusal(
       'went-back',
-      `PostgreSQL has committed entry ${found.committed}, and had committed ${own.committed} before`,
+      `PostgreSQL has committed entry ${found.committed}, but had committed ${own.committed} before`,
     );
   if (found.flushed < own.flushed)
     return refusal(
       'went-back',
-      `PostgreSQL's WAL ends at ${formatLsn(found.flushed)}, and reached ${formatLsn(own.flushed)} before`,
+      `PostgreSQL's WAL ends at ${formatLsn(found.flushed)}, but reached ${formatLsn(own.flushed)} before`,
     );
   return undefined;
 }
@@ -124,7 +126,7 @@ function judgeIndex({ committed }: FoundPostgres, lastIndex: LogIndex): Refusal 
   if (committed <= lastIndex) return undefined;
   return refusal(
     'log-behind',
-    `PostgreSQL has committed entry ${committed}, and the decision log ends at entry ${lastIndex}`,
+    `PostgreSQL has committed entry ${committed}, but the decision log ends at entry ${lastIndex}`,
   );
 }
 

@@ -84,10 +84,12 @@ export class PeerLogs {
 
 function judge(node: NodeId, { log, decided, former }: PeerLog, { name, last }: ShownLog): WentBack | undefined {
   if (former.includes(name)) {
-    const reason = `another decision log has taken the place of the one that node ${node} shows: an old copy was restored`;
+    const reason = `node ${node} presents a decision log that has since been replaced: an old copy was restored`;
     return { reason, had: Math.max(decided, last + 1) as LogIndex };
   }
   if (name !== log || last >= decided) return undefined;
-  const reason = `the decision log of node ${node} ends at entry ${last}, and has had entry ${decided}: it was lost, or an old copy was restored`;
+  const reason =
+    `the decision log of node ${node} ends at entry ${last}, but had entry ${decided}: it was lost, or an old ` +
+    'copy was restored';
   return { reason, had: decided };
 }

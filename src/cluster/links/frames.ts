@@ -77,7 +77,7 @@ export class FrameReader {
     this.#needed = 4;
     while (bytes.length - offset >= 4) {
       const length = bytes.readUInt32BE(offset);
-      if (length > MAX_FRAME) throw new Unreadable(`frame of ${length} bytes is above the limit`);
+      if (length > MAX_FRAME) throw new Unreadable(`frame of ${length} bytes exceeds the limit`);
       if (bytes.length - offset - 4 < length) {
         this.#needed = 4 + length;
         break;

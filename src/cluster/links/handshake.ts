@@ -59,7 +59,7 @@ function readRecord(line: string): Readonly<Partial<Record<string, unknown>>> {
     said = undefined;
   }
   if (typeof said === 'object' && said !== null && !Array.isArray(said)) return said as Record<string, unknown>;
-  throw new Error(`what it says is no JSON record, as a proxy's handshake has: ${JSON.stringify(line.slice(0, 40))}`);
+  throw new Error(`invalid handshake, expected a JSON record: ${JSON.stringify(line.slice(0, 40))}`);
 }
 
 const asText = (value: unknown): string => (typeof value === 'string' ? value : JSON.stringify(value));
@@ -144,7 +144,7 @@ export async function greet(
   if (refused !== undefined) throw new Error(`refused by node ${identity.to}: ${asText(refused)}`);
   if (tls !== undefined && answer['tls'] === true) return greet(await tls.begin(socket), secret, identity, ownLog);
   if (tls?.isRequired === true)
-    throw new Error(`node ${identity.to} has no TLS for its peers, which peer_tls.mode requires here`);
+    throw new Error(`node ${identity.to} does not use TLS for its peers, which peer_tls.mode requires here`);
   const challenge = asText(answer['challenge'] ?? '');
   if (!sameProof(answer['proof'], proof(secret, 'acceptor', hello, challenge))) {
     throw new Error(`node ${identity.to} does not know this cluster's secret`);
@@ -161,7 +161,7 @@ export async function objection(socket: Socket, secret: string, { hello, challen
   const line = await readLine(socket);
   const { refused, had, proof: given } = readRecord(line);
   if (!isCount(had) || !sameProof(given, proof(secret, OBJECTOR, hello, `${challenge} ${String(had)}`)))
-    throw new Error(`node ${hello.to} says something that nothing was asked about`);
+    throw new Error(`unexpected handshake message from node ${hello.to}`);
   return { reason: `refused by node ${hello.to}: ${asText(refused)}`, had: had as LogIndex };
 }
 
@@ -197,7 +197,7 @@ export async function receive(
     socket.end();
     throw new Error(`node ${hello.node} at ${socket.remoteAddress} does not know this cluster's secret`);
   }
-  if (log !== undefined && !isShownLog(log)) throw new Error(`node ${hello.node} does not say what log it has`);
+  if (log !== undefined && !isShownLog(log)) throw new Error(`node ${hello.node} did not identify its decision log`);
   const wentBack = log === undefined ? undefined : judge(log);
   if (wentBack !== undefined) {
     const { reason: refused, had } = wentBack;
@@ -214,5 +214,5 @@ const otherProtocol = (protocol: unknown): string =>
 
 function refusal(hello: Hello, check: (hello: Hello) => string | undefined): string | undefined {
   const wrong = wrongIn(hello);
-  return wrong === undefined ? check(hello) : `its hello has no proper "${wrong}"`;
+  return wrong === undefined ? check(hello) : `invalid "${wrong}" in its handshake`;
 }

@@ -100,14 +100,14 @@ function problemOf(socket: TLSSocket, node: number, name: string): string | unde
   const certificate = socket.getPeerCertificate();
   const whose = `the certificate of node ${node}`;
   // An empty object where none was shown.
-  if (!('subject' in certificate)) return `node ${node} shows no certificate`;
+  if (!('subject' in certificate)) return `node ${node} presented no certificate`;
   if (!socket.authorized) {
     const code = String(socket.authorizationError);
     switch (code) {
       case 'CERT_HAS_EXPIRED':
         return `${whose}, or of its authority, has expired (valid to ${certificate.valid_to})`;
       case 'CERT_NOT_YET_VALID':
-        return `${whose} is valid from ${certificate.valid_from} on only: is a clock wrong?`;
+        return `${whose} is not valid before ${certificate.valid_from}: check the clocks`;
       case 'INVALID_PURPOSE':
         return `${whose} must be for servers and for clients (extendedKeyUsage serverAuth, clientAuth)`;
       default:
@@ -115,7 +115,7 @@ function problemOf(socket: TLSSocket, node: number, name: string): string | unde
     }
   }
   if (checkServerIdentity(name, certificate) === undefined) return undefined;
-  const names = certificate.subjectaltname ?? 'nobody (it has no subjectAltName)';
+  const names = certificate.subjectaltname ?? 'no name (it has no subjectAltName)';
   return `${whose} is for ${names}, not for "${name}"`;
 }
 

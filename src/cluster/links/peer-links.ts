@@ -204,7 +204,7 @@ class Outgoing {
     const writer = this.#writer;
     if (writer === undefined) return false;
     if (writer.backlog > MAX_BACKLOG) {
-      this.#socket?.destroy(new Error('peer does not read: too much unsent'));
+      this.#socket?.destroy(new Error('peer does not read: the send buffer is full'));
       return false;
     }
     const body = this.#packr.pack(message);
@@ -324,7 +324,7 @@ export class PeerLinks {
    */
   #lookAtFiles(): void {
     if (this.#tls?.changed() !== true) return;
-    this.#options.log.info('peer_tls: the certificates have changed, and have been read anew');
+    this.#options.log.info('peer_tls: reloaded the changed certificates');
     if (this.#tls.isRequired) return;
     for (const link of [...this.#control.values(), ...this.#bulk.values()]) link.reset('certificates have changed');
     for (const socket of this.#incoming) socket.destroy();
@@ -419,14 +419,14 @@ export class PeerLinks {
     if (hello.cluster !== cluster) return `this is cluster "${cluster}", not "${hello.cluster}"`;
     if (hello.to !== self) return `this is node ${self}, not node ${hello.to}`;
     if (hello.node === self || !peers.has(hello.node as NodeId))
-      return `node ${hello.node} is not one of nodes: in the configuration`;
+      return `node ${hello.node} is not listed under "nodes" in the configuration`;
     return this.#unprotected(hello, socket) ?? this.#doubled(hello);
   }
 
   #unprotected({ node }: Hello, socket: net.Socket): string | undefined {
     if (this.#tls?.isRequired !== true) return undefined;
     if (socket instanceof TLSSocket) return this.#tls.problem(socket, node as NodeId);
-    return `node ${this.#options.self} requires TLS (peer_tls.mode), which node ${node} does not have`;
+    return `node ${this.#options.self} requires TLS (peer_tls.mode), which node ${node} does not use`;
   }
 
   /**
@@ -437,7 +437,7 @@ export class PeerLinks {
     const current = this.#current.get(node as NodeId);
     if (current === undefined || current.socket.destroyed) return undefined;
     if (run === undefined || current.run === undefined || run === current.run) return undefined;
-    return `another process runs as node ${node} already, and is connected from ${current.remote}`;
+    return `another process is already connected as node ${node} from ${current.remote}`;
   }
 
   #read(socket: net.Socket, hello: Hello): void {
@@ -471,6 +471,6 @@ function unpack(unpackr: Packr, body: Buffer): unknown {
   try {
     return unpackr.unpack(body);
   } catch (error) {
-    throw new Unreadable(`a message cannot be read: ${(error as Error).message}`);
+    throw new Unreadable(`could not read a message: ${(error as Error).message}`);
   }
 }

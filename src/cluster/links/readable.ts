@@ -14,7 +14,7 @@ import type { BulkMessage, Chunk, CloneMessage, HistoryMessage, PeerMessage } fr
  */
 export function assertReadable(kind: LinkKind, message: unknown): void {
   const problem = kind === 'control' ? problemOfMessage(message) : BULK(message);
-  if (problem !== undefined) throw new Unreadable(`a message cannot be read: it${problem}`);
+  if (problem !== undefined) throw new Unreadable(`could not read a message: it${problem}`);
 }
 
 /** Undefined, or what is wrong, beginning with the field. */
@@ -86,7 +86,7 @@ function oneOf(field: string, kinds: Readonly<Record<string, Check>>, unknown: C
   return (value) => {
     if (!isRecord(value)) return ' is not a record';
     const kind = value[field];
-    if (typeof kind !== 'string') return `.${field} is not a text`;
+    if (typeof kind !== 'string') return `.${field} is not a string`;
     return (known.get(kind) ?? unknown)(value);
   };
 }

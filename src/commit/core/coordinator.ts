@@ -639,7 +639,7 @@ export class Coordinator {
         return t.held ? 'its deferred constraints, and its session' : 'PREPARE TRANSACTION on this node';
       case 'grouped':
       case 'collecting': {
-        if (!t.announced) return 'its changes out of the WAL of this node';
+        if (!t.announced) return 'the decoding of its changes on this node';
         if (!this.#reached(this.#settings.self, this.#lacked)) return `the commit of log entry ${this.#lacked}`;
         const missing = this.#missing(t);
         return missing.length > 0

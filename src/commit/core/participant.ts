@@ -615,13 +615,13 @@ export class Participant {
 function waitsFor({ state, name, dependsOn, index }: Foreign): string {
   switch (state) {
     case 'waiting':
-      return `the commit of log entry ${dependsOn}, which it can have seen`;
+      return `the commit of log entry ${dependsOn}, which it may have seen`;
     case 'applying':
       return 'its replay on this node';
     case 'prepared':
       return `the decision, proposed by node ${name.node}`;
     case 'failed':
-      return `node ${name.node}, which was told that it fails here`;
+      return `node ${name.node}, which was informed that it failed here`;
     case 'missing':
       return `its changes from another node's history, to commit log entry ${index}`;
     case 'decided':

@@ -49,7 +49,7 @@ export function epochEnded(gid: Gid): ErrorReport {
 export function notHome(): ErrorReport {
   return {
     sqlstate: '40001',
-    message: 'could not serialize access, as another node took such transactions meanwhile',
+    message: 'could not serialize access because the write lease has moved to another node',
     hint: 'The transaction might succeed if retried.',
   };
 }
@@ -58,9 +58,11 @@ export function notHome(): ErrorReport {
 export function heldAlone(): ErrorReport {
   return {
     sqlstate: '0A000',
-    message: 'a transaction that PostgreSQL does not prepare cannot change data while no other node takes part',
-    detail: 'It ends inside a procedure, or has used temporary objects that a function has made.',
-    hint: 'Retry when another node takes part.',
+    message: 'cannot commit this transaction while no other data node is available',
+    detail:
+      'PostgreSQL cannot prepare it, because it ends inside a procedure or has used temporary objects that a ' +
+      'function has created.',
+    hint: 'Retry when another data node is a member.',
   };
 }
 
@@ -78,7 +80,7 @@ export function noMajority(gid: Gid): ErrorReport {
 export function notDecoded(gid: Gid): ErrorReport {
   return {
     sqlstate: '57P03',
-    message: 'could not commit: the changes of the transaction did not come out of the WAL in time',
+    message: 'could not commit: the changes of the transaction were not decoded in time',
     detail: `Transaction "${gid}" was rolled back.`,
     hint: 'Check the walsender of this node, in pg_stat_replication and in the logs of PostgreSQL and the proxy.',
   };
@@ -90,7 +92,7 @@ export function unknown(gid: Gid): ErrorReport {
     sqlstate: '08007',
     message: 'the outcome of the transaction is unknown',
     detail: `Transaction "${gid}" was proposed, but this node cannot learn the decision now.`,
-    hint: 'Ask any node for the outcome of this transaction once a majority of the nodes is reachable.',
+    hint: 'Call multimaster.outcome() on any node once a majority of the nodes is reachable.',
   };
 }
 
@@ -100,7 +102,7 @@ export function notHere(gid: Gid): ErrorReport {
     sqlstate: '08007',
     message: 'the transaction is not committed on this node yet',
     detail: `Transaction "${gid}" is decided, but the PostgreSQL of this node cannot commit it now.`,
-    hint: 'It is committed on every node that takes part; ask any node for its outcome.',
+    hint: 'It is committed on every member; multimaster.outcome() on any node confirms that.',
   };
 }
 
@@ -110,11 +112,11 @@ export function notReadable(reason: string, node: NodeId): ErrorReport {
     sqlstate: '57P03',
     message: 'cannot read: this node is not a member of the cluster now',
     detail: `Node ${node}: ${reason}`,
-    hint: 'Connect to another node, or set reads.outside_cluster to serve where old data will do.',
+    hint: 'Connect to another node, or set reads.outside_cluster to serve if old data is acceptable.',
   };
 }
 
-export const NO_LEADER = 'there is no leader of the decision log that this node can reach';
+export const NO_LEADER = 'no quorum: this node cannot reach a leader of the decision log';
 
 /** This node takes no writes now. */
 export function notWritable(reason: string, node: NodeId): ErrorReport {
@@ -122,7 +124,7 @@ export function notWritable(reason: string, node: NodeId): ErrorReport {
     sqlstate: '57P03',
     message: 'cannot write: this node is not a member of the cluster now',
     detail: `Node ${node}: ${reason}`,
-    hint: 'Reads work. Writes work again when a majority of the nodes is reachable and this node has caught up.',
+    hint: 'Writes resume when a majority of the nodes is reachable and this node has caught up.',
   };
 }
 
@@ -150,7 +152,7 @@ export function lostToParked(winner: Gid, table?: string): ErrorReport {
 export function holdersAway(name: string, holders: readonly NodeId[]): ErrorReport {
   const message = `could not commit: no member of the cluster has prepared transaction "${name}"`;
   if (holders.length === 0) {
-    const detail = 'The data of every node that had it were replaced by a copy.';
+    const detail = 'The data of every node that had it was replaced by a copy.';
     return { sqlstate: '55000', message, detail, hint: 'End it with ROLLBACK PREPARED.' };
   }
   return {
@@ -166,7 +168,7 @@ export function endUnknown(name: string, gid: Gid): ErrorReport {
   return {
     sqlstate: '08007',
     message: `the outcome of prepared transaction "${name}" is unknown`,
-    detail: `The end of transaction "${gid}" was proposed, but this node has not carried it out yet.`,
+    detail: `The end of transaction "${gid}" was proposed, but this node has not applied it yet.`,
     hint: 'Repeat the statement on any node while pg_prepared_xacts shows the transaction.',
   };
 }

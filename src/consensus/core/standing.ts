@@ -66,10 +66,16 @@ export class VoterStanding {
   get problem(): string | undefined {
     if (this.counts) return undefined;
     if (this.#ahead.size > 0)
-      return 'its decision log is a new one, and the cluster has begun without it: its vote counts when a majority of the others has let it in';
+      return (
+        'its decision log is new, and the cluster has started without it: its vote counts once a majority of the ' +
+        'others has admitted it'
+      );
     const missing = this.#others.filter((other) => !this.#known.has(other));
     const whom = missing.length === 0 ? 'the others' : missing.map((node) => `node ${node}`).join(', ');
-    return `its decision log is a new one: a cluster begins when all its voters are there, and ${whom} must say that they are new, too`;
+    return (
+      `its decision log is new: a cluster starts when all its voters are running, and ${whom} must confirm having ` +
+      'a new log too'
+    );
   }
 
   /** What to ask the others, again and again; undefined once it counts. */

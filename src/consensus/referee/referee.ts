@@ -244,7 +244,7 @@ export class Referee {
         return;
       }
       if (step === 'wait') {
-        this.#report('waiting', `it is new, and counts when node ${this.#options.other} has turned to it as well`);
+        this.#report('waiting', `it is new, and votes once node ${this.#options.other} has also contacted it`);
         return;
       }
       await this.#take(step, connection, found);
@@ -261,10 +261,7 @@ export class Referee {
     switch (step) {
       case 'create': {
         if (!isNew)
-          log.error(
-            this.#status,
-            'the referee has lost its memory: it votes again when both nodes have set it up anew',
-          );
+          log.error(this.#status, 'the referee has lost its state: it votes again once both nodes have initialized it');
         const id = randomUUID();
         await this.#remember({ ...NOTHING_REMEMBERED, id });
         await connection.run(this.#key, this.#owner, { op: 'create', id, replaces: found.id, position: position() });
@@ -272,14 +269,14 @@ export class Referee {
       }
       case 'join': {
         const id = found.id!;
-        if (!isNew && this.#seen.id !== id) log.error(this.#status, 'the referee has another memory than before');
+        if (!isNew && this.#seen.id !== id) log.error(this.#status, 'the state of the referee has been replaced');
         await this.#remember(NOTHING_REMEMBERED);
         const { verdict } = await connection.run(this.#key, this.#owner, { op: 'join', id, position: position() });
         if (verdict === 'yes') await this.#remember({ ...NOTHING_REMEMBERED, id });
         return;
       }
       case 'discard':
-        log.error(this.#status, 'the referee went back in time: an old copy of its data was restored');
+        log.error(this.#status, 'the state of the referee is older than before: an old copy of its data was restored');
         await connection.run(this.#key, this.#owner, { op: 'discard', id: found.id! });
         return;
       case 'seal':

@@ -151,7 +151,7 @@ const VERDICTS: readonly unknown[] = ['yes', 'no', 'held', 'foreign', 'moved'] s
 /** Throws on anything but what the script answers. */
 export function readAnswer(reply: unknown): ScriptAnswer {
   if (!Array.isArray(reply) || reply.length !== 7 || !VERDICTS.includes(reply[0])) {
-    throw new Error(`Redis gave an answer that is not the script's: ${JSON.stringify(reply)}`);
+    throw new Error(`unexpected reply from Redis: ${JSON.stringify(reply)}`);
   }
   const [verdict, id, joined, sealed, term, lastTerm, lastIndex] = reply as [Verdict, string, ...number[]];
   return {

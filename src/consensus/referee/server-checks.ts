@@ -21,7 +21,7 @@ export interface ServerProblem {
 const OLDEST_MAJOR = 7;
 export const SETTINGS = ['appendonly', 'appendfsync', 'no-appendfsync-on-rewrite', 'maxmemory', 'maxmemory-policy'];
 
-const ONE_SERVER = 'Give referee.url a Redis of its own: one server, without replicas that take its place.';
+const ONE_SERVER = 'Point referee.url to a dedicated Redis server without replicas that can take over.';
 
 /** The first thing that is wrong; undefined if this server will do. `trusted`: referee.trust_settings. */
 export function problemOf(facts: ServerFacts, trusted: boolean): ServerProblem | undefined {
@@ -41,7 +41,7 @@ function kindProblem(info: ServerFacts['info'], clients: ServerFacts['clients'])
     return { reason: 'this is a node of a Redis Cluster: a failover loses votes that were given', cure: ONE_SERVER };
   if (mode !== 'standalone')
     return {
-      reason: `this server's INFO does not say that it stands alone (redis_mode: ${mode ?? 'missing'})`,
+      reason: `INFO does not report a standalone server (redis_mode: ${mode ?? 'missing'})`,
       cure: ONE_SERVER,
     };
   const version = info.get('redis_version') ?? 'unknown';
@@ -79,7 +79,7 @@ function settingsProblem(
   if ((settings === null || clients === null) && !trusted) {
     const command = settings === null ? 'CONFIG GET' : 'CLIENT LIST';
     return {
-      reason: `Redis does not let ${command} be used, so its settings can't be checked`,
+      reason: `Redis does not permit ${command}, so its settings cannot be checked`,
       cure:
         'Let the user of referee.url use CONFIG GET and CLIENT LIST; or make sure of appendonly yes, appendfsync always, ' +
         'no-appendfsync-on-rewrite no and a server without failover, and set referee.trust_settings: true.',
@@ -99,7 +99,7 @@ function settingsProblem(
     };
   if (is('maxmemory') !== '0' && is('maxmemory-policy').startsWith('allkeys-'))
     return {
-      reason: `maxmemory-policy is ${is('maxmemory-policy')}: Redis may throw the votes away`,
+      reason: `maxmemory-policy is ${is('maxmemory-policy')}: Redis may evict the votes`,
       cure: persist('CONFIG SET maxmemory-policy noeviction'),
     };
   return undefined;

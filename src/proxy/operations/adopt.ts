@@ -32,7 +32,7 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
   const file = new IdentityFile(config.dataDir);
   const before = file.current;
   if (before === undefined && !lostLog)
-    throw new Error(`there is no identity in ${config.dataDir}: if its decision log is lost, give --lost-log`);
+    throw new Error(`there is no identity in ${config.dataDir}: if its decision log is lost, specify --lost-log`);
   const { name } = config.cluster;
   // What is remembered of the others stays true.
   const fresh = { ...newIdentity(name, config.node), peers: before?.peers ?? {} };
@@ -45,10 +45,11 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
     const refused = judgePostgres(identity, false, marked, logIndex(Number.MAX_SAFE_INTEGER));
     if (refused !== undefined) throw new Error(refused.reason);
     if (found.mark === undefined)
-      throw new Error('this PostgreSQL has never been part of a cluster: there is nothing in it to go on from');
+      throw new Error('this PostgreSQL has never been part of a cluster, so its data cannot be adopted');
     if (found.mark.cluster !== name) throw new Error(`this PostgreSQL belongs to cluster "${found.mark.cluster}"`);
     const from = found.mark.node === config.node ? 'its own earlier data' : `a copy of node ${found.mark.node}`;
-    if (dryRun) return [`node ${config.node} would go on with ${from}, which has committed entry ${found.committed}`];
+    if (dryRun)
+      return [`node ${config.node} would continue with ${from}, which has committed entry ${found.committed}`];
     if (found.mark.node !== config.node) {
       await dropPrepared(config, found.mark.node);
       await sequences.goBeyond();
@@ -61,7 +62,7 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
     await file.save(identity);
     await client.ask('COMMIT');
     await sequences.forget();
-    return [`node ${config.node} goes on with ${from}, which has committed entry ${found.committed}`];
+    return [`node ${config.node} continues with ${from}, which has committed entry ${found.committed}`];
   } finally {
     await client.end();
   }

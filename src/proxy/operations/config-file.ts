@@ -11,7 +11,7 @@ export function editedConfig(file: string, edit: (document: Document) => void): 
   try {
     for (const one of [path, dirname(path)]) accessSync(one, constants.W_OK);
   } catch (error) {
-    throw new Error(`${file} has to be changed: run this as a user who may write it and its directory`, {
+    throw new Error(`cannot change ${file}: run this command as a user who may write it and its directory`, {
       cause: error,
     });
   }

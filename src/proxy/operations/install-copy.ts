@@ -35,10 +35,10 @@ async function installDirectory(config: Config, log: Logger): Promise<void> {
   if (dataDirectory === undefined || stop === undefined || start === undefined) return;
   const data = new DataDirectory(dataDirectory);
   if (!(await data.isDue())) return data.discardCopy();
-  log.warn({ directory: data.path }, 'putting the copy of the data in place');
+  log.warn({ directory: data.path }, 'installing the copy of the data');
   await noteSequences(config, log);
   const old = await data.install({ stop, start }, keepOld, new Date());
-  if (old !== undefined) log.warn(`the former data are in ${old}`);
+  if (old !== undefined) log.warn(`the former data is in ${old}`);
   await whenReady(() => adopt(config, log));
   await data.settle();
 }
@@ -51,7 +51,7 @@ async function installDatabases(config: Config, log: Logger): Promise<void> {
   if (note === undefined || note.state === 'loading') return target.discard();
   const { header, time, state } = note;
   if (state === 'complete') {
-    log.warn({ donor: header.node, index: header.index }, 'putting the copied databases in place');
+    log.warn({ donor: header.node, index: header.index }, 'installing the copied databases');
     await noteSequences(config, log);
     await putInPlace(target.server, header, time);
     await target.placed(note);
@@ -64,7 +64,7 @@ async function installDatabases(config: Config, log: Logger): Promise<void> {
     // What PostgreSQL refuses it will refuse again; where it has gone, it is asked again later.
     if (!(error instanceof PgError) || error instanceof ConnectionError || error.sqlstate.startsWith('57P'))
       throw error;
-    log.error({ err: error }, `the former databases are still there (${oldName('…', time)}): ${error.message}`);
+    log.error({ err: error }, `could not drop the former databases (${oldName('…', time)}): ${error.message}`);
   }
   await target.settle();
 }
@@ -75,9 +75,7 @@ async function noteSequences(config: Config, log: Logger): Promise<void> {
     await whenReady(async () => (await ownSequences(config)).note(), IS_STARTING);
   } catch (error) {
     const { message } = error as Error;
-    log.warn(
-      `how far this node's sequences have come can't be asked any more, so they go on from the copy: ${message}`,
-    );
+    log.warn(`could not read the positions of this node's sequences, so they continue from the copy: ${message}`);
   }
 }
 

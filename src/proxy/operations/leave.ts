@@ -41,7 +41,7 @@ export async function leave(config: Config, { removed = false, dryRun = false }:
     if (dryRun)
       return [
         `would roll back ${prepared.length} prepared transactions`,
-        `would take pgmm's slots, triggers and schema out of ${config.postgres.host}:${config.postgres.port}`,
+        `would remove the slots, triggers and schema of pgmm from ${config.postgres.host}:${config.postgres.port}`,
       ];
     await endPrepared(config, prepared);
     const names = await withClient(config, config.postgres.database, async (client) => {
@@ -55,7 +55,7 @@ export async function leave(config: Config, { removed = false, dryRun = false }:
     for (const name of names) if (await withClient(config, name, uninstall)) left.push(name);
     await withClient(config, config.postgres.database, dropOrigins);
     return [
-      left.length === 0 ? 'nothing of pgmm was left in any database' : `removed from ${left.join(', ')}`,
+      left.length === 0 ? 'no database contains objects of pgmm' : `removed from ${left.join(', ')}`,
       `PostgreSQL at ${config.postgres.host}:${config.postgres.port} is an ordinary server now; ${config.dataDir} can be deleted`,
     ];
   } finally {
@@ -78,8 +78,9 @@ async function withClient<Result>(config: Config, database: string, act: (client
 function refuseInDoubt(prepared: number): void {
   if (prepared === 0) return;
   throw new Error(
-    `${prepared} transactions are prepared here, and may be committed on the other nodes: start the proxy once more, ` +
-      'and stop it when pgmm status shows none in doubt; or give --removed, if the cluster goes on without this node',
+    `${prepared} transactions are prepared here, and may be committed on the other nodes: start the proxy again, ` +
+      'and stop it when "pgmm status" shows none in doubt; or specify --removed if the cluster continues without ' +
+      'this node',
   );
 }
 

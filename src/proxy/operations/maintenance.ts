@@ -64,7 +64,7 @@ export class Maintenance {
     this.#since = since;
     if (since === null) {
       clearTimeout(this.#draining);
-      log.warn('maintenance has ended: this node takes clients again');
+      log.warn('maintenance has ended: this node accepts clients again');
     } else if (hasBegun) {
       log.warn('maintenance has begun: sessions end with their transactions, and new ones are refused');
       const error = this.#error('57P01', 'terminating connection due to administrator command');

@@ -64,14 +64,14 @@ export class Reloader {
       const answer = this.#reload(request);
       if (request !== undefined) await replaceDurably(join(config.dataDir, RELOAD_ANSWER), JSON.stringify(answer));
     } catch (error) {
-      log.error({ err: error }, `a request to read the configuration anew failed: ${(error as Error).message}`);
+      log.error({ err: error }, `could not reload the configuration: ${(error as Error).message}`);
     }
   }
 
   /** Puts a new node into the file, and reads that anew. Rejects with the reason, and leaves the file as it was. */
   async addNode(entry: { readonly id: number }): Promise<void> {
     const { file, config, objection, log } = this.#options;
-    if (config.nodes.some(({ id }) => id === entry.id)) throw new Error(`there is a node ${entry.id} already`);
+    if (config.nodes.some(({ id }) => id === entry.id)) throw new Error(`node ${entry.id} already exists`);
     const reason = this.#isAdding ? 'another node is being added' : objection(nodeId(entry.id), false);
     if (reason !== undefined) throw new Error(reason);
     this.#isAdding = true;
@@ -97,7 +97,7 @@ export class Reloader {
       const { code } = ((error as Error).cause ?? error) as NodeJS.ErrnoException;
       if (code === undefined) throw error;
       log.warn({ err: error }, `"pgmm join" could not add node ${entry.id} to ${file}`);
-      throw new NeedsOperator(`its proxy can't write ${file} (${code})`, { cause: error });
+      throw new NeedsOperator(`its proxy cannot write ${file} (${code})`, { cause: error });
     }
   }
 
@@ -125,7 +125,7 @@ export class Reloader {
       changes = this.#withNodeChange(readChanges(config, file));
     } catch (error) {
       const problems = (error as Error).message.split('\n');
-      for (const problem of problems) log.error(`the configuration stays as it was: ${problem}`);
+      for (const problem of problems) log.error(`the configuration was not changed: ${problem}`);
       return { id, applied: [], afterRestart: [], problems };
     }
     const named = (due: Change['due']) => changes.filter((one) => one.due === due).map(({ setting }) => setting);
@@ -134,9 +134,9 @@ export class Reloader {
     for (const { due, apply } of changes) if (due === 'reload') apply();
     log.level = config.log.level;
     this.#options.reloaded();
-    log.info({ applied: answer.applied }, `configuration read anew: ${listed(answer.applied) || 'nothing to apply'}`);
+    log.info({ applied: answer.applied }, `configuration reloaded: ${listed(answer.applied) || 'nothing to apply'}`);
     if (answer.afterRestart.length > 0)
-      log.warn({ settings: answer.afterRestart }, `changed, and takes a restart: ${listed(answer.afterRestart)}`);
+      log.warn({ settings: answer.afterRestart }, `changed, but requires a restart: ${listed(answer.afterRestart)}`);
     return answer;
   }
 
@@ -147,9 +147,9 @@ export class Reloader {
     for (const { setting, adds, removes } of ofNodes) {
       const leaves = adds === undefined;
       const reason =
-        ofNodes.length > 1 ? 'only one node may be new at a time, or leave' : objection((adds ?? removes)!, leaves);
+        ofNodes.length > 1 ? 'only one node can be added or removed at a time' : objection((adds ?? removes)!, leaves);
       if (reason !== undefined)
-        throw new Error(`${file}: ${setting}: can't be ${leaves ? 'removed' : 'added'} now: ${reason}`);
+        throw new Error(`${file}: ${setting}: cannot be ${leaves ? 'removed' : 'added'} now: ${reason}`);
     }
     return changes.map((one) => (ofNodes.includes(one) ? { ...one, due: 'reload' } : one));
   }

@@ -118,6 +118,6 @@ export class BaseBackup implements CopySource {
   }
 
   stop(): void {
-    this.#fail(new Error('nobody takes the copy any more'));
+    this.#fail(new Error('the receiver of the copy is gone'));
   }
 }

@@ -38,7 +38,7 @@ export function manifestReader(): { push: (data: Buffer) => void; read: () => Ma
 /** Throws when it is not a manifest, or not as it was written. */
 function parseManifest(bytes: Buffer): Manifest {
   const at = bytes.lastIndexOf(LAST_LINE);
-  if (at === -1) throw new Error('the copy came without its manifest');
+  if (at === -1) throw new Error('the copy has no manifest');
   const { Files: files, 'Manifest-Checksum': checksum } = format.parse(JSON.parse(bytes.toString('utf8')));
   if (createHash('sha256').update(bytes.subarray(0, at)).digest('hex') !== checksum)
     throw new Error('the manifest of the copy is damaged');

@@ -57,8 +57,7 @@ export async function takeCut(options: CutOptions): Promise<Cut> {
     } catch (error) {
       for (const reader of readers) reader.destroy();
       const { message } = error as Error;
-      if (left <= 1)
-        throw new Error(`no moment could be had for a snapshot of all databases: ${message}`, { cause: error });
+      if (left <= 1) throw new Error(`could not obtain a snapshot of all databases: ${message}`, { cause: error });
       await new Promise((resolve) => setTimeout(resolve, PAUSE));
     }
   }

@@ -137,4 +137,4 @@ function readFrame(text: string): CopyFrame {
   return frame as CopyFrame;
 }
 
-const noCopy = (): Error => new Error('what the donor sends is not a logical copy');
+const noCopy = (): Error => new Error('the donor did not send a logical copy');

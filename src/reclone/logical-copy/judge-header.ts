@@ -12,9 +12,9 @@ export interface Surroundings {
 /** Why a copy can't be loaded, as far as that can be told before any of it is there; undefined when it can. */
 export function judgeHeader(header: CopyHeader, { major, databases, extensions }: Surroundings): string | undefined {
   if ((header.format as number) !== COPY_FORMAT)
-    return `the donor sends a logical copy of format ${header.format}, and this version knows ${COPY_FORMAT}`;
+    return `the donor sent a logical copy of format ${header.format}, but this version supports ${COPY_FORMAT}`;
   if (header.major > major)
-    return `the donor runs PostgreSQL ${header.major}, whose contents PostgreSQL ${major} may not understand`;
+    return `the donor runs PostgreSQL ${header.major}, whose contents PostgreSQL ${major} may not support`;
   const { keys = header.databases, former = [] } = header;
   const missing = databases.filter((name) => !keys.includes(name) && !former.includes(name));
   if (missing.length > 0) return `the donor does not send database ${missing.join(', ')}`;

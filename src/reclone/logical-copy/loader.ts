@@ -88,7 +88,7 @@ export class CopyLoader {
 
   get #current(): DatabaseDefinition {
     const last = this.#definitions.at(-1);
-    if (last === undefined) throw new Error('the donor sends a part of no database');
+    if (last === undefined) throw new Error('the donor sent data outside a database');
     return last;
   }
 
@@ -128,7 +128,7 @@ export class CopyLoader {
   #keep(connection: { destroy(): void }): void {
     if (this.#abandoned) {
       connection.destroy();
-      throw new Error('the copy was given up');
+      throw new Error('the copy was abandoned');
     }
     this.#open.add(connection);
   }
@@ -145,7 +145,7 @@ export class CopyLoader {
   }
 
   async #beginTable(table: CopiedTable): Promise<void> {
-    if (this.#data === undefined) throw new Error('the donor sends a table of no database');
+    if (this.#data === undefined) throw new Error('the donor sent a table outside a database');
     const { schema, name, kind, columns } = table;
     const whole = `${quote(schema)}.${quote(name)}`;
     if (isPages(table)) await this.#data.query(`CREATE UNLOGGED TABLE ${whole} (${PAGE_COLUMNS})`);
@@ -159,13 +159,13 @@ export class CopyLoader {
   async #endTable(expected: number): Promise<void> {
     const { table, copy } = this.#loading ?? {};
     if (table === undefined || copy === undefined || this.#data === undefined)
-      throw new Error('the donor ends a table that it did not begin');
+      throw new Error('the donor ended a table that it did not begin');
     this.#loading = undefined;
     const whole = `${quote(table.schema)}.${quote(table.name)}`;
     const rows = await copy.finish().catch((error: unknown) => {
       throw new Error(`table ${whole}: ${(error as Error).message}`, { cause: error });
     });
-    if (rows !== expected) throw new Error(`${rows} of ${expected} rows of ${whole} have come`);
+    if (rows !== expected) throw new Error(`received ${rows} of ${expected} rows of ${whole}`);
     await this.#data.query(`${checks('restore', whole)}; ${markPartition(whole, true)}`);
     if (table.kind === 'materialized view') await this.#data.query(changeKind(whole, 'r', 'm'));
     if (isPages(table)) await this.#data.query(`${PUT_PAGES}; DROP TABLE ${whole}`);

@@ -87,7 +87,7 @@ export class LogicalCopy implements CopySource {
       );
       const [{ major, programs }] = rows;
       if (major > forMajor)
-        throw new UnlikeServer(`it runs PostgreSQL ${major}, whose contents PostgreSQL ${forMajor} may not understand`);
+        throw new UnlikeServer(`it runs PostgreSQL ${major}, whose contents PostgreSQL ${forMajor} may not support`);
       const tools = await findTools(toolPlaces(toolsDirectory, programs), major, forMajor);
       return new LogicalCopy(options, { tools, control, cut: await takeCut(options) }, major);
     } catch (error) {
@@ -115,7 +115,7 @@ export class LogicalCopy implements CopySource {
     if (this.#writable !== undefined) pids.push(this.#writable.pid);
     try {
       const { rows } = await this.#control.ask<{ waits: boolean }>(WAITS, [pids]);
-      if (rows[0].waits) this.#fail(new Error('a table is to be changed that was still to be copied'));
+      if (rows[0].waits) this.#fail(new Error('a schema statement waits for a table that was not copied yet'));
     } catch (error) {
       this.#fail(error as Error);
     }
@@ -254,7 +254,7 @@ export class LogicalCopy implements CopySource {
   }
 
   stop(): void {
-    this.#fail(new Error('nobody takes the copy any more'));
+    this.#fail(new Error('the receiver of the copy is gone'));
   }
 
   /** The first reason counts: why it was given up tells more than that a connection is gone then. */

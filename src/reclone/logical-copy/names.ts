@@ -30,6 +30,8 @@ function named(database: string, suffix: string): string {
 export function maintenanceDatabase(databases: readonly string[], preferred: string): string {
   const found = [preferred, 'postgres', 'template1'].find((name) => !databases.includes(name));
   if (found === undefined)
-    throw new Error('a logical copy needs a database that is not among databases: to connect to, such as "postgres"');
+    throw new Error(
+      'a logical copy must connect to a database that is not listed under "databases", such as "postgres"',
+    );
   return found;
 }

@@ -146,9 +146,7 @@ export async function refuseForeignPrepared(client: ControlClient, databases: re
   );
   const foreign = rows.find(({ gid }) => parseGid(gid) === undefined);
   if (foreign !== undefined)
-    throw new Error(
-      `somebody has prepared transaction "${foreign.gid}" in database "${foreign.database}": end it first`,
-    );
+    throw new Error(`transaction "${foreign.gid}" is prepared in database "${foreign.database}": finish it first`);
 }
 
 /** Of this program's own the log knows what is committed; this database is not asked any more. */
@@ -173,7 +171,7 @@ async function endSessions(client: ControlClient, database: string): Promise<voi
   for (let waited = 0; ; waited += LOOK_EVERY) {
     const { rowCount } = await client.ask(end, [database]);
     if (rowCount === 0) return;
-    if (waited >= END_TIMEOUT) throw new Error(`sessions of database "${database}" do not end`);
+    if (waited >= END_TIMEOUT) throw new Error(`could not terminate the sessions of database "${database}"`);
     await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
   }
 }
@@ -201,7 +199,7 @@ export async function dropFormer(
       const name = former.slice(0, -suffix.length);
       await client.ask(FORGET_SUBSCRIPTIONS, [former]);
       if (keepOld)
-        left.push(`the former contents of database "${name}" are in "${former}", which takes no connections`);
+        left.push(`the former contents of database "${name}" are in "${former}", which accepts no connections`);
       else await client.ask(`DROP DATABASE ${quote(former)}`);
     }
     for (const role of surplusRoles(roles, await findRoles(client)))
@@ -225,5 +223,5 @@ async function dropRole(client: ControlClient, role: string, suffix: string): Pr
   const name = `${role.slice(0, 63 - suffix.length)}${suffix}`;
   await client.ask(`ALTER ROLE ${quote(role)} NOLOGIN`);
   await client.ask(`ALTER ROLE ${quote(role)} RENAME TO ${quote(name)}`);
-  return [`role "${role}" is not the cluster's, and something here belongs to it: it is named "${name}" now`];
+  return [`role "${role}" does not exist in the cluster, but owns objects here: it was renamed to "${name}"`];
 }

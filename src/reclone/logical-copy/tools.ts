@@ -24,7 +24,7 @@ export function chooseTools(candidates: readonly Candidate[], from: number, to: 
   for (const { tools, major } of candidates)
     if (major !== undefined && major >= from && major <= to) return { ...tools, major };
   const found = candidates.map(
-    ({ tools, major }) => `${tools.dump} ${major === undefined ? 'is not there' : `is of version ${major}`}`,
+    ({ tools, major }) => `${tools.dump} ${major === undefined ? 'does not exist' : `has version ${major}`}`,
   );
   const wanted = from === to ? `of version ${from}` : `of version ${from} to ${to}`;
   throw new Error(`a logical copy needs a pg_dump ${wanted}, set reclone.tools_directory: ${found.join(', ')}`);

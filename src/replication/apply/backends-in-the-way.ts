@@ -38,11 +38,11 @@ export class BackendsInTheWay {
     const { databases, log } = this.#options;
     for (const database of databases()) {
       const ended = await database.lockQueries.terminateBackend(pid).catch((failure: unknown) => {
-        log.warn({ err: failure, pid }, 'a backend in the way of a replay could not be ended');
+        log.warn({ err: failure, pid }, 'could not terminate a backend that blocks a replay');
         return false;
       });
       if (ended) {
-        log.warn({ pid, detail: error.detail }, 'ended a backend in the way of a replay');
+        log.warn({ pid, detail: error.detail }, 'terminated a backend that blocked a replay');
         return true;
       }
     }
@@ -58,7 +58,7 @@ export class BackendsInTheWay {
 }
 
 const slotAnew = (): PgError =>
-  new PgError('40001', 'could not serialize access: the slot that this node reads its WAL through begins anew', {
-    detail: 'The others would not be told of all that the transaction has changed.',
+  new PgError('40001', 'could not serialize access because the replication slot of this node is being re-created', {
+    detail: 'The other nodes would not receive all changes of the transaction.',
     hint: 'Retry the transaction.',
   });

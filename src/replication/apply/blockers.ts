@@ -29,7 +29,8 @@ const REPLAYS_ROWS = String.raw`^(?:UPDATE|DELETE FROM|INSERT INTO|COPY) (?:ONLY
  * statement: each look at pg_locks goes through all room for locks that the server has.
  */
 const BLOCKERS = `
-SELECT b.pid, b.blockers, a.wait_event = 'relation' AS of_table, t.quoted, pg_catalog.to_regclass(t.quoted)::pg_catalog.text AS shown
+SELECT b.pid, b.blockers, a.wait_event = 'relation' AS of_table, t.quoted,
+  pg_catalog.to_regclass(t.quoted)::pg_catalog.text AS shown
 FROM (
   SELECT pid, pg_catalog.pg_blocking_pids(pid) AS blockers FROM pg_catalog.unnest($1::pg_catalog.int4[]) pid OFFSET 0
 ) b, pg_catalog.pg_stat_get_activity(b.pid) a, LATERAL (

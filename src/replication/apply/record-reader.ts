@@ -63,6 +63,6 @@ export class RecordReader {
   /** Throws unless the stream ended between two records. */
   finish(): void {
     if (this.#heldLength > 0 || this.#large !== undefined)
-      throw new Error('a transaction’s changes end in the middle of a record');
+      throw new Error('the changes of a transaction end in the middle of a record');
   }
 }

@@ -100,7 +100,7 @@ export class ReplayWatch {
       }
       await this.#lookAtWork();
     } catch (error) {
-      log.warn({ err: error }, 'what replays wait for could not be looked up');
+      log.warn({ err: error }, 'could not query the locks that replays wait for');
     }
     for (const { pool } of databases()) isBusy ||= pool.queued + pool.busy > 0;
     this.#looking = undefined;

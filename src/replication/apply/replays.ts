@@ -69,7 +69,7 @@ export class Replays {
     try {
       return this.#hot.add(gid, database, data, performance.now());
     } catch (error) {
-      this.#options.log.warn({ err: error, gid, database }, 'the keys that a transaction changes could not be read');
+      this.#options.log.warn({ err: error, gid, database }, 'could not read the keys that a transaction changes');
       return [];
     }
   }
@@ -96,7 +96,7 @@ export class Replays {
     const isPassedOver = source.type === 'inline' && source.data.length === 0;
     const replica = isPassedOver ? databases.getOrHome(database) : databases.get(database);
     if (replica === undefined) {
-      if (isUp()) this.#fail(gid, `database "${database}" is not one of the cluster's on this node`);
+      if (isUp()) this.#fail(gid, `database "${database}" is not replicated on this node`);
       return;
     }
     replica.pool.apply(gid, source);

@@ -66,7 +66,7 @@ export class SentRows {
   read(bytes: Buffer): Relation {
     const relation = readRelation(bytes);
     if (!bytes.toString('latin1', 5, 5 + SENT_ROWS.length).startsWith(SENT_ROWS)) return relation;
-    if (this.#relation === undefined) throw new Error(`nothing says whose rows are in ${relation.name}`);
+    if (this.#relation === undefined) throw new Error(`the owner of the rows in ${relation.name} is unknown`);
     return { ...relation, ...this.#relation };
   }
 }

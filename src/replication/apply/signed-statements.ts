@@ -31,7 +31,7 @@ export class SignedStatements {
       return replayed(ddl);
     }
     throw new PgError('42501', 'a schema change was not announced by a proxy of this cluster', {
-      detail: `Statement ${ordinal + 1} of transaction "${gid}" bears no valid signature.`,
+      detail: `Statement ${ordinal + 1} of transaction "${gid}" has no valid signature.`,
     });
   }
 
@@ -44,8 +44,8 @@ export class SignedStatements {
   sequences(gid: Gid, content: Buffer): readonly string[] {
     const statements = this.#sequences.replay(content, gid);
     if (statements !== undefined) return statements;
-    throw new PgError('42501', 'what is said of sequences does not come from a proxy of this cluster', {
-      detail: `Transaction "${gid}" holds a message without a valid signature.`,
+    throw new PgError('42501', 'a sequence claim was not sent by a proxy of this cluster', {
+      detail: `Transaction "${gid}" contains a message without a valid signature.`,
     });
   }
 }

@@ -18,12 +18,14 @@ export async function chooseLanes(databases: readonly DatabaseReplica[], wishes:
   if (!hasRoom)
     log.warn(
       { committers },
-      'PostgreSQL has no room for the replication origins of that many committers (see "pgmm check"): this node commits in the order "strict" until it connects to PostgreSQL again',
+      'PostgreSQL allows too few replication origins for the committers (see "pgmm check"): this node commits in ' +
+        'the order "strict" until it reconnects',
     );
   else
     log.warn(
       { committers },
-      'transactions in progress began before there were that many committers: this node commits in the order "strict" until it connects to PostgreSQL again',
+      'transactions in progress began with fewer committers: this node commits in the order "strict" until it ' +
+        'reconnects to PostgreSQL',
     );
   return 1;
 }

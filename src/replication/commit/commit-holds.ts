@@ -47,9 +47,9 @@ export class CommitHolds {
   async #hold<T>(limit: number, look: () => Promise<T>): Promise<HeldLook<T>> {
     const { committer, generation } = this.#options;
     const before = generation();
-    if (before === undefined) throw new Error('the local PostgreSQL is not in use now');
+    if (before === undefined) throw new Error('the local PostgreSQL is not connected');
     const hold = committer.hold();
-    const late = deadline(limit, 'commits could not be held back for as long as it takes');
+    const late = deadline(limit, 'could not pause commits for long enough');
     let seen: HeldLook<T>;
     let wasHeld = false;
     try {
@@ -58,7 +58,7 @@ export class CommitHolds {
       late.clear();
       wasHeld = hold.release();
     }
-    if (!wasHeld || generation() !== before) throw new Error('PostgreSQL was looked at anew meanwhile');
+    if (!wasHeld || generation() !== before) throw new Error('the connection to PostgreSQL was reset meanwhile');
     return seen;
   }
 

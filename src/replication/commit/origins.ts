@@ -51,7 +51,7 @@ export async function endWriters(control: ControlClient): Promise<void> {
       [WRITERS],
     );
     if (rowCount === 0) return;
-    if (left === 0) throw new Error('sessions of an earlier run of this program do not end');
+    if (left === 0) throw new Error('could not terminate the sessions of an earlier run of the proxy');
     await new Promise((resolve) => setTimeout(resolve, PAUSE));
   }
 }

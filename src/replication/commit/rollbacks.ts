@@ -50,7 +50,7 @@ export class Rollbacks {
         return;
       } catch (error) {
         const { message } = error as Error;
-        if (message !== told) log.warn({ err: error, gid }, 'a prepared transaction could not be rolled back yet');
+        if (message !== told) log.warn({ err: error, gid }, 'could not roll back a prepared transaction; retrying');
         told = message;
       }
       await pause(RETRY_DELAY);

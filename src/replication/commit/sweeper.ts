@@ -36,12 +36,12 @@ export class Sweeper {
           if (!isAbandoned(gid)) continue;
           found.set(gid, name);
           if (!this.#suspects.has(gid)) continue;
-          log.warn({ gid, database: name }, 'rolling back a prepared transaction that nobody waits for');
+          log.warn({ gid, database: name }, 'rolling back an orphaned prepared transaction');
           await database.rollbackPrepared(gid);
         }
       }
     } catch (error) {
-      log.warn({ err: error }, 'prepared transactions could not be looked through');
+      log.warn({ err: error }, 'could not scan the prepared transactions');
       for (const [gid, name] of this.#suspects) found.set(gid, name);
     }
     this.#suspects = found;

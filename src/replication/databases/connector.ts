@@ -147,7 +147,7 @@ export class Connector {
       } catch (error) {
         // Once one connection is lost the others are closed, and fail by that.
         const { message } = (generation === this.#generation ? undefined : this.#lostBy) ?? (error as Error);
-        if (message !== reported) this.#options.log.warn(`the local PostgreSQL cannot be used yet: ${message}`);
+        if (message !== reported) this.#options.log.warn(`could not connect to the local PostgreSQL yet: ${message}`);
         reported = message;
         this.#problem = message;
         for (const database of this.#opening.values()) database.close();
@@ -214,7 +214,7 @@ export class Connector {
     this.#generation += 1;
     this.#lostBy = error;
     this.#problem = error.message;
-    const what = isLost ? 'lost a connection to the local PostgreSQL' : 'the local PostgreSQL cannot be used any more';
+    const what = isLost ? 'lost a connection to the local PostgreSQL' : 'the local PostgreSQL can no longer be used';
     this.#options.log.error(`${what}: ${error.message}`);
     const wasUp = this.#up;
     this.#up = false;
@@ -250,7 +250,7 @@ export class Connector {
     const isOnlyThis =
       this.#up && generation === this.#generation && replica !== undefined && replica !== this.#databases.home;
     if (!isOnlyThis || this.#user.isBusy(replica)) return this.onClosed(error, generation);
-    this.#options.log.warn({ database: database.name }, `connecting to a database anew: ${error.message}`);
+    this.#options.log.warn({ database: database.name }, `reconnecting to a database: ${error.message}`);
     this.#databases.delete(key);
     this.#databases.lost.add([{ known: database, replica }]);
   }

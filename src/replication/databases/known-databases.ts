@@ -118,7 +118,8 @@ export class MissingDatabase extends Error {
 
   constructor(database: string) {
     super(
-      `database "${database}" does not exist on this server, and the cluster has it: create it there, or take a copy of another node's data with "pgmm reclone"`,
+      `database "${database}" exists in the cluster, but not on this server: create it, or copy another node's ` +
+        'data with "pgmm reclone"',
     );
   }
 }
@@ -137,7 +138,8 @@ export function chooseDatabases(found: FoundDatabases, databases: readonly strin
   const behind = known.find(({ key }) => found.leftOut.includes(key));
   if (behind !== undefined)
     throw new Error(
-      `database "${behind.name}" lacks what was committed while it was not among databases: copy the data anew (pgmm reclone)`,
+      `database "${behind.name}" lacks what was committed while it was not listed under "databases": copy the ` +
+        'data again with "pgmm reclone"',
     );
   if (lost !== undefined) throw new MissingDatabase(lost);
   return known;

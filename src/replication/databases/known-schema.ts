@@ -99,7 +99,8 @@ export class KnownSchema {
       const reach = await loadReach(control);
       if (this.#safety === safety) this.#know({ ...safety, reach });
     } catch (error) {
-      if (!isClosed()) log.warn({ err: error }, 'what statements can reach could not be read: commits take longer');
+      if (!isClosed())
+        log.warn({ err: error }, 'could not analyze the side effects of tables and functions, so commits take longer');
     }
   }
 

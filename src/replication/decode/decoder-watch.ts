@@ -62,7 +62,7 @@ export class DecoderWatch {
     const { position, decoding, log } = this.#options;
     const before = this.#before;
     const now = await position().catch((error: unknown) => {
-      if (!this.#isStopped) log.warn({ err: error }, 'PostgreSQL could not be asked how far its walsender is');
+      if (!this.#isStopped) log.warn({ err: error }, 'could not query the position of the walsender');
       return before;
     });
     const isBehind = now !== undefined && before !== undefined && now.sent < before.flushed;

@@ -271,7 +271,8 @@ export class Decoder {
   #onStreamPrepare(bytes: Buffer, at: number): void {
     const { gid, xid, prepareLsn, endLsn } = readStreamPrepare(bytes, at);
     const streamed = this.#streamed.end(xid);
-    if (streamed === undefined) throw new Error(`transaction ${xid} was prepared, and nothing of it came before`);
+    if (streamed === undefined)
+      throw new Error(`transaction ${xid} was prepared, but none of its changes were received`);
     this.#complete(streamed, gid as Gid, { from: prepareLsn, end: endLsn, held: false });
   }
 
@@ -298,7 +299,7 @@ export class Decoder {
       .catch((error: unknown) => {
         this.stop();
         this.#options.handlers.closed(
-          new PgError('58030', `the WAL of a savepoint cannot be read: ${(error as Error).message}`),
+          new PgError('58030', `could not read the WAL of a savepoint: ${(error as Error).message}`),
         );
       });
   }

@@ -206,8 +206,7 @@ export class LiveReader {
         return;
       } catch (error) {
         if (!(error instanceof PgError) || error.sqlstate !== TOO_MANY_CONNECTIONS) throw error;
-        if (!isWaiting)
-          log.warn({ err: error, database }, 'writes wait: PostgreSQL has no walsender left to read them');
+        if (!isWaiting) log.warn({ err: error, database }, 'writes wait because PostgreSQL has no free walsender');
       }
       await new Promise((resolve) => setTimeout(resolve, RETRY));
     }

@@ -66,7 +66,7 @@ export class ReplicationStream {
           resolve();
         },
         done: (error) => {
-          if (this.#timer === undefined) reject(error ?? new Error('replication ended at once'));
+          if (this.#timer === undefined) reject(error ?? new Error('replication ended immediately'));
           else this.#onDone(error);
         },
       });

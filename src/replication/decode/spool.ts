@@ -207,7 +207,7 @@ export class TransactionSpool {
   async read(gid: Gid, offset: number, limit: number): Promise<Piece> {
     for (const begun = performance.now(); ;) {
       const t = this.#transactions.get(gid);
-      if (t === undefined) throw new Error('they are not kept any more');
+      if (t === undefined) throw new Error('they are no longer stored');
       if (t.failure !== undefined) throw t.failure;
       if (!t.spilled && t.complete && t.parts.length === 1) {
         const bytes = t.parts[0].subarray(offset, offset + limit);
@@ -289,7 +289,7 @@ async function writeAll(file: FileHandle, parts: readonly Buffer[], position: nu
 /** A full disk ends the transaction that filled it, and nothing else. */
 function spoolFailure(error: Error): PgError {
   const full = isDiskFull(error);
-  return new PgError(full ? '53100' : '58030', `could not keep the changes of a large transaction: ${error.message}`, {
+  return new PgError(full ? '53100' : '58030', `could not store the changes of a large transaction: ${error.message}`, {
     ...(full && { hint: 'Free disk space under data_dir on the node where the transaction ran.' }),
   });
 }

@@ -44,7 +44,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     if (performance.now() < asksFrom) return;
     asksFrom = Infinity;
     const answer = await options.control.ask<{ gid: Gid }>(PREPARED_AS, [String(xid)]).catch((error: unknown) => {
-      log.warn({ err: error, xid }, 'PostgreSQL could not be asked whether a large transaction is prepared');
+      log.warn({ err: error, xid }, 'could not check whether a large transaction is prepared');
     });
     asksFrom = performance.now() + ASK_INTERVAL;
     const gid = answer?.rows.at(0)?.gid;
@@ -64,7 +64,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         if (spool.append(gid, records)) return true;
         const resume = () => decoder.resume();
         spool.settled(gid).then(resume, (error: unknown) => {
-          log.error({ err: error, gid }, 'the changes of a transaction could not be spooled');
+          log.error({ err: error, gid }, 'could not spool the changes of a transaction');
           resume();
         });
         return false;
@@ -100,7 +100,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
 const NOT_READ_BY_ALL = new PgError(
   '0A000',
   'schema statements inside functions, DO blocks and triggers are not supported while nodes are being upgraded',
-  { hint: 'Upgrade pgmm on all nodes first, or send the statement as one of its own.' },
+  { hint: 'Upgrade pgmm on all nodes first, or send the statement separately.' },
 );
 
 const LARGE_OBJECTS_NOT_READ_BY_ALL = new PgError(

@@ -191,7 +191,7 @@ export class TransactionRecords {
     if (name === LARGE_OBJECTS) return this.#onLargeObject(insert);
     if (name !== STATEMENTS) return;
     const body = readRowChange(insert).row?.at(1);
-    if (!Buffer.isBuffer(body)) throw new Error('a schema statement came without its text');
+    if (!Buffer.isBuffer(body)) throw new Error('a schema statement was decoded without its text');
     this.#onStatement();
     this.#noteStatement(body);
     const record = Buffer.concat([Buffer.from([STATEMENT_RECORD]), body]);
@@ -200,7 +200,7 @@ export class TransactionRecords {
 
   #onLargeObject(insert: Buffer): void {
     const [, change, content] = readRowChange(insert).row ?? [];
-    if (!Buffer.isBuffer(change)) throw new Error('a change of a large object came without saying what it is');
+    if (!Buffer.isBuffer(change)) throw new Error('a change of a large object was decoded without its description');
     this.#changesLargeObjects = true;
     // A bytea comes as text: \\x and two digits for each byte.
     const bytes = Buffer.isBuffer(content) ? Buffer.from(content.toString('latin1', 2), 'hex') : Buffer.alloc(0);

@@ -75,10 +75,10 @@ export class DatabaseHistory {
     const what =
       reason === 'retention'
         ? 'retention is exceeded'
-        : `slot ${slot.name} had lost its WAL (max_slot_wal_keep_size?), or was dropped, and begins anew`;
+        : `re-creating slot ${slot.name}, which was dropped or has lost its WAL (see max_slot_wal_keep_size)`;
     log.warn(
       { database: connection.database, needed, from },
-      `${what}: a node that is away can no longer catch up from here and has to be copied anew`,
+      `${what}: an absent node can no longer catch up from this node, and needs a copy of the data`,
     );
   }
 

@@ -122,7 +122,7 @@ export class HistorySlot {
     await this.#make(this.name);
     const from = await committed();
     const created = await findSlot(this.#control, this.name);
-    if (created === undefined) throw new Error(`slot ${this.name} was dropped by somebody`);
+    if (created === undefined) throw new Error(`slot ${this.name} was dropped outside the proxy`);
     await replaceDurably(this.#file, noteOf(from));
     this.#from = from;
     this.#confirmed = created.confirmed;

@@ -48,7 +48,7 @@ export class LockCompletion {
       }
     } catch (error) {
       if (isClosed()) return;
-      log.error({ err: error, gid }, 'what a transaction has locked could not be found out');
+      log.error({ err: error, gid }, 'could not determine the locks of a transaction');
       spool.fail(gid, locksUnknown(error as Error));
     }
     own.onDecoded(gid, key, spool.complete(gid));
@@ -78,7 +78,7 @@ export class LockCompletion {
 }
 
 function locksUnknown({ message }: Error): PgError {
-  return new PgError('58030', `what the transaction has locked could not be found out: ${message}`, {
+  return new PgError('58030', `could not determine the locks of the transaction: ${message}`, {
     hint: 'Retry the transaction.',
   });
 }

@@ -53,7 +53,9 @@ export class WalReader {
   #check(page: Buffer): void {
     const address = page.length < SHORT_HEADER ? undefined : page.readBigUInt64LE(8);
     if (address !== this.#page)
-      throw new Error(`the WAL has no page at ${this.#page.toString(16)}, as was expected of a little-endian server`);
+      throw new Error(
+        `could not find the WAL page at ${this.#page.toString(16)}; only little-endian servers are supported`,
+      );
     this.#page += BigInt(WAL_PAGE);
   }
 

@@ -46,9 +46,10 @@ export interface DatabaseSlotsOptions {
 /** Milliseconds after an attempt to make the slots that failed. */
 const RETRY = 1000;
 const LOCK_NOT_AVAILABLE = '55P03';
-const MAKING = 'its replication slots are being made anew';
+const MAKING = 'its replication slots are being re-created';
 const LIVE_ANEW =
-  'the slot that this node reads its own WAL through was dropped, or its WAL is gone, and begins anew: whether writes went past the proxy in between is not known';
+  "re-creating this node's decoding slot, which was dropped or has lost its WAL: writes that bypassed the proxy " +
+  'meanwhile cannot be detected';
 
 /**
  * One database's slots: the live one, which its decoder reads at once, and the history slot. Either may be missing: at
@@ -125,7 +126,7 @@ export class DatabaseSlots {
         return;
       } catch (error) {
         if (errorCode(error) !== LOCK_NOT_AVAILABLE || this.#closed || isUnwanted()) throw error;
-        if (!isWaiting) log.warn({ database }, 'a new database waits for the end of transactions that write');
+        if (!isWaiting) log.warn({ database }, 'a new database waits for running write transactions to end');
       }
     }
   }
@@ -139,7 +140,7 @@ export class DatabaseSlots {
         if (isMissing) await this.#maker.replace(this.live, true, (waits) => this.#onWaits(waits));
         isMissing = false;
         await this.#read();
-        log.info({ database }, 'the replication slots of this database are there');
+        log.info({ database }, 'the replication slots of this database are ready');
         this.#setUnready(undefined);
         return;
       } catch (error) {
@@ -152,7 +153,7 @@ export class DatabaseSlots {
   #onFailure(error: Error): void {
     if (this.#closed) return;
     const { database, log } = this.#options;
-    const reason = `its replication slots can't be made: ${error.message}`;
+    const reason = `its replication slots cannot be created: ${error.message}`;
     if (this.#unready !== reason) log.error({ database, err: error }, reason);
     this.#setUnready(reason);
   }

@@ -118,7 +118,7 @@ export class SlotMaker {
         prepared: rows.flatMap((row) => row.prepared),
       });
     } catch (error) {
-      this.#log.warn({ err: error }, 'what a new slot waits for could not be looked up');
+      this.#log.warn({ err: error }, 'could not query what a new slot waits for');
     }
   }
 }

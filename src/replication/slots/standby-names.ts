@@ -14,7 +14,7 @@ export function countsOwnReaders(names: string): boolean {
 }
 
 export const waitsForItself = (names: string): string =>
-  `synchronous_standby_names = '${names}' counts the proxy's own reader of the WAL as a standby, so writes would wait for ever`;
+  `synchronous_standby_names = '${names}' matches the proxy's own replication connection, so writes would wait forever`;
 
 export const NAME_STANDBYS =
   'ALTER SYSTEM RESET synchronous_standby_names;  SELECT pg_reload_conf();  or name each standby there instead of *.';

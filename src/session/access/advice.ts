@@ -81,13 +81,16 @@ function adviceOn({ problem, own, applied, users, isForAll }: Finding, { postgre
     case 'unjudgeable':
       return warning(`${asks}, which does not pass through a proxy: they are refused (${whom})`, PASSES);
     case 'no-way': {
-      const found = `${placeOf(own)} lets clients in, and ${applied === undefined ? 'no line' : `not ${placeOf(applied)}`} the proxy's connection for them: they are refused (${whom})`;
+      const found =
+        `${placeOf(own)} admits clients, but ` +
+        `${applied === undefined ? 'no line admits' : `${placeOf(applied)} rejects`} the proxy's connection for ` +
+        `them: they are refused (${whom})`;
       return warning(found, `Add a line for connections from this proxy, ${RELOAD}`);
     }
     case 'less': {
       const line = applied === undefined ? 'another line' : placeOf(applied);
       const found = `${asks}, and ${line}, which PostgreSQL applies to the proxy's connection for them, for ${applied === undefined ? 'less' : demandOf(applied)}: they are refused (${whom})`;
-      const cure = `Let ${line} ask for ${own.method}, ${RELOAD}\nThe proxy's own role (${postgres.user}) needs postgres.password or postgres.password_file then, or a line of its own above.`;
+      const cure = `Let ${line} ask for ${own.method}, ${RELOAD}\nThe proxy's own role (${postgres.user}) needs postgres.password or postgres.password_file then, or a separate line above.`;
       return isForAll ? failed(found, cure) : warning(found, cure);
     }
   }
@@ -98,7 +101,8 @@ const PASSES = 'Let the line ask for scram-sha-256, or let those clients connect
 /** Says whom the old ways still let in. */
 function adviseOnUnlisted(rules: readonly HbaRule[]): Advice[] {
   if (rules.some(({ type, address }) => type === 'host' && address === 'all')) return [];
-  const found = 'clients without a line in it are let in with the password that PostgreSQL asks the proxy for';
+  const found =
+    'clients without a matching line are admitted with the password that PostgreSQL requests from the proxy';
   const cure = `Add a line for each network that clients come from, such as\n  host  all  all  10.0.0.0/8  scram-sha-256\n${RELOAD} Set session.unlisted_clients to refuse when all have one.`;
   return [warning(found, cure)];
 }

@@ -52,9 +52,13 @@ export class Authentication {
     this.#shown = REQUESTS.get(code) ?? this.#shown;
     if (code !== OK) return undefined;
     if (!isLess(this.#shown, this.#asked)) return this.#options.enter?.();
-    return new PgError('28000', 'PostgreSQL asked this client for less than pg_hba.conf does', {
-      severity: 'FATAL',
-      hint: 'pg_hba.conf may have been changed and not been loaded yet: SELECT pg_reload_conf();',
-    });
+    return new PgError(
+      '28000',
+      'PostgreSQL requested weaker authentication from this client than pg_hba.conf requires',
+      {
+        severity: 'FATAL',
+        hint: 'pg_hba.conf may have been changed and not been loaded yet: SELECT pg_reload_conf();',
+      },
+    );
   }
 }

@@ -23,6 +23,7 @@ export const wantedBinding = (message: Buffer): boolean =>
 
 export const BINDING_FAILS: PgError = fatal('28000', 'SCRAM channel binding cannot pass through pg-multimaster', {
   detail:
-    'The proxy reaches PostgreSQL by TLS (postgres.session_ssl), and has not shown this client the same certificate.',
+    'The proxy connects to PostgreSQL with TLS (postgres.session_ssl), but has presented a different certificate ' +
+    'to this client.',
   hint: "Give listen.tls PostgreSQL's own certificate and key, or connect with channel_binding=disable.",
 });

@@ -124,7 +124,7 @@ export class HbaDoorkeeper implements Doorkeeper {
       // As PostgreSQL does, which goes on with the rules that it has.
       if (!(error instanceof BrokenRules) || this.#known === undefined) throw error;
       this.#known = { ...this.#known, loaded };
-      log.error(`${error.message}: ${error.detail ?? ''}. The rules from before go on to hold`);
+      log.error(`${error.message}: ${error.detail ?? ''}. The previous rules remain in effect`);
     }
   }
 

@@ -5,7 +5,7 @@ import { fatal } from '../frontend/startup.ts';
 export const TOO_MANY_CLIENTS: PgError = fatal('53300', 'sorry, too many clients already');
 
 export const INPUT_TOO_LARGE: PgError = fatal('54000', 'terminating connection because a message is too large', {
-  detail: 'The proxy holds no more than session.max_input for one client.',
+  detail: 'The proxy buffers at most session.max_input for one client.',
   hint: 'Send smaller statements or parameters, or use COPY.',
 });
 

@@ -57,7 +57,7 @@ export async function readRules(connection: Queries): Promise<ServerRules> {
 /** pg_hba.conf can't be read by PostgreSQL, which would not start with it either. */
 export class BrokenRules extends PgError {
   constructor(where: string) {
-    super('F0000', 'pg_hba.conf has an error, so nobody can say whom PostgreSQL would let in', {
+    super('F0000', 'could not check client access because pg_hba.conf has an error', {
       severity: 'FATAL',
       detail: where,
       hint: 'Correct it, then SELECT pg_reload_conf();',

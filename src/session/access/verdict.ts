@@ -56,14 +56,14 @@ function rejection(applicant: Applicant, { address, encrypted }: Origin, explici
 
 const unjudgeable = (own: HbaRule): PgError =>
   invalidAuthorization(`${demandOf(own)} authentication does not work through pg-multimaster`, {
-    detail: `${capital(placeOf(own))} asks this client for it.`,
+    detail: `${capital(placeOf(own))} requires it for this client.`,
     hint: 'Connect to the PostgreSQL server itself, or let that line ask for scram-sha-256.',
   });
 
 const tooLittle = (own: HbaRule, applied: HbaRule): PgError =>
-  invalidAuthorization('PostgreSQL would ask this client for less than it must through pg-multimaster', {
+  invalidAuthorization('PostgreSQL would request weaker authentication than required through pg-multimaster', {
     detail: `${capital(placeOf(own))} asks the client for ${demandOf(own)}, and ${placeOf(applied)}, which PostgreSQL applies to the proxy's connection, for ${demandOf(applied)}.`,
-    hint: 'Let both lines ask for the same. "pgmm check" says how.',
+    hint: 'Use the same method in both lines. "pgmm check" shows how.',
   });
 
 function noWay({ user, database }: Applicant, { address }: Origin, own: HbaRule, applied?: HbaRule): PgError {
@@ -72,8 +72,8 @@ function noWay({ user, database }: Applicant, { address }: Origin, own: HbaRule,
   return invalidAuthorization(
     `pg_hba.conf ${found} the connection of pg-multimaster for user "${user}", database "${database}"`,
     {
-      detail: `${capital(placeOf(own))} lets the client in; PostgreSQL sees its proxy at ${from}.`,
-      hint: 'Add an entry for the proxy that asks for the same.',
+      detail: `${capital(placeOf(own))} admits the client, but PostgreSQL sees its proxy at ${from}.`,
+      hint: 'Add an entry for the proxy with the same method.',
     },
   );
 }

@@ -130,9 +130,9 @@ function prepareError(context: Context, prepare: InjectedSegment): PgError | und
 }
 
 const PREPARE_HINT =
-  'The transaction did something that PREPARE TRANSACTION refuses, such as changing a foreign table of postgres_fdw, ' +
-  'or WITH HOLD outside a transaction block. Do that in a transaction of its own that changes no data. ' +
-  'For NOTIFY in a function use pg_notify().';
+  'The transaction did something that PREPARE TRANSACTION refuses, such as changing a foreign table of ' +
+  'postgres_fdw, or WITH HOLD outside a transaction block. Do that in a separate transaction that changes no ' +
+  'data. For NOTIFY in a function, use pg_notify().';
 
 /** Ends a transaction that the server refused to prepare. */
 function* endUnprepared(

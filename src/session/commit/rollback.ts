@@ -10,7 +10,7 @@ export type CommitError = Buffer | undefined;
 /** Rolls back the open transaction and returns the error. */
 export function* abortWith(context: Context, style: Style, error: CommitError): Procedure<CommitError> {
   yield* rollBack(context, style);
-  return error ?? errorResponse(new PgError('XX000', 'the server did not tell whether the transaction wrote'));
+  return error ?? errorResponse(new PgError('XX000', 'could not determine whether the transaction wrote'));
 }
 
 export function* rollBack(context: Context, style: Style): Procedure {

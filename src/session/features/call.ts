@@ -94,7 +94,10 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
   const mailbox = (context.mailbox = call.openMailbox());
   const { gating, copies } = nameCopies(call, mailbox.number);
   const gate = new Gate(mailbox, (error) => {
-    context.hooks.log.error({ err: error }, 'a procedure that commits cannot be told what to do: its session is ended');
+    context.hooks.log.error(
+      { err: error },
+      'terminating a session: could not send a command to its committing procedure',
+    );
     context.backend.socket.destroy();
   });
   const writes = context.link.clientReadOnly ? [] : ['SET default_transaction_read_only = off'];

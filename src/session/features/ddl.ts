@@ -90,7 +90,7 @@ export function* announceDdl(context: Context, style: Style, text: ClientText): 
 
 /** What PostgreSQL says of about the same depth, by its default settings. */
 const TOO_DEEP = new PgError('54001', 'stack depth limit exceeded', {
-  detail: 'The schema statement is nested too deeply for the proxy to tell the other nodes of it.',
+  detail: 'The schema statement is nested too deeply for the proxy to send it to the other nodes.',
   hint: 'Divide it into several, such as views that use one another.',
 });
 

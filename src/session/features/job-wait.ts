@@ -68,7 +68,7 @@ function* standBy(context: Context, style: Style, wait: JobWait, { job, text, st
       return yield* uncancelled(context);
     }
     if (call.error !== undefined && call.error.sqlstate !== '57014') {
-      context.hooks.log.warn({ err: call.error }, 'a session that waits for a job shows as idle');
+      context.hooks.log.warn({ err: call.error }, 'could not show a session that waits for a job as active');
       return;
     }
     // The job counts statement_timeout for itself.

@@ -46,6 +46,6 @@ function* listen(context: Context, style: Style, statements: readonly string[]):
     const segment = context.inject(style, sql);
     yield* answeredOrLost(context, segment);
     if (segment.error !== undefined)
-      context.hooks.log.warn({ err: segment.error }, `a client does not get what it asked for by ${sql}`);
+      context.hooks.log.warn({ err: segment.error }, `could not run ${sql} for a client`);
   }
 }

@@ -75,7 +75,7 @@ export class ReadState {
     if (known === undefined) return invalid(LEVEL_SETTING, level, `Available values: ${READ_LEVELS.join(', ')}.`);
     const index = after === '' ? undefined : reads.parseToken(after);
     if (after !== '' && index === undefined)
-      return invalid(AFTER_SETTING, after, 'Give it what multimaster.token() answers on another node of this cluster.');
+      return invalid(AFTER_SETTING, after, 'Use the result of multimaster.token() on another node of this cluster.');
     const usesLease = readBoolean(lease);
     if (lease !== '' && usesLease === undefined) return invalid(LEASE_SETTING, lease, 'Available values: on, off.');
     this.usesLease = usesLease;

@@ -118,6 +118,6 @@ export function* valuesMoved(context: Context): Procedure<boolean> {
 
 export const valuesLost = (sequence: string): PgError =>
   new PgError('40001', 'could not serialize access due to concurrent use of a sequence', {
-    detail: `Sequence ${sequence} had come to values that another node hands out. It goes on elsewhere.`,
+    detail: `Sequence ${sequence} has reached the values of another node, and continues with a new block.`,
     hint: 'Retry the transaction.',
   });

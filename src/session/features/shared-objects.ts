@@ -7,7 +7,7 @@ import type { SharedObjects } from '../../ports/schema.ts';
 
 const NOT_TOLD = refused(
   'roles, databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement',
-  'Send CREATE ROLE, GRANT, ALTER DATABASE and the like as statements of their own.',
+  'Send CREATE ROLE, GRANT, ALTER DATABASE and similar statements separately.',
 );
 
 /**
@@ -37,7 +37,7 @@ function* findCommitted({ ddl, database, hooks, wake }: Context): Procedure<Shar
     .sharedObjects(database)
     .then((found) => void (search.found = found))
     .catch((error: unknown) => {
-      hooks.log.warn({ err: error }, 'the roles and databases of this server could not be looked up');
+      hooks.log.warn({ err: error }, 'could not read the roles and databases of this server');
     })
     .finally(() => {
       search.over = true;

@@ -169,7 +169,7 @@ export class Reception {
     socket.on('error', () => undefined);
     receiveStartup(socket, { secure: this.#secure, timeout: this.#limits.startupTimeout }, (startup) => {
       this.#begin(startup, settle).catch((error: unknown) => {
-        this.#options.log.warn({ err: error }, 'a client could not be connected to the server');
+        this.#options.log.warn({ err: error }, 'could not connect a client to the server');
         startup.socket.destroy();
       });
     });
@@ -253,7 +253,7 @@ export class Reception {
         return { authenticate, ...defaults };
       }
       const { message, detail } = verdict.error;
-      this.#options.log.info({ address: caller.address, detail }, `a client was not let in: ${message}`);
+      this.#options.log.info({ address: caller.address, detail }, `client rejected: ${message}`);
       socket.end(errorResponse(verdict.error));
     } catch (error) {
       this.#unreachable(socket, error);
@@ -263,9 +263,9 @@ export class Reception {
 
   /** The client is given the reason where PostgreSQL itself has one. */
   #unreachable(socket: Socket, error: unknown): void {
-    this.#options.log.warn({ err: error }, 'the local PostgreSQL server cannot be reached');
+    this.#options.log.warn({ err: error }, 'could not connect to the local PostgreSQL server');
     const isFatal = error instanceof PgError && error.severity === 'FATAL';
-    socket.end(errorResponse(isFatal ? error : fatal('57P03', 'the local PostgreSQL server cannot be reached')));
+    socket.end(errorResponse(isFatal ? error : fatal('57P03', 'could not connect to the local PostgreSQL server')));
   }
 
   /** Undefined when the server can't be reached, which the client is told, or the client has gone away meanwhile. */
@@ -314,7 +314,7 @@ export class Reception {
       onLost: (error) => {
         // A client that is still sending may see only a reset connection.
         if (error === INPUT_TOO_LARGE)
-          log.warn({ address: socket.remoteAddress, database }, 'a session was ended: it exceeded session.max_input');
+          log.warn({ address: socket.remoteAddress, database }, 'terminated a session that exceeded session.max_input');
         session.lose(error);
       },
       onWork: worker?.beforeStep,

@@ -29,7 +29,7 @@ export function* classifyLater(context: Context, bytes: Buffer, start: number, e
   context.waitsToRepeat = false;
   if (isCancelled()) return { type: 'refused', error: CANCELLED };
   if (found.error !== undefined) {
-    context.hooks.log.warn({ err: found.error, bytes: text.length }, 'a query could not be examined');
+    context.hooks.log.warn({ err: found.error, bytes: text.length }, 'could not parse a query');
     return { type: 'syntax-error', mayControl: true };
   }
   if (found.statements === undefined) return notUnderstood(text);

@@ -59,7 +59,7 @@ export type Classified = Exclude<Classification, { type: 'later' }>;
 export type Plain = Extract<Classification, { type: 'plain' }>;
 
 const NOT_BY_EXECUTE = refused(
-  'EXECUTE runs nothing but queries in a coordinated database',
+  'EXECUTE can run only queries in a coordinated database',
   'Execute the prepared statement through the protocol, or send its text.',
 );
 const READING: Classified = { type: 'read' };
@@ -271,6 +271,6 @@ export function asParsed(classification: Classified): ParsedText {
 const PARSED_READ: ParsedText = { kind: READ, text: undefined, locks: false, query: true };
 
 /** Where PostgreSQL refuses the text as well, it does so at its Parse. */
-const NOT_UNDERSTOOD = unsupported('the query is not understood', 'Send its statements one by one.');
+const NOT_UNDERSTOOD = unsupported('the proxy could not parse the query', 'Send its statements one by one.');
 
 const about = ({ kind, locks }: Statement) => ({ kind, locks, query: false });

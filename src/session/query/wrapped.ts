@@ -137,7 +137,7 @@ export function* checkOnly(context: Context, check: Buffer): Procedure {
   const segment = context.link.add(new InjectedSegment(), check);
   yield* answered(segment);
   if (segment.failed === undefined)
-    context.sendError(refused('the query is not understood', 'Send its statements one by one.'));
+    context.sendError(refused('the proxy could not parse the query', 'Send its statements one by one.'));
   else context.client.push(failureOf(context, segment.failed));
   context.sendReady();
 }

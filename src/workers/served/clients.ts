@@ -44,7 +44,7 @@ export class ServedClients {
           worker.request('abort', pid, error).catch((failure: unknown) => {
             // A worker that is gone has taken its transactions with it.
             if (!this.#isGone)
-              log.error({ err: failure, pid }, 'a worker could not roll back a transaction in the way');
+              log.error({ err: failure, pid }, 'a worker could not roll back a transaction that blocks a replay');
             return false;
           });
         ports.registry.add(pid, { precedence, held, abort });

@@ -15,7 +15,7 @@ export class ServedLocks {
     };
     this.calls = {
       openLocks: (number, database) => {
-        if (locks === undefined) throw new Error('advisory locks are not those of the cluster');
+        if (locks === undefined) throw new Error('advisory locks are not coordinated in this cluster');
         this.#sessions.set(number, new ServedSession(worker, number, (lost) => locks.open(database, lost)));
       },
       acquire: (asker, lock, options) => {

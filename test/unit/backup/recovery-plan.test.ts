@@ -38,14 +38,16 @@ describe('the plan of a recovery', () => {
 
   it('is refused where what was overtaken was never prepared', () => {
     const held = { ...entry(10), commits: [{ gid: 'g', previous: lsn(310n), held: true }] };
-    expect(() => planRecovery([CONSISTENT, entry(11, 300), held, end()], BACKUP, 10)).toThrow('a held transaction');
+    expect(() => planRecovery([CONSISTENT, entry(11, 300), held, end()], BACKUP, 10)).toThrow(
+      'an unprepared transaction',
+    );
   });
 
   it('is refused for entries that backup and WAL do not cover', () => {
     const events = [entry(7, 50), CONSISTENT, entry(10, 200), end()];
     expect(() => planRecovery(events, BACKUP, 11)).toThrow('the WAL ends at entry 10');
-    expect(() => planRecovery(events, BACKUP, 6)).toThrow('holds commits behind entry 6');
-    expect(() => planRecovery(events.slice(1), BACKUP, 4)).toThrow('holds commits behind entry 4');
+    expect(() => planRecovery(events, BACKUP, 6)).toThrow('contains commits after entry 6');
+    expect(() => planRecovery(events.slice(1), BACKUP, 4)).toThrow('contains commits after entry 4');
   });
 });
 

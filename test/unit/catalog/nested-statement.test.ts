@@ -23,7 +23,7 @@ describe('a schema statement inside a function', () => {
   });
 
   it('is never another one than what ran: a name may look like the end of the text', () => {
-    expect(() => read(within(`DROP TABLE "a""\n${BLOCK}"`))).toThrow('cannot be told');
+    expect(() => read(within(`DROP TABLE "a""\n${BLOCK}"`))).toThrow('could not determine the text');
   });
 
   it('is one of several in a text, by how many have run', () => {
@@ -41,7 +41,7 @@ describe('a schema statement inside a function', () => {
   it('is a numbered one of an SQL function', () => {
     const source = 'SELECT 1; CREATE TABLE a (b int)';
     expect(read({ stack: `SQL function "f" statement 2\n${BLOCK}`, source }).trim()).toBe('CREATE TABLE a (b int)');
-    expect(() => read({ stack: `SQL function "f" statement 3`, source })).toThrow('cannot be told');
+    expect(() => read({ stack: `SQL function "f" statement 3`, source })).toThrow('could not determine the text');
   });
 
   it('names the user of the session, whom its role need not know', () => {

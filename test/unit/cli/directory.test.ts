@@ -26,7 +26,7 @@ describe("a playground's directory", () => {
   it('refuses another number of nodes than its data is for', () => {
     const directory = new PlaygroundDirectory(temp);
     directory.saveSettings({ nodes: 3, witness: false, port: 6001, secret: 'x' });
-    expect(() => directory.decideSettings({ nodes: 5, port: undefined })).toThrow('holds a playground of 3 nodes');
+    expect(() => directory.decideSettings({ nodes: 5, port: undefined })).toThrow('contains a playground of 3 nodes');
   });
 
   it('keeps the third vote, of which there is one', () => {
@@ -42,7 +42,7 @@ describe("a playground's directory", () => {
   it('says which file is damaged', () => {
     const directory = new PlaygroundDirectory(temp);
     writeFileSync(directory.settingsFile, '{');
-    expect(() => directory.settings()).toThrow(/playground\.json can't be read/);
+    expect(() => directory.settings()).toThrow(/could not read .*playground\.json/);
   });
 
   it('replaces a file as a whole', () => {
@@ -74,7 +74,7 @@ describe("a playground's directory", () => {
     const user = runUser()!;
     const directory = new PlaygroundDirectory(join(closed, 'playground'));
     expect(() => directory.create([1], user)).toThrow(
-      new RegExp(`runs as user ${user.name}, and that user can't reach ${directory.path}: choose a --dir below`),
+      new RegExp(`runs as user ${user.name}, who cannot access ${directory.path}: choose a --dir below`),
     );
     expect(statSync(directory.path, { throwIfNoEntry: false })).toBeUndefined();
   });

@@ -27,7 +27,7 @@ describe('a partition', () => {
   it.each([
     [[[1]], {}, 'at least two groups'],
     [[[1], [2], [3]], { oneWay: true }, 'exactly two groups'],
-    [[[1], [2]], { oneWay: true, reset: true }, "don't go together"],
+    [[[1], [2]], { oneWay: true, reset: true }, 'cannot be used with'],
     [[[1], [5]], {}, 'there is no node 5; the nodes are 1, 2, 3, 4'],
     [[[1, 2], [2]], {}, 'node 2 is named twice'],
   ])('refuses %j with %o', (groups, more, message) => {

@@ -29,7 +29,7 @@ const STATUS: ClusterStatus = {
 it('says whether a witness can be reached, which is no member and so not in the table', () => {
   const lines = (reachable: boolean) => formatStatus({ ...STATUS, witnesses: [{ id: 3, reachable }] });
   expect(lines(true)).toContain('  witness        node 3, reachable');
-  expect(lines(false)).toContain("  witness        node 3, can't be reached");
+  expect(lines(false)).toContain('  witness        node 3, unreachable');
   expect(formatStatus(STATUS).join('\n')).not.toContain('witness');
 });
 
@@ -40,7 +40,7 @@ it('says which links are encrypted, and whose certificate would not do', () => {
     { id: 3, encrypted: true, problem },
   ];
   const lines = formatStatus({ ...STATUS, links });
-  expect(lines).toContain('  links          node 2 in clear, node 3 encrypted');
+  expect(lines).toContain('  links          node 2 unencrypted, node 3 encrypted');
   expect(lines).toContain(`  links          ${problem}`);
 });
 

@@ -27,7 +27,7 @@ it('says that a password is missing, and where to give it', async () => {
   await new Promise<void>((done) => server.listen(0, '127.0.0.1', done));
   const uri = `postgresql://app@127.0.0.1:${(server.address() as AddressInfo).port}/app`;
   await expect(verify(targetsOfUris([uri, uri]))).rejects.toThrow(
-    /database app: it asks for a password: set PGPASSWORD/,
+    /database app: it requires a password: set PGPASSWORD/,
   );
   server.close();
 });

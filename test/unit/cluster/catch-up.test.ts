@@ -236,7 +236,7 @@ describe('a node that comes back', () => {
       return false;
     };
     const proxy = await startReader(startDonor({ a: history }), inOne(history), { isLost });
-    await waitFor('it is noticed', () => proxy.catchUp.problem?.includes('could not keep the changes'));
+    await waitFor('it is noticed', () => proxy.catchUp.problem?.includes('could not store the changes'));
     mkdirSync(spool);
     await waitFor('everything is replayed', proxy.isDone);
     expect(proxy.hasAll()).toBe(true);

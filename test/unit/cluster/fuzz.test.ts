@@ -96,7 +96,7 @@ describe('messages of peers', () => {
       }
     }
     for (const none of [null, undefined, 7, 'beat', [], true, {}])
-      expect(() => assertReadable(kind, none)).toThrow('cannot be read');
+      expect(() => assertReadable(kind, none)).toThrow('could not read a message');
   });
 
   it('come in frames however they are cut', async () => {

@@ -31,7 +31,7 @@ async function greeted(): Promise<{ dialler: Socket; acceptor: Socket; greeting:
 
 test.each([
   ['what is no JSON', 'nonsense\n', 'JSON'],
-  ['what is not proven', '{"refused":"you","had":9,"proof":"0"}\n', 'nothing was asked'],
+  ['what is not proven', '{"refused":"you","had":9,"proof":"0"}\n', 'unexpected handshake message'],
   ['what never ends', 'x'.repeat(5000), 'too long'],
 ])('a link ends when the acceptor says %s after the handshake', async (_what, bytes, reason) => {
   const { dialler, acceptor, greeting } = await greeted();

@@ -100,12 +100,12 @@ describe('links between two nodes', () => {
   it('are refused in clear by a node that requires TLS, and both say so', async () => {
     const start = await pair();
     const [first, second] = [await start(one, 'require', good), await start(two, undefined, other)];
-    const reason = 'node 1 requires TLS (peer_tls.mode), which node 2 does not have';
+    const reason = 'node 1 requires TLS (peer_tls.mode), which node 2 does not use';
     await waitFor('node 2 is told', () =>
       second.warnings.some((line) => line.includes(`refused by node 1: ${reason}`)),
     );
     expect(first.warnings).toContain(`peer refused: ${reason}`);
-    const own = 'node 2 has no TLS for its peers, which peer_tls.mode requires here';
+    const own = 'node 2 does not use TLS for its peers, which peer_tls.mode requires here';
     await waitFor('node 1 says what it wants', () => first.warnings.some((line) => line.includes(own)));
     expect([first.reaches(two), second.reaches(one)]).toEqual([false, false]);
   });
@@ -163,19 +163,23 @@ describe('the files of a certificate', () => {
     expect(tls.current).toBe(before);
     expect(tls.current).toBe(before);
     expect(problems).toEqual([
-      `peer_tls.key_file: ${files.key} is not the key of the certificate in ${files.cert}; what was read before goes on to hold`,
+      `peer_tls.key_file: ${files.key} is not the key of the certificate in ${files.cert}; the previous files remain in use`,
     ]);
     copyFileSync(other.cert, files.cert);
     expect(tls.current.own?.subjectAltName).toBe('DNS:two.test');
   });
 
   it.each([
-    ['a key that is none', () => ({ ...good, key: good.cert }), /^peer_tls.key_file: .* has no private key without/],
+    [
+      'a key that is none',
+      () => ({ ...good, key: good.cert }),
+      /^peer_tls.key_file: .* contains no private key without/,
+    ],
     ['another key', () => ({ ...good, key: other.key }), /^peer_tls.key_file: .* is not the key of the certificate in/],
     [
       'no file',
       () => ({ ...good, cert: join(folder, 'none') }),
-      /^peer_tls.cert_file: .*none can't be read: no such file/,
+      /^peer_tls.cert_file: .*none cannot be read: no such file/,
     ],
   ])('are refused with %s', (_what, files, message) => {
     expect(() => readCredentials(filesOf(files()))).toThrow(message);

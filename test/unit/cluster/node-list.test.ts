@@ -46,10 +46,10 @@ describe('the list of nodes', () => {
 
   it('lets a stopped node go, and the next one only when all have done so', () => {
     said.set(two, agreeing);
-    expect(list.objection(three, true)).toContain('node 3 still runs');
+    expect(list.objection(three, true)).toContain('node 3 is still running');
     said.delete(three);
     excluded = [two];
-    expect(list.objection(three, true)).toContain('node 2 is no member');
+    expect(list.objection(three, true)).toContain('node 2 is not a member');
     excluded = [three];
     expect(list.objection(three, true)).toBeUndefined();
     configured = [one, two];
@@ -59,11 +59,11 @@ describe('the list of nodes', () => {
   });
 
   it.each([
-    ["can't be reached", undefined],
-    ['is of an earlier version', { nodes: '1 2 3' }],
-    ['is in the middle of another change', { ...agreeing, voters: '2 3' }],
+    ['is unreachable', undefined],
+    ['runs an earlier version', { nodes: '1 2 3' }],
+    ['has another change in progress', { ...agreeing, voters: '2 3' }],
     ['does not count yet', { ...agreeing, votes: false }],
-    ['has yet to get entry 10', { ...agreeing, decided: logIndex(9) }],
+    ['has not received log entry 10', { ...agreeing, decided: logIndex(9) }],
   ])('keeps a node while another one %s', (reason, beat) => {
     said = new Map(beat === undefined ? [] : [[two, beat]]);
     expect(list.objection(three, true)).toContain(`node 2 ${reason}`);
@@ -103,14 +103,14 @@ describe('the list of nodes', () => {
     said = new Map([two, four].map((node) => [node, { nodes: '1 2 3 4', votes: true }]));
     list.look();
     expect(voters).toEqual([one, two, three]);
-    expect(list.objection(five)).toContain('node 4 has yet to become a voter');
+    expect(list.objection(five)).toContain('node 4 is not a voter yet');
   });
 
   it('adds none while another node has others, or can not be asked', () => {
     said.set(two, { nodes: '1 2 3 5', votes: true });
     expect(list.objection(four)).toContain('node 2 has other nodes in its configuration (1 2 3 5)');
     said.delete(two);
-    expect(list.objection(four)).toContain("node 2 can't be reached");
+    expect(list.objection(four)).toContain('node 2 is unreachable');
   });
 
   it('lets a former voter in again though a node is away', () => {

@@ -118,7 +118,7 @@ describe('the links between two nodes', () => {
     await waitFor('node 2 reaches node 1', () => reached(second));
     await waitFor('node 1 hears node 2', () => first.heard.length === 1);
     const again = await start(2, { name: log, last: logIndex(49) }, new PeerLogs(), { port: await freePort() });
-    const reason = 'another process runs as node 2 already';
+    const reason = 'another process is already connected as node 2';
     await waitFor('it is told so', () => again.warnings.some((line) => line.includes(reason)));
     expect(reached(again)).toBe(false);
     expect(again.wentBack).toEqual([]);
@@ -155,8 +155,8 @@ describe('the links between two nodes', () => {
   });
 
   it.each([
-    ['that is too large', Buffer.from([0xff, 0xff, 0xff, 0xff, 0]), 'above the limit'],
-    ['that is not whole', Buffer.from([0, 0, 0, 1, 0xdc]), 'cannot be read'],
+    ['that is too large', Buffer.from([0xff, 0xff, 0xff, 0xff, 0]), 'exceeds the limit'],
+    ['that is not whole', Buffer.from([0, 0, 0, 1, 0xdc]), 'could not read a message'],
   ])('end with a message %s, and can be made again', async (_what, bytes, reason) => {
     const start = await pair();
     const first = await start(1, { name: 'a', last: logIndex(0) }, new PeerLogs());

@@ -109,7 +109,7 @@ test('nobody is suspected of a vote that was never asked for, nor is a transacti
   coordinator.step({ type: 'prepared', gid, now: 0 });
   coordinator.step({ type: 'decoding', database: 'other', now: 500 });
   coordinator.step({ type: 'decoding', database: 'app', now: 1500 });
-  expect(coordinator.list()).toMatchObject([{ waitsFor: 'its changes out of the WAL of this node' }]);
+  expect(coordinator.list()).toMatchObject([{ waitsFor: 'the decoding of its changes on this node' }]);
   expect(coordinator.step({ type: 'tick', now: 3000 })).not.toContainEqual(
     expect.objectContaining({ type: 'suspect' }),
   );
@@ -131,7 +131,7 @@ test('a transaction whose changes do not come out of the WAL is given up, and no
   expect(coordinator.step({ type: 'rolled-back', gid })).toMatchObject([
     {
       type: 'answer',
-      outcome: { type: 'aborted', error: { sqlstate: '57P03', message: expect.stringContaining('WAL') as string } },
+      outcome: { type: 'aborted', error: { sqlstate: '57P03', message: expect.stringContaining('decoded') as string } },
     },
     { type: 'release' },
   ]);

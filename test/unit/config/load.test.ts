@@ -131,12 +131,12 @@ session:
 
   it('finds what is not YAML', () => {
     expect(problemsOf('node: [1\n')[0]).toMatch(/^pgmm\.yaml:2:1: is not YAML: /);
-    expect(problemsOf('```yaml\nnode: 1\n```\n')).toEqual([
-      'pgmm.yaml:1:1: is a fence of Markdown around the text: remove the line',
+    expect(problemsOf('```yaml\nnode: 1\n```\n')).toEqual(['pgmm.yaml:1:1: is a Markdown code fence: remove the line']);
+    expect(problemsOf('cluster:\n\tname: dev\n')).toEqual([
+      'pgmm.yaml:2:1: is a tab: YAML allows only spaces for indentation',
     ]);
-    expect(problemsOf('cluster:\n\tname: dev\n')).toEqual(['pgmm.yaml:2:1: is a tab: YAML indents by spaces only']);
     expect(problemsOf('node:\u00a01\ncluster: {}\n')).toEqual([
-      'pgmm.yaml:1:6: is a space that YAML does not know, such as a non-breaking one: type an ordinary one',
+      'pgmm.yaml:1:6: is a space that YAML does not allow, such as a non-breaking one: use an ordinary space',
     ]);
     expect(problemsOf(`${MINIMAL}postgres:\n  password: geh\uFFFDim\n`)).toEqual([
       'pgmm.yaml:9:13: is not in UTF-8: save the file in that encoding',
@@ -150,8 +150,8 @@ session:
 
   it.each([
     ['node: 2', 'node: 3', '1:7: node: expected the id of an entry of nodes (1, 2), got 3'],
-    ['id: 1', 'id: 2', '6:9: nodes[1].id: expected an id of its own, got that of nodes[0]'],
-    ['host: a', 'host: b', '7:11: nodes[1].peer: expected an address of its own, got that of nodes[0]'],
+    ['id: 1', 'id: 2', '6:9: nodes[1].id: expected a unique id, got that of nodes[0]'],
+    ['host: a', 'host: b', '7:11: nodes[1].peer: expected a unique address, got that of nodes[0]'],
     [
       'name: dev',
       'name: a:b',
@@ -207,9 +207,9 @@ session:
 
   it('reports files that cannot be read at the setting that names them', () => {
     expect(problemsOf(MINIMAL.replace('secret: 0123456789abcdef', 'secret_file: /nowhere/s'))[0]).toMatch(
-      /^pgmm\.yaml:2:36: cluster\.secret_file: expected a file that can be read: no such file/,
+      /^pgmm\.yaml:2:36: cluster\.secret_file: expected a readable file: no such file/,
     );
-    expect(() => loadConfig('/nowhere/pgmm.yaml')).toThrow("/nowhere/pgmm.yaml:1:1: can't be read: no such file");
+    expect(() => loadConfig('/nowhere/pgmm.yaml')).toThrow('/nowhere/pgmm.yaml:1:1: cannot be read: no such file');
   });
 });
 
@@ -217,7 +217,7 @@ describe('TLS between the nodes', () => {
   it('needs files that can be read, and all three', () => {
     const files = '{ ca_file: /nowhere/ca, cert_file: /nowhere/cert, key_file: /nowhere/key }';
     expect(problemsOf(`${MINIMAL}peer_tls: ${files}\n`)).toEqual([
-      "pgmm.yaml:8:46: peer_tls.cert_file: /nowhere/cert can't be read: no such file or directory",
+      'pgmm.yaml:8:46: peer_tls.cert_file: /nowhere/cert cannot be read: no such file or directory',
     ]);
     expect(problemsOf(`${MINIMAL}peer_tls: { mode: require }\n`).join('\n')).toMatch(
       /ca_file: is required.*\n.*cert_file: is required.*\n.*key_file: is required/,
@@ -306,18 +306,20 @@ describe('how data are replaced by a copy', () => {
       `${MINIMAL}databases: [postgres, template1]\nreclone: { method: logical }\n`,
     );
     expect(others).toEqual([]);
-    expect(problem).toContain('reclone.method: expected another method, or a database that is not among databases');
+    expect(problem).toContain(
+      'reclone.method: expected another method, or a database that is not listed under "databases"',
+    );
   });
 });
 
 describe('the settings for security', () => {
   it.each([
     ['postgres: { session_ssl: require }', 'postgres.session_ssl: expected disable: postgres.host is a Unix-domain'],
-    ['postgres: { host: a, session_ssl: verify-full, ssl_ca_file: /nowhere }', "ssl_ca_file: /nowhere can't be read"],
+    ['postgres: { host: a, session_ssl: verify-full, ssl_ca_file: /nowhere }', 'ssl_ca_file: /nowhere cannot be read'],
     ['access: [{ action: require-tls }]', 'access[0].action: require-tls needs listen.tls'],
     ['access: [{ action: require-certificate }]', 'needs listen.tls.ca_file'],
     ['access: [{ action: allow, addresses: [10.0.0.0/33] }]', 'access[0].addresses[0]: expected an IP address'],
-    ['telemetry: { authorization_file: /nowhere }', 'telemetry.authorization_file: expected a file that can be read'],
+    ['telemetry: { authorization_file: /nowhere }', 'telemetry.authorization_file: expected a readable file'],
   ])('refuse %s', (line, problem) => {
     expect(problemsOf(MINIMAL + line).join()).toContain(problem);
   });

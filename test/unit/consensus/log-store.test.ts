@@ -148,7 +148,7 @@ test('damage of the last record of an earlier segment, and a missing segment, ar
   const bytes = disk.bytes(`${DIR}/log-0000000002`);
   const at = bytes.lastIndexOf('y');
   bytes[at] ^= 1;
-  await expect(reopen(disk, 512)).rejects.toThrow('ends early');
+  await expect(reopen(disk, 512)).rejects.toThrow('is truncated');
   bytes[at] ^= 1;
   await disk.remove(`${DIR}/log-0000000002`);
   await expect(reopen(disk, 512)).rejects.toThrow('is missing');

@@ -19,7 +19,7 @@ test.each([
   ['Redis Cluster', { redis_mode: 'cluster' }, 'Cluster'],
   ['Valkey', { server_name: 'valkey', server_mode: 'standalone' }, undefined],
   ['Valkey Cluster', { server_name: 'valkey', server_mode: 'cluster' }, 'Cluster'],
-  ['a server that does not say', {}, 'does not say'],
+  ['a server that does not say', {}, 'does not report'],
 ])('%s is judged by its mode', (_, mode, reason) => {
   const info = new Map(Object.entries({ ...ALONE, ...mode }));
   const problem = problemOf({ info, settings: RIGHT, clients: [] }, false);

@@ -169,7 +169,7 @@ test('one that forgot is told apart from one that begins, also by a voter that h
   }
   expect(forgetful.counts).toBe(false);
   expect(b.counts).toBe(false);
-  expect(forgetful.problem).toContain('has begun without it');
+  expect(forgetful.problem).toContain('has started without it');
   expect(ask(b, ids[1], a, ids[0])).toBe('counts');
   expect(forgetful.onLetIn('3.1')).toBe(false);
   expect(forgetful.onLetIn('3.2')).toBe(true);

@@ -106,7 +106,7 @@ describe('when a copy is made', () => {
 
   it('is not of data that have what no other node has, unless somebody asks for it and there are no others', async () => {
     start({ donors: () => [{ node: TWO, committed: STANDS_AT, bypassed: true }] });
-    await held('past the proxy of node 2');
+    await held('bypassed the proxy of node 2');
     request();
     await isAsked(TWO);
   });
@@ -127,7 +127,7 @@ describe('when a copy is made', () => {
     writeFileSync(join(root, REQUEST_FILE), '2');
     const donors = [{ node: THREE, committed: STANDS_AT, bypassed: false }];
     start({ donors: () => donors });
-    await held('from node 2, which is no member');
+    await held('from node 2, which is not a reachable member');
     donors.push({ node: TWO, committed: STANDS_AT, bypassed: true });
     await isAsked(TWO);
     expect(asked).toEqual([TWO]);

@@ -21,7 +21,7 @@ describe('room for a copy', () => {
     const { bavail, bsize } = await statfs(directory);
     await expect(checkRoom(bavail * bsize * 1.5, [directory, directory])).rejects.toThrow(
       new RegExp(
-        `^there is no room for it: \\d+ MiB are to come and 64 to be left, ${directory} and ${directory} have \\d+$`,
+        `^not enough disk space: the copy needs \\d+ MiB and a reserve of 64, but ${directory} and ${directory} have \\d+$`,
       ),
     );
   });

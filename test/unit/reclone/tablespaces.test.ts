@@ -43,7 +43,7 @@ describe('where a tablespace goes', () => {
     );
     expect(() => locations([['slow', '/donor/fast']], [])).toThrow('both go to /donor/fast');
     const inPlace = [{ oid: '1', name: 'here', location: 'pg_tblspc/1' }];
-    expect(() => placeTablespaces(inPlace, { set: [], present: [] })).toThrow('lies in the data directory');
+    expect(() => placeTablespaces(inPlace, { set: [], present: [] })).toThrow('is inside the data directory');
   });
 });
 
@@ -168,7 +168,7 @@ describe('putting tablespaces in place', () => {
     await expect(data.completeCopy(manifest())).rejects.toThrow(`pg_tblspc/16384/${VERSION}/5/9 is damaged`);
     writeFileSync(join(root, `own/pgmm-copy/${VERSION}/5/9`), 'new');
     writeFileSync(join(root, `own/pgmm-copy/${VERSION}/5/99`), 'more');
-    await expect(data.completeCopy(manifest())).rejects.toThrow('does not know');
+    await expect(data.completeCopy(manifest())).rejects.toThrow('is not in its manifest');
     await new DataDirectory(data.path).discardCopy();
     expect(readdirSync(join(root, 'own'))).toEqual([VERSION]);
     expect(readdirSync(join(root, 'new'))).toEqual([]);
@@ -177,7 +177,7 @@ describe('putting tablespaces in place', () => {
 
   it.each([
     ['another PostgreSQL uses', 'taken', 'which another PostgreSQL uses'],
-    ['has no parent', 'a/b', 'there is no'],
+    ['has no parent', 'a/b', 'does not exist'],
     ['is in the data directory', 'pg/inside', 'in the data directory'],
   ])('takes no location that %s', async (_what, directory, message) => {
     fill({ [`taken/${VERSION}/5/1`]: 'theirs' });

@@ -93,7 +93,7 @@ const SCENARIOS: Record<string, { say: Buffer[]; told: string[]; ran: string[]; 
   },
   'several statements that nobody understands, and control among them': {
     say: [send.query('INSERT nonsense; COMMIT'), send.query('SELECT 1')],
-    told: ['E ERROR 0A000 the query is not understood', 'Z I', ROW, 'D |value', 'C SELECT 1', 'Z I'],
+    told: ['E ERROR 0A000 the proxy could not parse the query', 'Z I', ROW, 'D |value', 'C SELECT 1', 'Z I'],
     ran: ['SELECT 1'],
     prepared: 0,
   },
@@ -253,7 +253,7 @@ describe('a session, with its bytes cut at every place', () => {
     async (sql) => {
       const bench = new Bench();
       await bench.say(send.parse(sql, 'p'), send.sync(), send.query('BEGIN'), send.query('INSERT 1'));
-      const refused = ['E ERROR 0A000 EXECUTE runs nothing but queries in a coordinated database', 'Z E'];
+      const refused = ['E ERROR 0A000 EXECUTE can run only queries in a coordinated database', 'Z E'];
       expect(await bench.say(send.query('EXECUTE p'))).toEqual(refused);
       expect(await bench.say(send.query('ROLLBACK'), send.query('BEGIN'))).toEqual([
         'C ROLLBACK',

@@ -53,7 +53,7 @@ describe('calls that lock', () => {
     "regclass('t')::int",
   ])('are refused where the key differs between nodes: %s', (key) => {
     const kind = kindOf(`SELECT pg_try_advisory_lock(${key})`);
-    expect(kind).toMatchObject({ type: 'unsupported', reason: expect.stringContaining('object id') as string });
+    expect(kind).toMatchObject({ type: 'unsupported', reason: expect.stringContaining('OID') as string });
   });
 
   it('may be named by what is a name on every node', () => {

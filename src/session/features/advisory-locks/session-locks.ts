@@ -12,10 +12,10 @@ import type {
 /** The session ends because others may be given its locks. */
 export const LOCKS_LOST = new PgError(
   '57P01',
-  'terminating connection: this node may have lost its place in the cluster, and with it the advisory locks of this session',
+  'terminating connection because this node may have left the cluster and lost the advisory locks of this session',
   {
     severity: 'FATAL',
-    hint: 'Connect again, to another node if need be, and take the locks anew. Transactions that were not committed are rolled back.',
+    hint: 'Reconnect to any member, and take the locks again. Uncommitted transactions are rolled back.',
   },
 );
 
@@ -81,7 +81,7 @@ export class SessionLocks {
 
   acquire(lock: HeldLock, options: AcquireOptions, wake: () => void): LockWait {
     this.#session ??= this.#open();
-    if (this.#session === undefined) throw new Error('advisory locks are not those of the cluster');
+    if (this.#session === undefined) throw new Error('advisory locks are not coordinated in this cluster');
     this.#wait = this.#session.acquire(lock.key, lock.shared, options, wake);
     return this.#wait;
   }

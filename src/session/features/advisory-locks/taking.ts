@@ -173,7 +173,7 @@ function* keep(context: Context, style: Style, lock: HeldLock): Procedure {
 }
 
 const notKept = (key: string): PgError =>
-  new PgError('01000', `advisory lock ${key} was released, as another node has it`, {
+  new PgError('01000', `advisory lock ${key} was released because another node holds it`, {
     severity: 'WARNING',
-    detail: 'A statement took it that failed.',
+    detail: 'The statement that took it has failed.',
   });

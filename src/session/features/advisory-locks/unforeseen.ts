@@ -55,7 +55,7 @@ export function* claimLocks(
 }
 
 const BY_OID = refused(
-  'the key of an advisory lock is the object id of a table, a function, a type or a schema, which is another one on each node',
+  'the key of an advisory lock is the OID of a table, function, type or schema, which differs between nodes',
   "Use the object's name: pg_advisory_xact_lock(hashtext('public.t')).",
 );
 
@@ -101,7 +101,7 @@ export function duplicateUnderLock(context: Context, sqlstate: string, message: 
 }
 
 const UNSEEN = refused(
-  'the transaction took an advisory lock where the proxy could not see it, which holds on this node only',
+  'the transaction took an advisory lock that the proxy could not coordinate, and that is valid only on this node',
   'Take it by SELECT pg_advisory_xact_lock(…), or set advisory_locks to local in the configuration of the nodes.',
 );
 

@@ -19,7 +19,7 @@ describe('the tools for a dump', () => {
   it('know the server, and write nothing that the other one may not know', () => {
     expect(chooseTools([at('/a', 15), at('/b', 17), at('/c', 18)], 16, 18).dump).toBe('/b');
     expect(() => chooseTools([at('/a', 15), at('/b', undefined), at('/c', 18)], 16, 17)).toThrow(
-      'a logical copy needs a pg_dump of version 16 to 17, set reclone.tools_directory: /a is of version 15, /b is not there, /c is of version 18',
+      'a logical copy needs a pg_dump of version 16 to 17, set reclone.tools_directory: /a has version 15, /b does not exist, /c has version 18',
     );
   });
 
@@ -78,7 +78,7 @@ describe('frames', () => {
   });
 
   it('of something else are refused', () => {
-    expect(() => new FrameSplitter().push(Buffer.from('\0\0\0\x05nbase.tar\0'))).toThrow('not a logical copy');
+    expect(() => new FrameSplitter().push(Buffer.from('\0\0\0\x05nbase.tar\0'))).toThrow('did not send a logical copy');
   });
 });
 
@@ -116,7 +116,7 @@ describe('names', () => {
   it('of databases to work from are of one that is not replaced', () => {
     expect(maintenanceDatabase(['app'], 'admin')).toBe('admin');
     expect(maintenanceDatabase(['app', 'postgres'], 'postgres')).toBe('template1');
-    expect(() => maintenanceDatabase(['postgres', 'template1'], 'postgres')).toThrow('needs a database');
+    expect(() => maintenanceDatabase(['postgres', 'template1'], 'postgres')).toThrow('must connect to a database');
   });
 });
 

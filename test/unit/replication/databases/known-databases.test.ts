@@ -54,7 +54,9 @@ describe('the databases of the cluster', () => {
   });
 
   it('must be there, and have everything', () => {
-    expect(() => choose([one('postgres')], ['postgres', 'app'])).toThrow('database "app" does not exist');
+    expect(() => choose([one('postgres')], ['postgres', 'app'])).toThrow(
+      'database "app" exists in the cluster, but not on this server',
+    );
     expect(() => choose([one('postgres')], ['postgres'], { missing: [CREATED] })).toThrow('database "shop"');
     expect(() => choose(all, ['postgres', 'app'], { leftOut: ['app'] })).toThrow('database "app" lacks');
     expect(choose(all, ['postgres'], { leftOut: ['app'] })).toEqual(['postgres']);
