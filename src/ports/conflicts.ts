@@ -15,6 +15,11 @@ export interface ConflictVictim {
    */
   readonly awaited?: boolean;
   /**
+   * True for a client's session, which a schema statement under the lease waits for. The proxy's own sessions may be
+   * waiting for that statement's node, where no server would detect the deadlock.
+   */
+  readonly isClient?: boolean;
+  /**
    * The transaction in progress, where it is held until its outcome is known: it can only be overruled as a prepared
    * one is.
    */

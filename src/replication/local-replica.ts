@@ -107,7 +107,7 @@ export class LocalReplica {
       node: options.database.node,
       conflictCheckAfter: options.conflictCheckAfter,
       victim,
-      mayBeAwaited: (pid) => options.victim(pid) !== undefined && !options.waitsForAdvisoryLock(pid),
+      mayBeAwaited: (pid) => options.victim(pid)?.isClient === true && !options.waitsForAdvisoryLock(pid),
       events: options.events,
       log: options.log,
       open: this.#requests.replays,

@@ -75,6 +75,7 @@ export interface EngineOptions {
  * as they are, or handled by one procedure at a time while those behind them wait.
  */
 export class Engine implements ConflictVictim {
+  readonly isClient = true;
   readonly toClient = new ClientOutbox();
   readonly #options: EngineOptions;
   readonly #context: Context;

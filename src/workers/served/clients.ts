@@ -47,7 +47,7 @@ export class ServedClients {
               log.error({ err: failure, pid }, 'a worker could not roll back a transaction that blocks a replay');
             return false;
           });
-        ports.registry.add(pid, { precedence, held, abort });
+        ports.registry.add(pid, { precedence, held, abort, isClient: true });
       },
       victimGone: (pid) => {
         if (this.#backends.delete(pid)) ports.registry.remove(pid);
