@@ -47,7 +47,7 @@ describe('the holder of the write lease', () => {
     await holder.query('BEGIN; UPDATE counter SET n = -1000');
     await expect.poll(writers).toEqual([3]);
     await c.cluster.dev(...fault);
-    const before = (await others[0].query('TABLE counter')).rows[0].n as number;
+    const before = (await others[0].query<{ n: number }>('TABLE counter')).rows[0].n;
     await Promise.all(
       others.map(async (client) => {
         for (let i = 0; i < 5; i++) await client.query('BEGIN; UPDATE counter SET n = n + 1; COMMIT');

@@ -20,7 +20,7 @@ let one: Config;
 let witness: pg.Client;
 
 beforeAll(async () => {
-  cluster = await (await startCluster({ relays: false })).ready();
+  cluster = await (await startCluster({ asSuperuser: true, relays: false })).ready();
   one = loadConfig(join(cluster.dir, 'node1', 'pgmm.yaml'));
   witness = new pg.Client({ host: '127.0.0.1', port: one.listen.port, user: 'postgres', database: 'postgres' });
   await witness.connect();

@@ -154,7 +154,7 @@ describe('sequences', () => {
   it('repeat no value in transactions that write nothing else', async () => {
     await nodes[0].query('CREATE SEQUENCE s MAXVALUE 9999');
     const values = [];
-    for (const node of [1, 2, 2, ...Array(30).fill(1)]) values.push(await value(node, `SELECT nextval('s')`));
+    for (const node of [1, 2, 2, ...Array<number>(30).fill(1)]) values.push(await value(node, `SELECT nextval('s')`));
     expect(new Set(values).size).toBe(values.length);
 
     await Promise.all([ids(1), ids(2)]);

@@ -113,11 +113,11 @@ describe('what a write costs', () => {
     },
   );
 
-  it('is one more message from each peer under remote_apply, where the client would wait for a heartbeat', async () => {
+  it('is one more message from each peer than a local commit, where the client would wait for a heartbeat', async () => {
     const reports = async (): Promise<number> => (await metric(2, 'pgmm_peer_messages_total{type="committed"}')) || 0;
     await on(1, 'SET synchronous_commit = remote_apply', updates(1)[0]);
     const before = await reports();
-    await on(1, ...updates(1), 'SET synchronous_commit = remote_apply', ...updates(1));
+    await on(1, 'SET synchronous_commit = local', ...updates(1), 'RESET synchronous_commit', ...updates(1));
     expect((await reports()) - before).toBe(TRANSACTIONS);
   });
 

@@ -10,7 +10,7 @@ const ROWS = 2000;
 const endOf = (query: Promise<unknown>): Promise<string> =>
   query.then(
     () => 'ok',
-    (error: pg.DatabaseError) => error.code ?? error.message,
+    (error: unknown) => (error as pg.DatabaseError).code ?? String(error),
   );
 
 /** What an application with default settings sees of the write lease. A file runs these with or without workers. */
@@ -100,7 +100,9 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
   it('hands each job to one worker, while workers on all nodes have one', async () => {
     const take = 'DELETE FROM t WHERE id = (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING id';
     const workers = await Promise.all([1, 2, 3].map((node) => begun(node)));
-    const jobs = await Promise.all(workers.map(async (worker) => (await worker.query(take)).rows[0].id as number));
+    const jobs = await Promise.all(
+      workers.map(async (worker) => (await worker.query<{ id: number }>(take)).rows[0].id),
+    );
     expect(jobs.sort()).toEqual([1, 2, 3]);
     await Promise.all(workers.map((worker) => worker.query('COMMIT')));
     expect(await cluster().rows('SELECT min(id) FROM t')).toEqual([['4']]);
@@ -136,7 +138,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     const first = await begun(1, increment(1));
     await begun(2, increment(2), 'COMMIT');
     const { rows } = await first.query('SELECT holder, state, pid = pg_backend_pid() AS is_own FROM multimaster.lease');
-    expect(rows).toEqual([{ holder: expect.any(Number), state: expect.stringMatching(/revoked/), is_own: true }]);
+    expect(rows).toEqual([{ holder: expect.any(Number) as number, state: 'revoked', is_own: true }]);
   });
 
   it('lets a session choose to fail instead of waiting', async () => {

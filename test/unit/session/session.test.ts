@@ -72,7 +72,9 @@ describe('a listener that stops', () => {
     await new Promise((resolve) => process.nextTick(resolve));
     const stopped = listener.stop(60_000);
     for (const client of clients) client.write(STARTUP);
-    expect(await answers).toEqual(clients.map(() => expect.stringContaining('C57P03\0Mthe database system is shut')));
+    expect(await answers).toEqual(
+      clients.map(() => expect.stringContaining('C57P03\0Mthe database system is shut') as string),
+    );
     await stopped;
   });
 });
