@@ -124,6 +124,17 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     expect([await value(1), await value(2)]).toEqual(['1', '1']);
   });
 
+  it('keeps the lease on a node until its server has ended a deadlock', async () => {
+    const asSuperuser = Object.assign(new URL(cluster().cluster.node(1).uri), { username: 'postgres' }).href;
+    const clients = [await connect(1, asSuperuser), await connect(1, asSuperuser)];
+    for (const [i, client] of clients.entries())
+      await client.query(`BEGIN; SET LOCAL deadlock_timeout = '2s'; ${increment(1 + i)}`);
+    const ends = clients.map((client, i) => endOf(client.query(`${increment(2 - i)}; COMMIT`)));
+    await Promise.all([2, 3].map((node) => begun(node, increment(1), increment(2), 'COMMIT')));
+    expect((await Promise.all(ends)).sort()).toEqual(['40P01', 'ok']);
+    expect([await value(1), await value(2)]).toEqual(['3', '3']);
+  });
+
   it.each([
     ['NOWAIT', 'SELECT 1', 'SELECT FROM t WHERE id = 1 FOR UPDATE NOWAIT', '55P03'],
     ['lock_timeout', 'SET LOCAL lock_timeout = 150', increment(1), '55P03'],

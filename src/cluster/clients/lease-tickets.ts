@@ -34,7 +34,7 @@ export interface LeaseStatus {
   readonly transactions: readonly { gid: Gid; pid: number; state: TicketState; seconds: number }[];
 }
 
-/** Milliseconds between two searches for deadlocks, while there are long transactions. */
+/** Milliseconds between two searches for deadlocks, while there are long transactions or the lease is stalled. */
 const DEADLOCK_CHECK = 500;
 
 interface Ticket extends LeaseTicket {
@@ -176,7 +176,8 @@ export class LeaseTickets implements Lease {
 
   /** To be called often. */
   tick(now: number): void {
-    if (now - this.#checkedAt < DEADLOCK_CHECK || !(this.#node.core.leases.long.any || this.#hasWaits)) return;
+    const { lease, long } = this.#node.core.leases;
+    if (now - this.#checkedAt < DEADLOCK_CHECK || !(long.any || this.#hasWaits || lease.isStalled(now))) return;
     this.#checkedAt = Infinity;
     void this.#findWaits().then((waits) => {
       this.#checkedAt = performance.now();

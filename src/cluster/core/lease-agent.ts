@@ -31,7 +31,7 @@ export class LeaseAgent {
     });
   }
 
-  get lease(): Pick<WriteLease, 'has'> {
+  get lease(): Pick<WriteLease, 'has' | 'isStalled'> {
     return this.#lease;
   }
 
@@ -69,6 +69,7 @@ export class LeaseAgent {
       case 'locks-held':
         return this.#long.onHeld(event.gid);
       case 'lease-waits':
+        this.#lease.onWaits(event.waits, this.#now);
         return this.#long.onWaits(event.waits, this.#now);
     }
   }

@@ -197,7 +197,7 @@ export class LongTransactions {
 }
 
 /** Returns a cycle of waits from `start` back to it through older transactions only, so each cycle has one victim. */
-function cycleOfOlder(start: Gid, waits: readonly Wait[]): Gid[] | undefined {
+export function cycleOfOlder(start: Gid, waits: readonly Wait[]): Gid[] | undefined {
   const own = parseGid(start);
   const isOlder = (gid: Gid): boolean => {
     const other = parseGid(gid);

@@ -3,6 +3,7 @@ import { HOME_MOVES, LEASE_SINCE } from '../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
+import { cycleOfOlder, type Wait } from './long-transactions.ts';
 
 /** Milliseconds. They may change at any time. */
 interface LeaseSettings {
@@ -123,6 +124,17 @@ export class WriteLease {
     if (this.#running.delete(gid)) this.#progressAt = now;
     this.#waiting.delete(gid);
     this.#long.delete(gid);
+  }
+
+  /** True if another node has waited for a part of the patience, during which no transaction has finished here. */
+  isStalled(now: number): boolean {
+    return this.#wants.size > 0 && this.#running.size > 0 && now - this.#progressAt > this.#settings.lease.patience / 4;
+  }
+
+  /** PostgreSQL ends a deadlock of running transactions after deadlock_timeout, so they do not become long ones. */
+  onWaits(waits: readonly Wait[], now: number): void {
+    const own = waits.filter((gids) => gids.every((gid) => this.#running.has(gid)));
+    if (own.some(([waiter]) => cycleOfOlder(waiter, own) !== undefined)) this.#progressAt = now;
   }
 
   onWant(from: NodeId, { term, isUrgent }: Extract<PeerMessage, { t: 'want-lease' }>, now: number): void {
