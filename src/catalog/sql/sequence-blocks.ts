@@ -292,6 +292,7 @@ $function$;
 -- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing. The backend's own counters
 -- tell which sequences it has read lately, except for values that it had cached. "nodes": all with data.
 -- "claimed": by claim_apart(), which the transaction's snapshot may not show.
+DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[]);
 DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[], oid[]);
 CREATE OR REPLACE FUNCTION multimaster.claim_values(nodes integer[], claimed oid[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$

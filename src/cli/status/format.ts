@@ -4,7 +4,7 @@ import type { ClusterStatus, NodeStatus } from '../../admin/status.ts';
 export function formatStatus(status: ClusterStatus): string[] {
   const { cluster, node, role, term, leader, log, postgres, clients, bypasses, inDoubt, nodes } = status;
   const leads = leader === null ? 'no leader' : `node ${leader} leads`;
-  const writes = status.writable ? 'takes writes' : `does not accept writes: ${status.reasons.join('; ')}`;
+  const writes = status.writable ? 'accepts writes' : `does not accept writes: ${status.reasons.join('; ')}`;
   return [
     `node ${node} of cluster "${cluster}": ${writes}`,
     `  decision log   ${role}, term ${term}, ${leads}; ${log.committed} entries decided`,
