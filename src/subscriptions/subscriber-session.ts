@@ -113,7 +113,7 @@ export class SubscriberSession implements ConflictVictim {
     const gid = commits.allocate(this.#database);
     // Columns that the publisher lacks may take their defaults from sequences.
     const [, [answer]] = await this.connection.query(`SELECT multimaster.run_for_origin(${plainLiteral(statement)});
-      SELECT multimaster.claim_values(false, '{${sequences.nodes.join(',')}}', '{}')`);
+      SELECT multimaster.claim_values('{${sequences.nodes.join(',')}}', '{}')`);
     const { told, lost, due = [] } = readClaims(answer) ?? {};
     for (const relation of due) void sequences.extend(this.#database, relation);
     if (lost !== undefined) throw valuesLost(lost);
