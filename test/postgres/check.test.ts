@@ -61,7 +61,7 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     const wanted = configFor(server, 'reclone: { method: logical, tools_directory: /nowhere }');
     expect((await check(wanted)).get('pg_dump')).toMatchObject({
       status: 'warning',
-      found: expect.stringContaining('/nowhere/pg_dump is not there') as string,
+      found: expect.stringContaining('/nowhere/pg_dump does not exist') as string,
       cure: expect.stringContaining('reclone.tools_directory') as string,
     });
     const optional = configFor(server, 'reclone: { tools_directory: /nowhere }');

@@ -126,7 +126,7 @@ describe('the life of a playground', () => {
     const cluster = await start({ env: { PGMM_DEV_PROXY_COMMAND: command } });
     expect(await cluster.ended()).toBe(1);
     expect(cluster.output).toMatch(
-      /node 1's proxy ended at once \(exit code 3\); its log .* ends:\nno such setting: colour/,
+      /node 1's proxy exited immediately \(exit code 3\); its log .* ends:\nno such setting: colour/,
     );
     expect(cluster.node(1).pids).toEqual({ proxy: null, postgres: null });
   });

@@ -100,7 +100,7 @@ describe('pgmm dev, with stand-ins for the proxies', () => {
     expect(cluster.node(2).pids.proxy).toBeNull();
     expect(await answers(2)).toBe(false);
     expect(await query(cluster.node(2).postgresUri, 'SELECT 1')).toHaveLength(1);
-    await expect(cluster.dev('kill', '2', 'proxy')).rejects.toThrow("can't kill: node 2's proxy is stopped");
+    await expect(cluster.dev('kill', '2', 'proxy')).rejects.toThrow("cannot kill: node 2's proxy is stopped");
     await cluster.dev('start', '2', 'proxy');
     expect(await answers(2)).toBe(true);
     expect(cluster.node(2).pids.proxy).not.toBe(before.pid);
@@ -137,11 +137,11 @@ describe('pgmm dev, with stand-ins for the proxies', () => {
     expect(all.map(isStopped)).toEqual(all.map(() => true));
     expect((await cluster.status()).nodes[0]).toMatchObject({ proxy: 'paused', postgres: 'paused' });
     expect(await answers(1)).toBe(false);
-    await expect(cluster.dev('start', '1')).rejects.toThrow("can't start: node 1's PostgreSQL is paused");
+    await expect(cluster.dev('start', '1')).rejects.toThrow("cannot start: node 1's PostgreSQL is paused");
     await cluster.dev('resume', '1');
     expect(all.map(isStopped)).toEqual(all.map(() => false));
     expect(await answers(1)).toBe(true);
-    await expect(cluster.dev('resume', '1')).rejects.toThrow("can't resume");
+    await expect(cluster.dev('resume', '1')).rejects.toThrow('cannot resume');
   });
 
   it('kills what is paused', async () => {
