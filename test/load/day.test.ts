@@ -31,7 +31,9 @@ describe(`a day's traffic, seed ${SEED}`, () => {
   let ids = 0;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false, postgresBin: installedBin, settings: PATIENT })).ready();
+    // The operators change server settings, create databases, and terminate the proxy's own backends.
+    const options = { asSuperuser: true, relays: false, postgresBin: installedBin, settings: PATIENT };
+    cluster = await (await startCluster(options)).ready();
     await waitFor('all nodes take writes', allReady, PATIENCE);
     const client = new pg.Client({ connectionString: cluster.node(1).uri });
     await client.connect();
