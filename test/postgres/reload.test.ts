@@ -35,7 +35,7 @@ describe('a configuration that is read anew', () => {
     return client;
   }
 
-  it('applies what it can under load, and names what takes a restart', async () => {
+  it('applies what it can under load, and names what requires a restart', async () => {
     const writer = await connect();
     await writer.query('CREATE TABLE t (n int PRIMARY KEY)');
     const state = { isOver: false, written: 0 };
@@ -55,7 +55,7 @@ describe('a configuration that is read anew', () => {
       'requires a restart of the proxy: heartbeat.timeout',
     ]);
     await expect(connect()).rejects.toMatchObject({ code: '53300' });
-    expect(cluster.log(1, 'proxy')).toContain('takes a restart: heartbeat.timeout');
+    expect(cluster.log(1, 'proxy')).toContain('requires a restart: heartbeat.timeout');
     // What was applied is no news any more.
     expect(await reload()).toEqual(['requires a restart of the proxy: heartbeat.timeout']);
 
