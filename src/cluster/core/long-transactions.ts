@@ -1,7 +1,12 @@
 import { comparePriority, parseGid } from '../../commit/gid.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
-import type { LeaseNodeSettings } from './write-lease.ts';
+
+export interface LongSettings {
+  readonly self: NodeId;
+  readonly resendAfter: number;
+  readonly heartbeatTimeout: number;
+}
 
 /** The first transaction waits for a lock of the second, or of its stand-in. */
 export type Wait = readonly [waiter: Gid, holder: Gid];
@@ -53,7 +58,7 @@ interface Origin {
  * finds the deadlocks that no single server can see.
  */
 export class LongTransactions {
-  readonly #settings: LeaseNodeSettings;
+  readonly #settings: LongSettings;
   readonly #view: LongView;
   /** This node's transactions that have stand-ins. */
   readonly #shared = new Set<Gid>();
@@ -63,7 +68,7 @@ export class LongTransactions {
   #reportedAt = -Infinity;
   readonly #origins = new Map<NodeId, Origin>();
 
-  constructor(settings: LeaseNodeSettings, view: LongView) {
+  constructor(settings: LongSettings, view: LongView) {
     this.#settings = settings;
     this.#view = view;
   }

@@ -3,7 +3,7 @@ import { HOME_MOVES, LEASE_SINCE } from '../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
-import { cycleOfOlder, type Wait } from './long-transactions.ts';
+import { cycleOfOlder, type LongSettings, type Wait } from './long-transactions.ts';
 
 /** Milliseconds. They may change at any time. */
 interface LeaseSettings {
@@ -13,11 +13,8 @@ interface LeaseSettings {
   readonly patience: number;
 }
 
-export interface LeaseNodeSettings {
-  readonly self: NodeId;
+export interface LeaseNodeSettings extends LongSettings {
   readonly lease: LeaseSettings;
-  readonly resendAfter: number;
-  readonly heartbeatTimeout: number;
 }
 
 /** The patience is this many times shorter for a long transaction, and for a waiter with a short timeout. */
