@@ -46,6 +46,7 @@ import { ENSURE_SECRET, SEAL } from './sql/seal.ts';
 import { SECOND_RUN } from './sql/second-run.ts';
 import { SEQUENCE_BLOCKS } from './sql/sequence-blocks.ts';
 import { SEQUENCE_BOUNDS } from './sql/sequence-bounds.ts';
+import { SEQUENCE_ORDER } from './sql/sequence-order.ts';
 import { SEQUENCE_RENEWAL } from './sql/sequence-renewal.ts';
 import { SEQUENCES } from './sql/sequences.ts';
 import { SETVAL } from './sql/setval.ts';
@@ -90,6 +91,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SEQUENCE_BLOCKS,
   SEQUENCE_BOUNDS,
   SEQUENCE_RENEWAL,
+  SEQUENCE_ORDER,
   GUARD,
   // During an upgrade the event triggers of the earlier installation fire. A function that an ENABLE ALWAYS trigger
   // calls must therefore come before that trigger's own function.

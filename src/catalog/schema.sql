@@ -693,6 +693,15 @@ BEGIN
     RETURN CASE WHEN EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation)
       AND pg_sequence_last_value(relation) IS NOT NULL THEN multimaster.claim_steps(relation) END;
   END IF;
+  -- This takes the lock, so that the sequence cannot be moved from here on.
+  PERFORM pg_sequence_last_value(relation);
+  -- The transaction's snapshot may be older than the node's block, so the proxy must claim the values for it.
+  IF NOT moved AND current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+    IF NOT EXISTS (
+      SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = claim.relation
+        AND l.mode IN ('ShareRowExclusiveLock', 'AccessExclusiveLock')
+    ) THEN RETURN jsonb_build_object('apart', relation::oid::bigint, 'sequence', relation::text); END IF;
+  END IF;
   -- Mostly one that this transaction has made, perhaps with hundreds of others. The end of the block below takes the longer the more locks the transaction holds.
   IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
     PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
@@ -841,22 +850,27 @@ DECLARE
   held_before nummultirange := (
     SELECT b.held FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node()
   );
+  told integer[] := ARRAY(SELECT (b ->> 0)::integer FROM jsonb_array_elements(blocks) b);
   now record;
 BEGIN
   IF is_fresh THEN
     DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
     PERFORM multimaster.leave_steps(relation);
   END IF;
-  now := multimaster.sequence_now(relation);
   INSERT INTO multimaster.sequence_block SELECT relation, (b ->> 0)::integer, (b ->> 1)::nummultirange, (b ->> 2)::boolean
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  IF own.used AND NOT is_fresh THEN PERFORM multimaster.keep_used(relation, held_before, own.held); END IF;
+  now := multimaster.sequence_now(relation);
+  -- This node may be moving at the same time (sequence-order.ts), so only the rows that were just written count.
+  IF own.used AND NOT is_fresh
+    AND (own.node = ANY (told) OR NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation))
+  THEN PERFORM multimaster.keep_used(relation, held_before, own.held); END IF;
   -- What it has used stays its own.
-  IF is_fresh OR own.used IS NOT TRUE AND (NOT isempty(own.held) AND NOT own.held @> now.next OR EXISTS (
-    SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.held @> now.next
-  )) THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation)); END IF;
+  IF is_fresh OR own.used IS NOT TRUE AND EXISTS (
+    SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (told)
+      AND CASE WHEN b.node = own.node THEN NOT isempty(b.held) AND NOT b.held @> now.next ELSE b.held @> now.next END
+  ) THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation)); END IF;
 END
 $function$;
 
@@ -1158,33 +1172,55 @@ DECLARE
     SELECT r FROM multimaster.sequence_block b, unnest(b.held) r
     WHERE b.sequence = relation AND b.node = multimaster.own_node() AND r @> first
   );
-  cache bigint := (SELECT s.seqcache FROM pg_sequence s WHERE s.seqrelid = relation);
-  target numeric := now.sign * (place - now.step);
-  began timestamptz;
-  ended timestamptz;
-  last bigint;
 BEGIN
   -- Every nextval() queues behind the lock, so the wait is short while values are left.
   IF block @> now.next THEN PERFORM set_config('lock_timeout', '100ms', true); END IF;
   BEGIN
-    -- This changes nothing, but waits for the transactions that use the sequence. The rest of the block is then free.
-    PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, now.start * now.sign));
+    -- The rest of the block is then free.
+    PERFORM multimaster.lock_sequence(relation);
     now := multimaster.sequence_now(relation);
     PERFORM multimaster.put_sequence_to(relation, place);
     UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(block * numrange(now.next, NULL))
     WHERE b.sequence = relation AND b.node = multimaster.own_node() AND block @> now.next;
   EXCEPTION WHEN lock_not_available THEN
-    -- Without the lock, others take values until setval() returns. The node keeps the whole block, and checks that
-    -- they cannot have passed its end. After an error, the transactions that use the sequence fail at COMMIT.
-    IF (place > now.next AND upper(block) - now.next >= 2000 * now.step * cache) IS NOT TRUE THEN
-      RAISE;
-    END IF;
-    SELECT clock_timestamp(), pg_sequence_last_value(relation), setval_here(relation, target::bigint), clock_timestamp()
-    INTO began, last, target, ended;
-    IF last * now.sign + extract(epoch FROM ended - began) * 1e6 * 20 * now.step * cache
-      >= upper(block)
-    THEN RAISE; END IF;
+    IF NOT multimaster.skip_to(relation, block, place) THEN RAISE; END IF;
   END;
+END
+$function$;
+
+-- Waits for the transactions that use the sequence, and keeps others out. The sequence gets a new file, so
+-- its next move is transactional, and the caller must call note_run() or roll back.
+CREATE OR REPLACE FUNCTION multimaster.lock_sequence(relation regclass) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, s.seqstart))
+  FROM pg_sequence s WHERE s.seqrelid = relation
+$function$;
+
+-- Moves a sequence that is in use from "block" to "place", or returns false if it is too near the block's end.
+-- Others take values until setval() returns, so the node must keep the whole block. If they can have passed its end,
+-- this fails, and so do their transactions at COMMIT.
+CREATE OR REPLACE FUNCTION multimaster.skip_to(relation regclass, block numrange, place numeric) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  cache bigint := (SELECT s.seqcache FROM pg_sequence s WHERE s.seqrelid = relation);
+  target bigint;
+  seen record;
+  most numeric;
+BEGIN
+  IF (place > now.next AND block @> now.next AND upper(block) - now.next >= 2000 * now.step * cache) IS NOT TRUE THEN
+    RETURN false;
+  END IF;
+  target := now.sign * (place - now.step);
+  SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began, pg_sequence_last_value(relation) AS last,
+    setval_here(relation, target), pg_current_wal_insert_lsn() AS wal_ended, clock_timestamp() AS ended INTO seen;
+  SELECT least(extract(epoch FROM seen.ended - seen.began) * 1e6 * 20,
+    CASE WHEN c.relpersistence = 'p' THEN (seen.wal_ended - seen.wal_began) * 0.5 END)
+  INTO most FROM pg_class c WHERE c.oid = relation;
+  IF seen.last * now.sign + most * now.step * cache >= upper(block) THEN
+    RAISE EXCEPTION 'sequence % may have passed the end of its block', relation USING ERRCODE = '55P03';
+  END IF;
+  RETURN true;
 END
 $function$;
 
@@ -1223,11 +1259,206 @@ BEGIN
   RETURN EXISTS (
     SELECT FROM multimaster.sequence_run k
     WHERE CASE WHEN pg_stat_get_xact_blocks_fetched(k.sequence) > 0 AND coalesce(k.sequence = ANY (candidates), true)
-      AND k.filenode = pg_relation_filenode(k.sequence) THEN (
+      THEN CASE WHEN k.filenode <> pg_relation_filenode(k.sequence) THEN true ELSE (
     SELECT CASE WHEN k.ascending THEN v ELSE -v::numeric END >= k.first
       AND (v BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE
-    FROM pg_sequence_last_value(k.sequence) v) END
+    FROM pg_sequence_last_value(k.sequence) v) END END
   );
+END
+$function$;
+
+-- ==== SEQUENCE_ORDER: install
+-- The front, if "asker" has a reserve to give in exchange. Before the first use, the front has the lowest block.
+CREATE OR REPLACE FUNCTION multimaster.front_for(relation regclass, asker integer) RETURNS integer
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (
+    SELECT f.node FROM multimaster.sequence_block a, (
+      SELECT b.node, b.held FROM multimaster.sequence_block b
+      WHERE b.sequence = relation AND b.node <> 0 AND NOT isempty(b.held)
+      ORDER BY b.used DESC, CASE WHEN b.used THEN -upper(b.held) ELSE lower(b.held) END LIMIT 1
+    ) f
+    WHERE a.sequence = relation AND a.node = asker AND NOT a.used AND lower(a.held) >= upper(f.held)
+      AND EXISTS (
+    SELECT FROM pg_sequence o WHERE o.seqrelid = relation AND o.seqcache = 1 AND NOT o.seqcycle
+      AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid)));
+END
+$function$;
+
+-- The sequences of the table or sequence that a statement names, as far as another node could hand them over.
+CREATE OR REPLACE FUNCTION multimaster.find_fronts(target text) RETURNS TABLE (sequence text, node integer)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+DECLARE
+  parts name[] := parse_ident(target);
+  relations oid[] := ARRAY(
+    SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relname = parts[cardinality(parts)] AND c.relpersistence <> 't'
+      AND n.nspname = coalesce(parts[cardinality(parts) - 1], n.nspname) LIMIT 4);
+  relation regclass;
+BEGIN
+  -- The client's search_path is not known here, and a schema for each tenant would make too many candidates.
+  IF cardinality(relations) > 3 THEN RETURN; END IF;
+  relations := relations || ARRAY(SELECT a.relid::oid FROM unnest(relations) r, pg_partition_ancestors(r) a);
+  FOR relation IN
+    SELECT unnest(relations)
+    UNION SELECT d.objid FROM pg_depend d
+    WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = ANY (relations) AND d.deptype = 'i'
+      AND d.classid = 'pg_class'::regclass
+    UNION SELECT d.refobjid FROM pg_attrdef a, LATERAL (
+      SELECT * FROM pg_depend d WHERE d.classid = a.tableoid AND d.objid = a.oid OFFSET 0) d
+    WHERE a.adrelid = ANY (relations) AND d.refclassid = 'pg_class'::regclass
+  LOOP
+    node := multimaster.front_for(relation, multimaster.own_node());
+    CONTINUE WHEN node IS NULL;
+    -- A deferred trigger's values are claimed after the commit, when the reserve could be another node's.
+    IF EXISTS (SELECT FROM pg_catalog.pg_trigger t
+  WHERE t.tgdeferrable AND NOT t.tgisinternal AND t.tgname <> 'multimaster_last_look') THEN RETURN; END IF;
+    sequence := relation::text;
+    RETURN NEXT;
+  END LOOP;
+END
+$function$;
+
+-- Exchanges the rest of the front's block for the recipient's reserve. Returns the claims, or null if it declines.
+CREATE OR REPLACE FUNCTION multimaster.hand_over(sequence_oid regclass, recipient integer) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  file oid := pg_relation_filenode(sequence_oid);
+  block nummultirange;
+  reserve nummultirange;
+  rest numrange;
+BEGIN
+  IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
+  -- Every nextval() would queue behind the lock, so a sequence in concurrent or long use stays here.
+  IF (SELECT count(*) > 1 OR bool_or(
+      (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a) < now() - current_setting('lock_timeout')::interval)
+    FROM pg_locks l WHERE l.relation = sequence_oid AND l.pid <> pg_backend_pid() AND l.mode <> 'AccessShareLock'
+      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()))
+  THEN RETURN NULL; END IF;
+  PERFORM multimaster.lock_sequence(sequence_oid);
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient)
+  FOR UPDATE;
+  IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
+  SELECT b.held, numrange(now.next, upper(b.held)) INTO block, rest
+  FROM multimaster.sequence_block b JOIN multimaster.sequence_run k USING (sequence),
+    multimaster.sequence_now(sequence_oid) now
+  WHERE b.sequence = sequence_oid AND b.node = own AND k.filenode = file
+    AND CASE WHEN k.first <= now.next AND now.next < upper(b.held) THEN b.held @> numrange(k.first, upper(b.held)) END;
+  IF NOT FOUND THEN RETURN NULL; END IF;
+  SELECT b.held INTO reserve FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node = recipient;
+  UPDATE multimaster.sequence_block b SET used = b.node <> own,
+    held = CASE b.node WHEN 0 THEN b.held + (block - multirange(rest)) WHEN own THEN reserve ELSE multirange(rest) END
+  WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient);
+  PERFORM multimaster.put_sequence_to(sequence_oid, multimaster.own_place(sequence_oid), true);
+  RETURN jsonb_build_array(multimaster.told_values(sequence_oid, ARRAY[0, own, recipient], false)
+    || jsonb_build_object('recipient', recipient))::text;
+END
+$function$;
+
+-- Replay of hand_over(), before divide_values(). It fails rather than conflict with a client's transaction.
+CREATE OR REPLACE FUNCTION multimaster.receive_values(sequence_oid regclass, recipient integer, blocks jsonb)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF recipient <> multimaster.own_node() THEN RETURN; END IF;
+  IF EXISTS (SELECT FROM pg_locks l WHERE l.relation = sequence_oid AND l.pid <> pg_backend_pid() AND l.mode <> 'AccessShareLock'
+      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())) THEN
+    RAISE EXCEPTION 'could not move sequence % because it is in use', sequence_oid
+      USING ERRCODE = 'serialization_failure';
+  END IF;
+  PERFORM multimaster.put_sequence_to(sequence_oid, lower((b ->> 1)::nummultirange))
+  FROM jsonb_array_elements(blocks) b WHERE (b ->> 0)::integer = recipient;
+END
+$function$;
+
+-- The sequences that this node should move ahead. Each move skips values, so "pause" is the least time between two.
+CREATE OR REPLACE FUNCTION multimaster.overtaken_sequences() RETURNS TABLE (sequence oid, pause float8)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT k.sequence::oid, CASE WHEN b.is_inside AND b.top - p.start > (p.high - p.start) * 0.0078125
+    THEN extract(epoch FROM interval '30 years') * 1000 * b.nodes * p.length / (p.high - b.top) ELSE 0 END
+  FROM multimaster.sequence_run k JOIN pg_sequence s ON s.seqrelid = k.sequence, multimaster.own_node() own,
+  LATERAL (
+    SELECT max(upper(b.held)) AS top, count(*) FILTER (WHERE b.node <> 0) AS nodes,
+      bool_or(b.node = own AND b.held @> k.first) AS is_inside,
+      bool_or(b.node NOT IN (0, own) AND b.used AND upper(b.held) > k.first) AS is_overtaken
+    FROM multimaster.sequence_block b WHERE b.sequence = k.sequence
+  ) b, LATERAL (
+    SELECT s.seqstart::numeric * sign(s.seqincrement)::numeric AS start,
+      CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END AS high,
+      abs(s.seqincrement::numeric) * multimaster.block_length(k.sequence, 0) AS length
+  ) p
+  WHERE CASE WHEN b.is_overtaken OR NOT b.is_inside THEN p.high - b.top > 64 * p.length END
+    AND k.filenode = pg_relation_filenode(k.sequence) AND EXISTS (
+    SELECT FROM pg_sequence o WHERE o.seqrelid = k.sequence AND o.seqcache = 1 AND NOT o.seqcycle
+      AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid))
+$function$;
+
+-- Gives this node a block above all others. An idle sequence gets a reserve, and moves there with this transaction.
+-- One in use cannot be locked, and gets a used block for enter_block(). Returns the claims.
+CREATE OR REPLACE FUNCTION multimaster.move_ahead(relations oid[]) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  sequence_oid regclass;
+  file oid;
+  first numeric;
+  now record;
+  block nummultirange;
+  kept numrange;
+  room numrange;
+  is_idle boolean;
+  told jsonb;
+BEGIN
+  FOREACH sequence_oid IN ARRAY relations LOOP
+    BEGIN
+      file := pg_relation_filenode(sequence_oid);
+      is_idle := true;
+      BEGIN
+        PERFORM multimaster.lock_sequence(sequence_oid);
+      EXCEPTION WHEN lock_not_available THEN is_idle := false;
+      END;
+      PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own) FOR UPDATE;
+      now := multimaster.sequence_now(sequence_oid);
+      first := (SELECT k.first FROM multimaster.sequence_run k WHERE k.sequence = sequence_oid AND k.filenode = file);
+      block := (SELECT b.held FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node = own);
+      kept := (SELECT r FROM unnest(block) r WHERE r @> first AND NOT is_idle);
+      room := multimaster.free_values(sequence_oid,
+        multimaster.block_length(sequence_oid, CASE WHEN is_idle THEN 0 ELSE div(now.next - first, now.step) END));
+      IF first IS NULL OR room IS NULL OR (is_idle OR now.next > first AND upper(kept) - now.next >= 2000 * now.step * 1) IS NOT TRUE THEN
+        RAISE lock_not_available;
+      END IF;
+      kept := coalesce(kept, 'empty');
+      UPDATE multimaster.sequence_block b SET held = b.held + (coalesce(block, '{}') - multirange(kept))
+      WHERE b.sequence = sequence_oid AND b.node = 0;
+      INSERT INTO multimaster.sequence_block VALUES (sequence_oid, own, nummultirange(kept, room), NOT is_idle)
+      ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
+      IF is_idle THEN PERFORM multimaster.put_sequence_to(sequence_oid, lower(room), true); END IF;
+      told := coalesce(told, '[]') || multimaster.told_values(sequence_oid, ARRAY[0, own], false);
+    -- The next round finds it again.
+    EXCEPTION WHEN lock_not_available THEN NULL;
+    END;
+  END LOOP;
+  RETURN told::text;
+END
+$function$;
+
+-- After move_ahead() has committed: continues in the new block. This concerns no other node.
+CREATE OR REPLACE FUNCTION multimaster.enter_block(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '100ms' AS $function$
+DECLARE
+  held nummultirange;
+  first numeric;
+  block numrange;
+  place numeric;
+BEGIN
+  PERFORM pg_sequence_last_value(relation);
+  SELECT b.held, k.first INTO held, first
+  FROM multimaster.sequence_block b JOIN multimaster.sequence_run k USING (sequence)
+  WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used
+    AND k.filenode = pg_relation_filenode(relation) FOR UPDATE;
+  block := (SELECT r FROM unnest(held) r WHERE r @> first);
+  place := (SELECT max(lower(r)) FROM unnest(held) r WHERE r >> block);
+  IF multimaster.skip_to(relation, block, place) THEN PERFORM multimaster.note_run(relation, place); END IF;
 END
 $function$;
 
@@ -4416,14 +4647,14 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
     GROUP BY relation HAVING bool_and(mode = 'RowExclusiveLock')
   ) l
   JOIN multimaster.sequence_run k ON k.sequence = l.relation
-  WHERE CASE WHEN k.filenode = pg_relation_filenode(l.relation) AND NOT pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''), pg_catalog.concat(' ', l.relation::pg_catalog.oid, ' ')) OPERATOR(pg_catalog.>) 0
-    THEN (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
+  WHERE CASE WHEN NOT pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''), pg_catalog.concat(' ', l.relation::pg_catalog.oid, ' ')) OPERATOR(pg_catalog.>) 0 THEN k.filenode <> pg_relation_filenode(l.relation)
+    OR (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
 $function$;
 
--- claim() in a transaction of the proxy's own. Answers what the other nodes have to be told.
+-- claim() in a transaction of the proxy's own. Returns an array like that of claim_values().
 CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, nodes integer[]) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
-  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, false, nodes) c WHERE c ? 'blocks'
+  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, false, nodes) c WHERE c IS NOT NULL
 $function$;
 
 -- ==== LAST_LOOK: install

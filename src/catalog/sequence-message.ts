@@ -11,6 +11,8 @@ const CLAIMS = z.array(
     sequence: z.string(),
     fresh: z.boolean(),
     blocks: z.array(z.tuple([z.int(), z.string(), z.boolean()])),
+    /** The node that continues the sender's block (sql/sequence-order.ts). Sent from protocol version 8 on. */
+    recipient: z.int().optional(),
   }),
 );
 type Claims = z.infer<typeof CLAIMS>;
@@ -37,10 +39,45 @@ export class SequenceMessages {
     const body = verified(this.#secret, 'sequences', content);
     if (body === undefined) return undefined;
     const message = JSON.parse(body) as { gid: string; claims: Claims };
-    return message.gid === gid ? message.claims.map(replayStatement) : undefined;
+    return message.gid === gid ? message.claims.flatMap(replayStatements) : undefined;
   }
 }
 
-function replayStatement({ sequence, fresh, blocks }: Claims[number]): string {
-  return `SELECT multimaster.divide_values(${literal(sequence)}::pg_catalog.regclass, ${literal(JSON.stringify(blocks))}, ${fresh})`;
+function replayStatements({ sequence, fresh, blocks, recipient }: Claims[number]): string[] {
+  const [relation, rows] = [`${literal(sequence)}::pg_catalog.regclass`, literal(JSON.stringify(blocks))];
+  const divide = `SELECT multimaster.divide_values(${relation}, ${rows}, ${fresh})`;
+  return recipient === undefined
+    ? [divide]
+    : [`SELECT multimaster.receive_values(${relation}, ${recipient}, ${rows})`, divide];
+}
+
+/** What multimaster.claim_values() found in the sequences that a transaction has used. */
+export interface SequenceClaims {
+  /** For the other nodes, as JSON; undefined where there is nothing to tell. */
+  readonly told: string | undefined;
+  /** The name of a sequence that has returned values of another node. */
+  readonly lost: string | undefined;
+  /** The OIDs of those that need new values. */
+  readonly due: readonly number[];
+  /** Those that another transaction must claim, because this one's snapshot may be too old. */
+  readonly apart: readonly { readonly apart: number; readonly sequence: string }[];
+}
+
+type Finding =
+  | Claims[number]
+  | { readonly lost: number; readonly sequence: string }
+  | { readonly due: number }
+  | SequenceClaims['apart'][number];
+
+/** Undefined if the text is no result of multimaster.claim_values(). */
+export function readClaims(answer: string | null): SequenceClaims | undefined {
+  if (answer?.startsWith('[') !== true) return undefined;
+  const findings = JSON.parse(answer) as Finding[];
+  const told = findings.filter((one) => 'blocks' in one);
+  return {
+    told: told.length === 0 ? undefined : JSON.stringify(told),
+    lost: findings.find((one) => 'lost' in one)?.sequence,
+    due: findings.flatMap((one) => ('lost' in one ? [one.lost] : 'due' in one ? [one.due] : [])),
+    apart: findings.filter((one) => 'apart' in one),
+  };
 }

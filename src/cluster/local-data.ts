@@ -32,6 +32,8 @@ export interface LocalDataOptions {
   readonly commits: () => Pick<ClientCommits, 'mark'>;
   /** Makes the job runner of a database check for work. */
   readonly checkJobs: (database: string) => void;
+  /** The blocks of a database's sequences may have changed. */
+  readonly checkSequences: (database: string) => void;
   readonly catchUp: CatchUp;
   readonly history: HistoryClient;
   readonly cloneClient: CloneReceiver;
@@ -176,7 +178,10 @@ export class LocalData implements ReplicaEvents {
 
   up(committed: LogIndex, progress: CommitProgress, prepared: ReadonlyMap<Gid, string>): void {
     this.#options.node().onPostgres({ type: 'postgres-up', committed, progress, prepared });
-    for (const database of this.#options.replica().databases) this.jobsChanged(database);
+    for (const database of this.#options.replica().databases) {
+      this.jobsChanged(database);
+      this.sequencesChanged(database);
+    }
   }
 
   down(): void {
@@ -190,6 +195,10 @@ export class LocalData implements ReplicaEvents {
 
   jobsChanged(database: string): void {
     this.#options.checkJobs(database);
+  }
+
+  sequencesChanged(database: string): void {
+    this.#options.checkSequences(database);
   }
 
   memberCommitted(gid: Gid): void {

@@ -56,6 +56,7 @@ export type PeerMessage =
     }
   | { readonly t: 'committed'; readonly index: LogIndex }
   | LeaseMessage
+  | HandoverMessage
   | StandingMessage
   /** To the leader: this voter has a new memory, and asks that its voice may count. */
   | { readonly t: 'let-in'; readonly memory: string }
@@ -105,6 +106,12 @@ export type LeaseMessage =
       readonly gids: readonly Gid[];
       readonly waits: readonly (readonly [waiter: Gid, holder: Gid])[];
     };
+
+/** See sequences/handovers.ts. Sent from protocol version 8 on. */
+export type HandoverMessage =
+  /** Give the sender the rest of your block of this sequence. */
+  | { readonly t: 'want-block'; readonly id: number; readonly database: string; readonly sequence: string }
+  | { readonly t: 'block-answer'; readonly id: number; readonly isDone: boolean };
 
 /** Which kind of copy a node wants, and for what. Earlier versions say nothing of it and want a physical one. */
 export interface CopyRequest {

@@ -16,7 +16,14 @@ import type { ClientCommits } from './clients/client-commits.ts';
 import { Conditions } from './conditions.ts';
 import { NodeCore } from './core/node-core.ts';
 import type { NodeEffect, NodeEvent, NodeSettings } from './core/types.ts';
-import { nodeNames, SECURITY_LEVEL, type Beat, type BulkMessage, type PeerMessage } from './messages.ts';
+import {
+  nodeNames,
+  SECURITY_LEVEL,
+  type Beat,
+  type HandoverMessage,
+  type BulkMessage,
+  type PeerMessage,
+} from './messages.ts';
 import type { Donor } from './donor.ts';
 import { withoutHiddenData } from './error-reports.ts';
 import { roleIn, type LocalData } from './local-data.ts';
@@ -54,6 +61,7 @@ export interface ClusterNodeOptions {
   /** A witness has neither data nor clients: it is no member, so its core asks nothing of them. */
   readonly data?: LocalData;
   readonly commits?: ClientCommits;
+  readonly onHandover?: ((from: NodeId, message: HandoverMessage) => void) | undefined;
 }
 
 /** Hooks for metrics. */
@@ -277,6 +285,9 @@ export class ClusterNode implements LocalNode {
       case 'outcome-is':
         void outcomes.onMessage(from, message);
         return;
+      case 'want-block':
+      case 'block-answer':
+        return this.#options.onHandover?.(from, message);
       case 'beat':
         this.clock.receive(message.clock);
         this.#heard.set(from, message);

@@ -78,6 +78,7 @@ export const DUE: Readonly<Record<string, Due>> = {
   'conflicts.retry_patience': 'reload',
   'spool.memory': 'restart',
   'spool.inline': 'restart',
+  'sequences.ordered': 'reload',
   'sequences.stride': 'restart',
   'session.workers': 'restart',
   'session.max_connections': 'reload',

@@ -51,7 +51,7 @@ export const DEFAULTS = {
   conflicts: { retry_patience: '2s' },
   spool: { memory: '64MB', inline: '256kB' },
   /** Room to grow to sixteen nodes without touching a sequence again; a smallint sequence keeps 2,047 values a node. */
-  sequences: { stride: 16 },
+  sequences: { ordered: true, stride: 16 },
   /**
    * Connections: PostgreSQL's own default of 100, less three reserved ones, eight apply sessions and the proxy's
    * others. Startup: PostgreSQL's own authentication_timeout.

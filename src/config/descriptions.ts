@@ -130,6 +130,9 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'spool.memory': 'Memory for decoded transactions that await replay. Decoding pauses while it is full.',
   'spool.inline': 'Larger transactions go to a file in `data_dir`. At most `memory`.',
 
+  'sequences.ordered':
+    'Keep the values of sequences in time order across nodes. If this is off, each node stays in its own block. See ' +
+    'docs/reference/sequences.md.',
   'sequences.stride':
     'The highest node id allowed. Under protocol version 1, sequences count in steps of this size. Must be the same ' +
     'on all nodes, and cannot be changed later.',

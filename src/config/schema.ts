@@ -194,7 +194,10 @@ export const configSchema = group({
     memory: size('1MB', '1024GB').prefault(DEFAULTS.spool.memory),
     inline: size('1kB', '1GB').prefault(DEFAULTS.spool.inline),
   }).prefault({}),
-  sequences: group({ stride: integer(1, MAX_NODE_ID).default(DEFAULTS.sequences.stride) }).prefault({}),
+  sequences: group({
+    ordered: boolean().default(DEFAULTS.sequences.ordered),
+    stride: integer(1, MAX_NODE_ID).default(DEFAULTS.sequences.stride),
+  }).prefault({}),
   session: session.prefault({}),
   access: list(accessRule, 'a list of at least one rule').optional(),
   raft: group({

@@ -39,7 +39,7 @@ export interface Sequences {
    * answered.
    */
   carry(gid: Gid, claims: string): string;
-  /** Claims what this node has handed out of a sequence, in a transaction of its own. Answers whether it has. */
+  /** Claims what this node has handed out of a sequence, in a transaction of its own. False if it cannot. */
   claim(database: string, relation: number): Promise<boolean>;
   /** Gets new values for a sequence, by its object id. Never rejects. */
   extend(database: string, relation: number): Promise<boolean>;
@@ -48,6 +48,14 @@ export interface Sequences {
    * values.
    */
   suspect(database: string, schema: string, table: string): Promise<boolean>;
+}
+
+/** Moves sequences to this node before it takes their values, so that these are in time order. */
+export interface SequenceFronts {
+  /** Changes whenever a target that was fetched may have to be fetched again. */
+  readonly edition: number;
+  /** A target is the name of a table or sequence, as a statement has it. Ends soon, and never rejects. */
+  fetch(database: string, targets: readonly string[]): Promise<void>;
 }
 
 /**
@@ -74,6 +82,7 @@ export interface DdlAnnouncer {
   readonly sharedObjects?: (database: string) => Promise<SharedObjects>;
   /** Undefined where sequences are nobody's concern. */
   readonly sequences?: Sequences;
+  readonly fronts?: SequenceFronts;
   readonly jobs?: ClusterJobs;
   /** The database has what they are made with. */
   readonly temporaryTables?: boolean;

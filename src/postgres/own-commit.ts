@@ -1,3 +1,4 @@
+import type { CommitLevel } from '../ports/commit-level.ts';
 import type { Commits } from '../ports/commits.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid } from '../runtime/ids.ts';
@@ -9,9 +10,10 @@ export async function prepareAndCommit(
   commits: Pick<Commits, 'begin'>,
   gid: Gid,
   database: string,
+  level: CommitLevel = 'on',
 ): Promise<PgError | undefined> {
   const prepared = connection.query(`PREPARE TRANSACTION ${literal(gid)}`);
-  const pending = commits.begin({ gid, database, level: 'on' });
+  const pending = commits.begin({ gid, database, level });
   prepared.then(
     () => pending.prepared(undefined),
     (error: unknown) => pending.prepared(error as PgError),

@@ -21,7 +21,7 @@ import type { Logger } from '../runtime/log.ts';
 import type { Databases } from './databases.ts';
 import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 
-export interface NodeParts extends Pick<ClusterNodeOptions, 'keepVoice' | 'mayLetIn' | 'countedVoters'> {
+export interface NodeParts extends Pick<ClusterNodeOptions, 'keepVoice' | 'mayLetIn' | 'countedVoters' | 'onHandover'> {
   /** The last entry of the log on this node's own disk. */
   readonly lastIndex: LogIndex;
   readonly raft: RaftNode;
@@ -52,6 +52,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
     settings: nodeSettings(config, (id) => created.node.core.logState.lastEpoch(id) > 0),
     mayLetIn: parts.mayLetIn,
     countedVoters: parts.countedVoters,
+    onHandover: parts.onHandover,
     lastIndex: parts.lastIndex,
     heartbeatInterval: config.heartbeat.interval,
     keepVoice: parts.keepVoice,

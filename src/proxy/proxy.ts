@@ -23,7 +23,7 @@ import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import type { Config } from '../config/schema.ts';
 import { decodeSnapshot } from '../commit/log-codec.ts';
-import { SEQUENCE_BLOCKS_VERSION } from '../commit/core/protocol-version.ts';
+import { HANDOVERS_SINCE, SEQUENCE_BLOCKS_VERSION } from '../commit/core/protocol-version.ts';
 import { parseGid } from '../commit/gid.ts';
 import type { Memory } from '../consensus/core/standing.ts';
 import { LogStore } from '../consensus/log-store.ts';
@@ -68,6 +68,7 @@ import { ServerAdmission } from './admission.ts';
 import { Databases } from './databases.ts';
 import { findSharedObjects } from './shared-objects.ts';
 import { SequenceKeeper } from '../sequences/sequence-keeper.ts';
+import { SequenceOrder } from '../sequences/sequence-order.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
 import { NodeStatusSource } from './status-source.ts';
@@ -102,6 +103,7 @@ export class Proxy {
   readonly #metrics: Metrics;
   readonly #events: EventLog;
   readonly #sequences: SequenceKeeper;
+  readonly #order: SequenceOrder;
   readonly #identity: NodeIdentity;
   readonly #peerLogs: PeerLogs;
   readonly #memory: Memory;
@@ -213,6 +215,7 @@ export class Proxy {
       keepVoice: (founders) => this.#identity.counts(founders),
       mayLetIn: (id) => this.#nodes.mayLetIn(id),
       countedVoters: () => this.#nodes.voters,
+      onHandover: (from, message) => void this.#order.handovers.onMessage(from, message),
     });
     this.#services.add(reporter);
     this.#node = node;
@@ -241,6 +244,15 @@ export class Proxy {
       isDue: () => this.#node.core.logState.version >= SEQUENCE_BLOCKS_VERSION,
       carry: (gid, claims) => new SequenceMessages(config.cluster.secret).encode(gid, claims),
       connect: (database) => connect(config, this.#databases.nameOf(database), `${APPLICATION_NAME} sequences`),
+    });
+    this.#order = new SequenceOrder({
+      self: config.node,
+      writer: this.#sequences.writer,
+      databases: () => this.#replica.databases,
+      isAvailable: () => config.sequences.ordered && node.core.logState.version >= HANDOVERS_SINCE,
+      isMember: (id) => node.core.logState.members.has(id),
+      send: (to, message) => this.#links.send(to, message),
+      editionChanged: () => this.#workers?.changed(),
     });
     this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
     this.#doorkeeper = createDoorkeeper(config, log);
@@ -317,6 +329,7 @@ export class Proxy {
     services.add(this.#jobs);
     services.add(this.#recloner);
     services.add(this.#sequences);
+    services.add(this.#order);
     services.add(this.#subscriptions);
     services.every(1000, () => this.#subscriptions.look());
     // Before all that waits for PostgreSQL, which may not answer: until it has left, the others wait for this node.
@@ -338,6 +351,7 @@ export class Proxy {
       replica: () => this.#replica,
       commits: () => this.#commits,
       checkJobs: (database) => this.#jobs.look(database),
+      checkSequences: (database) => this.#order.changed(database),
       catchUp: this.#catchUp,
       links: this.#links,
       fetchTimeout: this.#config.member.voteTimeout,
@@ -454,6 +468,7 @@ export class Proxy {
         jobs: this.#subscriptions,
         mailbox: (database) => mailboxes.open(database),
         sequences: this.#sequences,
+        fronts: this.#order,
         sharedObjects: (database) =>
           findSharedObjects(() => connect(this.#config, this.#databases.nameOf(database), `${APPLICATION_NAME} roles`)),
       },

@@ -112,6 +112,8 @@ export class DatabaseReplica {
   readonly #schema: KnownSchema;
   readonly #jobs: OpenJobs;
   readonly #locks: LockCompletion;
+  /** The replayed transactions that change the blocks of sequences. */
+  readonly #claiming = new Set<Gid>();
   #spare: Promise<ServerConnection> | undefined;
   /** Opened for the first notification. */
   #notifier: Promise<ServerConnection> | undefined;
@@ -338,7 +340,11 @@ export class DatabaseReplica {
 
   async #openPool(oid: string): Promise<void> {
     const { server, database, secret, apply, applied, events, notifications, log } = this.#options;
-    const statements = new SignedStatements(secret, (gid, statement) => this.#jobs.onStatement(gid, statement));
+    const statements = new SignedStatements(
+      secret,
+      (gid, statement) => this.#jobs.onStatement(gid, statement),
+      (gid) => this.#claiming.add(gid),
+    );
     await loadParser();
     this.#pool = await ApplyPool.connect({
       connection: { ...server, database, applicationName: `${APPLICATION_NAME} apply` },
@@ -359,7 +365,10 @@ export class DatabaseReplica {
         await this.#watch.ask('SELECT pg_catalog.pg_cancel_backend($1)', [pid]);
       },
       applied: (gid, result) => {
-        if (result.type === 'failed') notifications.forget(gid);
+        if (result.type === 'failed') {
+          notifications.forget(gid);
+          this.#claiming.delete(gid);
+        }
         applied(gid, result);
       },
       notGrown: (error) =>
@@ -496,6 +505,7 @@ export class DatabaseReplica {
     this.#options.notifications.forget(gid);
     this.#jobs.forget(gid);
     this.#schema.forget(gid);
+    this.#claiming.delete(gid);
     try {
       await (await this.#rollbackConnection()).query(`ROLLBACK PREPARED ${literal(gid)}`);
     } catch (error) {
@@ -517,6 +527,7 @@ export class DatabaseReplica {
   /** Everything up to a transaction is committed here. */
   async onCommitted(gid: Gid): Promise<void> {
     if (this.#jobs.committed(gid)) this.#options.events.jobsChanged(this.key);
+    if (this.#claiming.delete(gid)) this.#options.events.sequencesChanged(this.key);
     this.#options.notifications.committed(gid);
     this.#notify();
     await this.#schema.committed(gid);

@@ -50,4 +50,6 @@ export interface ReplicaEvents {
   rolledBack(gid: Gid): void;
   /** A change of this database's jobs was committed, by any node. */
   jobsChanged(database: string): void;
+  /** Another node's transaction that changed the blocks of sequences was committed. */
+  sequencesChanged(database: string): void;
 }

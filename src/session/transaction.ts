@@ -51,6 +51,8 @@ export class Transaction {
   homeTerm: LogIndex | undefined;
   /** Its client has said PREPARE TRANSACTION. */
   parkAs: ClientName | undefined;
+  /** The move of sequences to this node that its next statement waits for. */
+  fetch: { done: boolean } | undefined;
   /** The sequences whose values another transaction has claimed for it. */
   claimedApart: readonly number[] | undefined;
   /** It has a transaction id only in order to be parked. */

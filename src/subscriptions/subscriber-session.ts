@@ -10,7 +10,8 @@ import { plainLiteral } from '../runtime/sql-text.ts';
 import type { Commits } from '../ports/commits.ts';
 import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import type { Sequences } from '../ports/schema.ts';
-import { readClaims, valuesLost } from '../session/features/sequences.ts';
+import { readClaims } from '../catalog/sequence-message.ts';
+import { valuesLost } from '../session/features/sequences.ts';
 import type { ConnectionOptions, ServerConnection } from '../postgres/connection.ts';
 import { definitionSql, type Definition } from './definition.ts';
 

@@ -12,7 +12,7 @@ import type { CommitOutcome, Commits, LentOrigin, LockCarrier, Timeout } from '.
 import type { LeaseRequest, TicketState } from '../ports/lease.ts';
 import type { AcquireOptions, HeldLock, LockWait } from '../ports/locks.ts';
 import type { Reads, ReadNeeds } from '../ports/reads.ts';
-import type { AnnouncedDdl, JobWait, Sequences, SharedObjects } from '../ports/schema.ts';
+import type { AnnouncedDdl, JobWait, SequenceFronts, Sequences, SharedObjects } from '../ports/schema.ts';
 import type { TwoPhase } from '../ports/two-phase.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import type { SafetyNames } from '../sql/names.ts';
@@ -41,6 +41,8 @@ export interface Standing {
   readonly canHold: boolean;
   readonly hasLease: boolean;
   readonly inBlocks: boolean;
+  /** The core announces a change of this by itself. */
+  readonly frontsEdition: number;
 }
 
 export interface Settings {
@@ -174,6 +176,7 @@ export interface SchemaCalls {
   claimSequence: Sequences['claim'];
   extendSequence: Sequences['extend'];
   suspectSequences: Sequences['suspect'];
+  fetchFronts: SequenceFronts['fetch'];
   sharedObjects(database: string): Promise<SharedObjects>;
   /** Answers the mailbox's number. */
   openMailbox(database: string): number;

@@ -78,6 +78,7 @@ describe('the local PostgreSQL', () => {
         readiness: nothing,
         replayed: nothing,
         jobsChanged: nothing,
+        sequencesChanged: nothing,
         ...events,
       },
     });

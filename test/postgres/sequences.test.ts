@@ -2,12 +2,13 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import pg from 'pg';
 import { TestCluster } from '../support/cluster.ts';
 
+// With this setting a node stays in its block until it must leave it. See quick/sequence-order.test.ts.
 describe('sequences', () => {
   let cluster: TestCluster;
   let nodes: pg.Client[];
 
   beforeAll(async () => {
-    cluster = await TestCluster.start();
+    cluster = await TestCluster.start({ settings: { sequences: { ordered: false } } });
     await cluster.ready();
     nodes = [1, 2, 3].map((id) => new pg.Client({ connectionString: cluster.node(id).uri }));
     for (const node of nodes) {

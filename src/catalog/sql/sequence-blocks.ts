@@ -189,6 +189,15 @@ BEGIN
     RETURN CASE WHEN EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation)
       AND pg_sequence_last_value(relation) IS NOT NULL THEN multimaster.claim_steps(relation) END;
   END IF;
+  -- This takes the lock, so that the sequence cannot be moved from here on.
+  PERFORM pg_sequence_last_value(relation);
+  -- The transaction's snapshot may be older than the node's block, so the proxy must claim the values for it.
+  IF NOT moved AND current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+    IF NOT EXISTS (
+      SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = claim.relation
+        AND l.mode IN ('ShareRowExclusiveLock', 'AccessExclusiveLock')
+    ) THEN RETURN jsonb_build_object('apart', relation::oid::bigint, 'sequence', relation::text); END IF;
+  END IF;
   -- Mostly one that this transaction has made, perhaps with hundreds of others. The end of the block below takes the longer the more locks the transaction holds.
   IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
     PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
@@ -329,22 +338,27 @@ DECLARE
   held_before nummultirange := (
     SELECT b.held FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node()
   );
+  told integer[] := ARRAY(SELECT (b ->> 0)::integer FROM jsonb_array_elements(blocks) b);
   now record;
 BEGIN
   IF is_fresh THEN
     DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
     PERFORM multimaster.leave_steps(relation);
   END IF;
-  now := multimaster.sequence_now(relation);
   INSERT INTO multimaster.sequence_block SELECT relation, (b ->> 0)::integer, (b ->> 1)::nummultirange, (b ->> 2)::boolean
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  IF own.used AND NOT is_fresh THEN PERFORM multimaster.keep_used(relation, held_before, own.held); END IF;
+  now := multimaster.sequence_now(relation);
+  -- This node may be moving at the same time (sequence-order.ts), so only the rows that were just written count.
+  IF own.used AND NOT is_fresh
+    AND (own.node = ANY (told) OR NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation))
+  THEN PERFORM multimaster.keep_used(relation, held_before, own.held); END IF;
   -- What it has used stays its own.
-  IF is_fresh OR own.used IS NOT TRUE AND (NOT isempty(own.held) AND NOT own.held @> now.next OR EXISTS (
-    SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.held @> now.next
-  )) THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation)); END IF;
+  IF is_fresh OR own.used IS NOT TRUE AND EXISTS (
+    SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (told)
+      AND CASE WHEN b.node = own.node THEN NOT isempty(b.held) AND NOT b.held @> now.next ELSE b.held @> now.next END
+  ) THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation)); END IF;
 END
 $function$;
 

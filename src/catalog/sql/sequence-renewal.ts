@@ -2,8 +2,14 @@ import type { CatalogModule } from '../module.ts';
 
 /** No server takes more values of one sequence in a microsecond, because each takes an exclusive buffer lock. */
 const VALUES_PER_MICROSECOND = 20;
+/** A logged sequence writes a WAL record of some 100 bytes for every 33 values. */
+const VALUES_PER_WAL_BYTE = 0.5;
 /** With fewer values left in its block, a sequence is moved only while nobody uses it. */
 const LEAST_MARGIN = 2000;
+
+/** True if the sequence, whose state is in the variable `now`, can leave this block while it is in use. */
+export const hasMargin = (block: string, cache: string): string =>
+  `upper(${block}) - now.next >= ${LEAST_MARGIN} * now.step * ${cache}`;
 
 /** True if the sequence of this row of multimaster.sequence_run has returned values beyond its quiet range. */
 const isUnclaimed = (run: string): string => `(
@@ -61,33 +67,55 @@ DECLARE
     SELECT r FROM multimaster.sequence_block b, unnest(b.held) r
     WHERE b.sequence = relation AND b.node = multimaster.own_node() AND r @> first
   );
-  cache bigint := (SELECT s.seqcache FROM pg_sequence s WHERE s.seqrelid = relation);
-  target numeric := now.sign * (place - now.step);
-  began timestamptz;
-  ended timestamptz;
-  last bigint;
 BEGIN
   -- Every nextval() queues behind the lock, so the wait is short while values are left.
   IF block @> now.next THEN PERFORM set_config('lock_timeout', '100ms', true); END IF;
   BEGIN
-    -- This changes nothing, but waits for the transactions that use the sequence. The rest of the block is then free.
-    PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, now.start * now.sign));
+    -- The rest of the block is then free.
+    PERFORM multimaster.lock_sequence(relation);
     now := multimaster.sequence_now(relation);
     PERFORM multimaster.put_sequence_to(relation, place);
     UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(block * numrange(now.next, NULL))
     WHERE b.sequence = relation AND b.node = multimaster.own_node() AND block @> now.next;
   EXCEPTION WHEN lock_not_available THEN
-    -- Without the lock, others take values until setval() returns. The node keeps the whole block, and checks that
-    -- they cannot have passed its end. After an error, the transactions that use the sequence fail at COMMIT.
-    IF (place > now.next AND upper(block) - now.next >= ${LEAST_MARGIN} * now.step * cache) IS NOT TRUE THEN
-      RAISE;
-    END IF;
-    SELECT clock_timestamp(), pg_sequence_last_value(relation), setval_here(relation, target::bigint), clock_timestamp()
-    INTO began, last, target, ended;
-    IF last * now.sign + extract(epoch FROM ended - began) * 1e6 * ${VALUES_PER_MICROSECOND} * now.step * cache
-      >= upper(block)
-    THEN RAISE; END IF;
+    IF NOT multimaster.skip_to(relation, block, place) THEN RAISE; END IF;
   END;
+END
+$function$;
+
+-- Waits for the transactions that use the sequence, and keeps others out. The sequence gets a new file, so
+-- its next move is transactional, and the caller must call note_run() or roll back.
+CREATE OR REPLACE FUNCTION multimaster.lock_sequence(relation regclass) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, s.seqstart))
+  FROM pg_sequence s WHERE s.seqrelid = relation
+$function$;
+
+-- Moves a sequence that is in use from "block" to "place", or returns false if it is too near the block's end.
+-- Others take values until setval() returns, so the node must keep the whole block. If they can have passed its end,
+-- this fails, and so do their transactions at COMMIT.
+CREATE OR REPLACE FUNCTION multimaster.skip_to(relation regclass, block numrange, place numeric) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  cache bigint := (SELECT s.seqcache FROM pg_sequence s WHERE s.seqrelid = relation);
+  target bigint;
+  seen record;
+  most numeric;
+BEGIN
+  IF (place > now.next AND block @> now.next AND ${hasMargin('block', 'cache')}) IS NOT TRUE THEN
+    RETURN false;
+  END IF;
+  target := now.sign * (place - now.step);
+  SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began, pg_sequence_last_value(relation) AS last,
+    setval_here(relation, target), pg_current_wal_insert_lsn() AS wal_ended, clock_timestamp() AS ended INTO seen;
+  SELECT least(extract(epoch FROM seen.ended - seen.began) * 1e6 * ${VALUES_PER_MICROSECOND},
+    CASE WHEN c.relpersistence = 'p' THEN (seen.wal_ended - seen.wal_began) * ${VALUES_PER_WAL_BYTE} END)
+  INTO most FROM pg_class c WHERE c.oid = relation;
+  IF seen.last * now.sign + most * now.step * cache >= upper(block) THEN
+    RAISE EXCEPTION 'sequence % may have passed the end of its block', relation USING ERRCODE = '55P03';
+  END IF;
+  RETURN true;
 END
 $function$;
 
@@ -126,7 +154,7 @@ BEGIN
   RETURN EXISTS (
     SELECT FROM multimaster.sequence_run k
     WHERE CASE WHEN pg_stat_get_xact_blocks_fetched(k.sequence) > 0 AND coalesce(k.sequence = ANY (candidates), true)
-      AND k.filenode = pg_relation_filenode(k.sequence) THEN ${isUnclaimed('k')} END
+      THEN CASE WHEN k.filenode <> pg_relation_filenode(k.sequence) THEN true ELSE ${isUnclaimed('k')} END END
   );
 END
 $function$;

@@ -82,14 +82,14 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
     GROUP BY relation HAVING bool_and(mode = 'RowExclusiveLock')
   ) l
   JOIN multimaster.sequence_run k ON k.sequence = l.relation
-  WHERE CASE WHEN k.filenode = pg_relation_filenode(l.relation) AND NOT ${wasSet('l.relation')}
-    THEN (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
+  WHERE CASE WHEN NOT ${wasSet('l.relation')} THEN k.filenode <> pg_relation_filenode(l.relation)
+    OR (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
 $function$;
 
--- claim() in a transaction of the proxy's own. Answers what the other nodes have to be told.
+-- claim() in a transaction of the proxy's own. Returns an array like that of claim_values().
 CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, nodes integer[]) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
-  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, false, nodes) c WHERE c ? 'blocks'
+  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, false, nodes) c WHERE c IS NOT NULL
 $function$;
 `,
   grants: `

@@ -599,6 +599,8 @@ export class NodeCore {
       case 'read-index-is':
       case 'outcome':
       case 'outcome-is':
+      case 'want-block':
+      case 'block-answer':
         throw new Error(`"${message.t}" is not for the node core`);
     }
   }

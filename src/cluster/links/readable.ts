@@ -229,6 +229,8 @@ const MESSAGES: Kinds<PeerMessage, 't'> = {
   'stand-in': record<Peer<'stand-in'>>({ gid: text, database: text, dependsOn: whole, locks: bytes }),
   'stand-in-ready': record<Peer<'stand-in-ready'>>({ gid: text }),
   'long-transactions': record<Peer<'long-transactions'>>({ gids: list(text), waits: list(pair(text, text)) }),
+  'want-block': record<Peer<'want-block'>>({ id: whole, database: text, sequence: text }),
+  'block-answer': record<Peer<'block-answer'>>({ id: whole, isDone: flag }),
   'not-active': record<Peer<'not-active'>>({ gid: text, asOf: whole }),
   ask: record<Peer<'ask'>>({ gids: list(text) }),
   contend: record<Peer<'contend'>>({ loser: text, winner: text, table: optional(text) }),

@@ -5,10 +5,13 @@ import type { LogCommand } from './types.ts';
  * added; docs/how-to/upgrade.md names the first commit of each. Whoever adds a kind of entry or message raises it, and
  * says here what needs it.
  */
-export const PROTOCOL_VERSION = 7;
+export const PROTOCOL_VERSION = 8;
 
 /** Since when nodes ask for the write lease, and its holder hands it over (cluster/core/write-lease.ts). */
 export const LEASE_SINCE = 7;
+
+/** Since when nodes hand over the blocks of sequences, and move them ahead (catalog/sql/sequence-order.ts). */
+export const HANDOVERS_SINCE = 8;
 
 /**
  * Since when a transaction's changes may hold schema statements that ran inside functions

@@ -14,6 +14,12 @@ import { OwnSequences } from '../../sequences/own-sequences.ts';
 
 const APPLICATION_NAME = 'pgmm adopt';
 
+const MOVING_SEQUENCES = `
+SELECT p.gid FROM pg_catalog.pg_prepared_xacts p
+JOIN pg_catalog.pg_locks x ON x.transactionid = p.transaction AND x.pid IS NULL
+JOIN pg_catalog.pg_locks l ON l.virtualtransaction = x.virtualtransaction AND l.mode = 'ShareRowExclusiveLock'
+JOIN pg_catalog.pg_sequence s ON s.seqrelid = l.relation`;
+
 /**
  * An operator's word that this PostgreSQL, or an empty decision log, is from now on this node's; with the proxy
  * stopped. Gives what was done, as lines.
@@ -73,7 +79,7 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
  * none: what the log commits of them is fetched as a whole, and until then they would only stand in the way, of new
  * replication slots above all. The other node's own stay: the copy may have been made between two commits of a group,
  * of which the rest is to follow (docs/internals/groups.md). What its clients have prepared themselves is in no group,
- * and may stay for days: that goes too.
+ * and may stay for days: that goes too. So does a transaction that moves a sequence to the other node's block.
  */
 async function dropPrepared(config: Config, copied: number): Promise<void> {
   for (const { name: database } of await readDatabases(config)) {
@@ -82,10 +88,12 @@ async function dropPrepared(config: Config, copied: number): Promise<void> {
       const { rows } = await client.ask<{ gid: string }>(
         'SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE database = pg_catalog.current_database()',
       );
-      const parked = new Set((await client.ask<{ gid: string }>(CLIENTS_GIDS)).rows.map(({ gid }) => gid));
+      const alone = new Set<string>();
+      for (const sql of [CLIENTS_GIDS, MOVING_SEQUENCES])
+        for (const { gid } of (await client.ask<{ gid: string }>(sql)).rows) alone.add(gid);
       for (const { gid } of rows) {
         const name = parseGid(gid);
-        if (name?.cluster === config.cluster.name && (name.node !== copied || parked.has(gid)))
+        if (name?.cluster === config.cluster.name && (name.node !== copied || alone.has(gid)))
           await client.ask(`ROLLBACK PREPARED ${literal(gid)}`);
       }
     } finally {

@@ -16,9 +16,11 @@ export class SignedStatements {
   readonly #ddl: DdlMessages;
   readonly #sequences: SequenceMessages;
   readonly #onOwn: (gid: Gid, statement: string) => void;
+  readonly #onClaims: ((gid: Gid) => void) | undefined;
 
-  /** `onOwn` is told of the statements that are a proxy's own, and no client's. */
-  constructor(secret: string, onOwn: (gid: Gid, statement: string) => void) {
+  /** `onOwn` is told of the statements that are a proxy's own, and `onClaims` of messages about sequences. */
+  constructor(secret: string, onOwn: (gid: Gid, statement: string) => void, onClaims?: (gid: Gid) => void) {
+    this.#onClaims = onClaims;
     this.#ddl = new DdlMessages(secret);
     this.#sequences = new SequenceMessages(secret);
     this.#onOwn = onOwn;
@@ -43,6 +45,7 @@ export class SignedStatements {
 
   sequences(gid: Gid, content: Buffer): readonly string[] {
     const statements = this.#sequences.replay(content, gid);
+    this.#onClaims?.(gid);
     if (statements !== undefined) return statements;
     throw new PgError('42501', 'a sequence claim was not sent by a proxy of this cluster', {
       detail: `Transaction "${gid}" contains a message without a valid signature.`,

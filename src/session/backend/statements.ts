@@ -21,6 +21,8 @@ export interface Prepared {
   readonly text: ClientText | undefined;
   /** Of a query that the lexer understands; none of BEGIN and COMMIT. */
   readonly words?: Words | undefined;
+  /** See sql/sequence-targets.ts. */
+  readonly targets?: readonly string[];
   /** It calls a function that the proxy has to answer; see questions.ts. */
   readonly asks: boolean;
   /** Its text names pg_prepared_xacts. */

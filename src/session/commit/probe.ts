@@ -1,3 +1,4 @@
+import { readClaims, type SequenceClaims } from '../../catalog/sequence-message.ts';
 import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
 import { commitLevel, type CommitLevel } from '../../ports/commit-level.ts';
 import type { HeldLock } from '../../ports/locks.ts';
@@ -10,8 +11,7 @@ import { InjectedSegment } from '../backend/segments.ts';
 import type { Context, Modes } from '../context.ts';
 import { heldExpression, heldLocks } from '../features/advisory-locks/held.ts';
 import { lastLookExpression } from '../features/last-look.ts';
-import { claimExpression, readClaims } from '../features/sequences.ts';
-import type { SequenceClaims } from '../features/sequences.ts';
+import { claimExpression } from '../features/sequences.ts';
 import { sessionExpression } from '../features/session-state.ts';
 
 /**

@@ -27,9 +27,6 @@ export function* claimLateSequences(context: Context, style: Style): Procedure {
   const asked = context.injectFixed(style, TAKE_LATE_SEQUENCES);
   yield* answeredOrLost(context, asked);
   const late = asked.rows.at(0)?.[0] ?? '';
-  for (const relation of late === '' ? [] : late.split(',').map(Number)) {
+  for (const relation of late === '' ? [] : late.split(',').map(Number))
     yield* awaited(context, ddl.sequences.claim(database, relation));
-    // Nobody waits for that: there are enough left.
-    void ddl.sequences.extend(database, relation);
-  }
 }

@@ -1,39 +1,12 @@
+import type { SequenceClaims } from '../../catalog/sequence-message.ts';
 import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { errorResponse, readErrorFields } from '../../wire/backend-messages.ts';
-import { answered } from '../context.ts';
+import { answered, awaited } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf, abortWith, rollBack } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
-
-/**
- * What multimaster.claim_values() found in the sequences that the transaction has used
- * (catalog/sql/sequence-blocks.ts).
- */
-export interface SequenceClaims {
-  /** For the other nodes, as JSON; undefined where there is nothing to tell. */
-  readonly told: string | undefined;
-  /** Name of one that has handed out what another node has taken. */
-  readonly lost: string | undefined;
-  /** Object ids of those that need new values. */
-  readonly due: readonly number[];
-}
-
-type Claim =
-  { readonly lost: number; readonly sequence: string } | { readonly due: number } | { readonly sequence: string };
-
-/** Undefined where the first column of the answer says something else. */
-export function readClaims(answer: string | null): SequenceClaims | undefined {
-  if (answer?.startsWith('[') !== true) return undefined;
-  const claims = JSON.parse(answer) as Claim[];
-  const told = claims.filter((claim) => !('lost' in claim) && !('due' in claim));
-  return {
-    told: told.length === 0 ? undefined : JSON.stringify(told),
-    lost: claims.flatMap((claim) => ('lost' in claim ? [claim.sequence] : [])).at(0),
-    due: claims.flatMap((claim) => ('lost' in claim ? [claim.lost] : 'due' in claim ? [claim.due] : [])),
-  };
-}
 
 /** The question of the probe; undefined where nobody would tell the others. */
 export function claimExpression({ ddl, transaction }: Context): string | undefined {
@@ -43,11 +16,8 @@ export function claimExpression({ ddl, transaction }: Context): string | undefin
 }
 
 /** Acts on the claims that the probe found. Returns the ErrorResponse if the transaction has been rolled back. */
-export function* settleClaims(
-  context: Context,
-  style: Style,
-  { told, lost, due }: SequenceClaims,
-): Procedure<CommitError> {
+export function* settleClaims(context: Context, style: Style, claims: SequenceClaims): Procedure<CommitError> {
+  const { told, lost, due } = claims.lost === undefined ? yield* claimApart(context, claims) : claims;
   if (lost !== undefined) {
     context.noteLoss();
     yield* rollBack(context, style);
@@ -60,6 +30,16 @@ export function* settleClaims(
   // Enough values are left, so the commit does not wait for more.
   for (const relation of due) void context.ddl.sequences?.extend(context.database, relation);
   return undefined;
+}
+
+/** Has the proxy claim the values that the transaction cannot claim itself. */
+function* claimApart(context: Context, claims: SequenceClaims): Procedure<SequenceClaims> {
+  const { sequences } = context.ddl;
+  for (const { apart, sequence } of claims.apart) {
+    const isClaimed = sequences !== undefined && (yield* awaited(context, sequences.claim(context.database, apart)));
+    if (!isClaimed) return { ...claims, lost: sequence, due: [apart] };
+  }
+  return claims;
 }
 
 /** Leaves the claims in the transaction's WAL. Answers the error, if any. */

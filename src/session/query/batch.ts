@@ -1,6 +1,7 @@
 import type { JobStatement } from '../../sql/jobs.ts';
 import { insteadOf, isSetting, locksTables, mayCommit, needsTransaction } from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
+import { NO_TARGETS } from '../../sql/sequence-targets.ts';
 import { errorResponse, noticeResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
@@ -31,6 +32,7 @@ import { noteOfSession, openTemporarySchema } from '../features/temporary-tables
 import { recordDefaultLevel } from './effects.ts';
 import { makesSerializable, isTemporary, needsSettingsReport, mayTakeHiddenLocks } from './route.ts';
 import { awaitLease, leaseForSerializable, needsLease, noteModes, takeLease } from '../features/lease.ts';
+import { sequencesFor } from '../features/sequence-order.ts';
 import { executesOnce } from './look-ahead.ts';
 
 /**
@@ -182,6 +184,8 @@ export class Batch {
     this.#sender.setFlushing(false);
     yield* this.#ready(prepared);
     if (this.#sender.failed) return;
+    const cancelled = yield* sequencesFor(this.#context, prepared.targets ?? NO_TARGETS);
+    if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
     if (mayCommit(kind) && (yield* this.#committingCall(prepared, readExecute(bytes, start, end)))) return;
     if (this.#block.state !== 'none' && needsSettingsReport(this.#context, prepared)) {
       if (!(yield* this.#sender.cut())) return;

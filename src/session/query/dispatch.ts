@@ -35,6 +35,12 @@ import { routeExecute, routeFunctionCall, routeQuery } from './route.ts';
 import type { Route, Begin } from './route.ts';
 import { survey } from './survey.ts';
 import { awaitLease, leaseForSerializable, needsLease, noteModes, takeLease } from '../features/lease.ts';
+import { awaitSequences, lacksSequences } from '../features/sequence-order.ts';
+import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
+import type { PgError } from '../../runtime/errors.ts';
+
+/** Returns the error that has ended it, if any. */
+type Wait = Procedure<PgError | undefined>;
 
 /** pg_proc.dat: built-in oids never change. */
 const SET_CONFIG = 2077;
@@ -194,9 +200,10 @@ export class Dispatcher {
       this.#passQuery({});
       return 'passed';
     }
-    if (context.link.status === 'T' && query.type !== 'several' && this.#lacksLease(asParsed(query))) {
+    const wait = context.link.status === 'T' ? this.#waitInBlock(query) : undefined;
+    if (wait !== undefined) {
       this.#classified = { message: taken, query };
-      return this.#awaitLease('simple');
+      return this.#after(wait);
     }
     recordSettings(context, query);
     const route = routeQuery(context, query);
@@ -212,15 +219,27 @@ export class Dispatcher {
     return needsLease(this.#context, kind, locks) && !takeLease(this.#context);
   }
 
-  /** The exposed message is taken again afterwards. */
-  #awaitLease(style: Style): Procedure {
-    this.#context.stream.putBack();
-    return this.#leaseOrRefuse(style);
+  /** What the exposed Query has to wait for in a transaction block. A `Script` waits before each of its statements. */
+  #waitInBlock(query: Classified): Wait | undefined {
+    const context = this.#context;
+    if (query.type === 'several') return undefined;
+    const parsed = asParsed(query);
+    if (this.#lacksLease(parsed)) return awaitLease(context, 'simple');
+    if (query.type !== 'plain') return undefined;
+    const { bytes, start, end } = context.stream;
+    const targets = sequenceTargets(parsed.kind, bytes, start + 5, end);
+    return lacksSequences(context, targets) ? awaitSequences(context) : undefined;
   }
 
-  *#leaseOrRefuse(style: Style): Procedure {
+  /** The exposed message is taken again after the wait. */
+  #after(wait: Wait): Procedure {
+    this.#context.stream.putBack();
+    return this.#waitOrRefuse(wait);
+  }
+
+  *#waitOrRefuse(wait: Wait): Procedure {
     yield* settled(this.#context);
-    const error = yield* awaitLease(this.#context, style);
+    const error = yield* wait;
     if (error !== undefined) yield* refuseNext(this.#context, error);
     else this.#attended = this.#answered = true;
   }
@@ -337,7 +356,8 @@ export class Dispatcher {
     const { stream, link } = context;
     const oid = stream.end - stream.start >= 9 ? stream.bytes.readUInt32BE(stream.start + 5) : 0;
     if (oid === SET_CONFIG) context.reads.touch();
-    if (link.status === 'T' && this.#lacksLease({ kind: MAYBE, locks: false })) return this.#awaitLease('extended');
+    if (link.status === 'T' && this.#lacksLease({ kind: MAYBE, locks: false }))
+      return this.#after(awaitLease(context, 'extended'));
     const route = routeFunctionCall(context, oid);
     switch (route.type) {
       case 'pass':
@@ -413,7 +433,8 @@ export class Dispatcher {
       }
       case Frontend.execute: {
         const prepared = statements.portal(readExecute(bytes, start, end));
-        if (routeExecute(context, prepared) === 'batch' || this.#lacksLease(prepared))
+        const isPlain = routeExecute(context, prepared) !== 'batch';
+        if (!isPlain || this.#lacksLease(prepared) || lacksSequences(context, prepared.targets ?? NO_TARGETS))
           return new Batch(context, context.link.open).run(true);
         context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
         if (locksTables(prepared.kind)) context.stand();

@@ -10,6 +10,7 @@ import { readParse } from '../../wire/frontend-fields.ts';
 import type { ParseFields } from '../../wire/frontend-fields.ts';
 import { withDenials } from '../../sql/advisory.ts';
 import { changesReads, insteadOf, isBeginOrCommit, mayCommit } from '../../sql/kinds.ts';
+import { sequenceTargets } from '../../sql/sequence-targets.ts';
 import { checksOf } from '../backend/check-setting.ts';
 import { classifyLater } from './classify-later.ts';
 import { recordText } from './effects.ts';
@@ -60,6 +61,7 @@ function announce(
     text: kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) ? context.clientText(kept ?? '') : undefined,
     locks,
     words: isBeginOrCommit(kind) ? [] : context.classifier.words(bytes, textStart, textEnd, context.link),
+    targets: sequenceTargets(kind, bytes, textStart, textEnd),
     asks: asks(bytes, textStart, textEnd),
     asksPrepared: asksPrepared(bytes, textStart, textEnd),
     setsReads: setsReads === true || changesReads(kind),

@@ -35,6 +35,8 @@ import { noteSkippedChecks, tellBeforeChange, tellBeforeReset } from '../feature
 import { noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
 import { isTemporary, mayTakeHiddenLocks } from './route.ts';
 import { leaseFor, leaseForSerializable, needsLease, noteModes } from '../features/lease.ts';
+import { sequencesFor } from '../features/sequence-order.ts';
+import { sequenceTargets } from '../../sql/sequence-targets.ts';
 
 const IN_FAILED_TRANSACTION = new PgError(
   '25P02',
@@ -180,6 +182,8 @@ export class Script {
     if (changesReads(kind) || part.setsReads) reads.touch();
     else if (!isPlain(kind)) reads.control();
     if (!(yield* this.#lease(part))) return;
+    const cancelled = yield* sequencesFor(this.#context, sequenceTargets(kind, this.#text, part.start, part.end));
+    if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
     switch (kind.type) {
       case 'begin':
         if (this.#block.state === 'none' && needsHome(this.#context, kind)) yield* leaseForSerializable(this.#context);

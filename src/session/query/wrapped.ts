@@ -1,4 +1,5 @@
 import { MAYBE, WRITE } from '../../sql/kinds.ts';
+import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { maySkipChecks } from '../backend/check-setting.ts';
 import { beginUnforeseen, claimUnforeseen } from '../features/advisory-locks/unforeseen.ts';
@@ -16,6 +17,7 @@ import { undo } from './fail.ts';
 import { noteSkippedChecks } from '../features/session-state.ts';
 import { mayTakeHiddenLocks } from './route.ts';
 import { leaseFor } from '../features/lease.ts';
+import { sequencesFor } from '../features/sequence-order.ts';
 
 export interface WrappedMessage {
   /** A Query or a FunctionCall, unchanged. */
@@ -49,15 +51,18 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   context.hooks.count('wrapped');
   if (parts.takesLocks === true || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
   const begin = context.injectBegin(style);
-  const unleased = yield* leaseFor(context, style, { kind: certain ? WRITE : MAYBE, locks: parts.locks });
-  if (unleased !== undefined) {
+  const isQuery = message[0] === Frontend.query;
+  const kind = certain ? WRITE : MAYBE;
+  const interrupted =
+    (yield* leaseFor(context, style, { kind, locks: parts.locks })) ??
+    (yield* sequencesFor(context, isQuery ? sequenceTargets(kind, message, 5, message.length) : NO_TARGETS));
+  if (interrupted !== undefined) {
     yield* rollBack(context, style);
-    context.sendError(unleased);
+    context.sendError(interrupted);
     context.sendReady();
     return;
   }
   if (maySkipChecks(message.subarray(5))) noteSkippedChecks(context);
-  const isQuery = message[0] === Frontend.query;
   const words = isQuery ? context.classifier.words(message, 5, message.length - 1, context.link) : undefined;
   context.willRun(parts.locks, false, words);
   const statement = context.clientSegment({ after: begin, skip });

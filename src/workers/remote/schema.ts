@@ -8,7 +8,7 @@ export function remoteSchema(
   core: ToCore,
   mirror: Mirror,
   carry: Sequences['carry'],
-): Required<Pick<DdlAnnouncer, 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>> {
+): Required<Pick<DdlAnnouncer, 'fronts' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>> {
   return {
     jobs: remoteJobs(core),
     sharedObjects: (database) => core.request('sharedObjects', database),
@@ -19,6 +19,12 @@ export function remoteSchema(
         post: (token, statement) => core.request('post', number, token, statement),
         close: () => core.tell('closeMailbox', number),
       };
+    },
+    fronts: {
+      get edition() {
+        return mirror.standing.frontsEdition;
+      },
+      fetch: (database, targets) => core.request('fetchFronts', database, targets),
     },
     sequences: {
       carry,

@@ -9,7 +9,7 @@ export interface CorePorts extends Pick<ListenerOptions, 'databases' | 'doorkeep
   readonly commits: Commits &
     Required<Pick<Commits, 'twoPhase' | 'canHold' | 'holdNotifications' | 'releaseNotifications'>> &
     Naming;
-  readonly ddl: Required<Pick<DdlAnnouncer, 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>>;
+  readonly ddl: Required<Pick<DdlAnnouncer, 'fronts' | 'jobs' | 'mailbox' | 'sequences' | 'sharedObjects'>>;
   /** Undefined while the database is not connected. */
   readonly knownSafety: (database: string) => SafetyNames | undefined;
 }

@@ -8,7 +8,7 @@ export class ServedSchema {
   readonly #mailboxes = new Map<number, Mailbox>();
   readonly #jobs = new Map<number, JobWait>();
 
-  constructor(worker: ToWorker, { jobs, mailbox, sequences, sharedObjects }: CorePorts['ddl']) {
+  constructor(worker: ToWorker, { fronts, jobs, mailbox, sequences, sharedObjects }: CorePorts['ddl']) {
     const tellNews = (number: number): void => {
       const job = this.#jobs.get(number);
       if (job === undefined) return;
@@ -19,6 +19,7 @@ export class ServedSchema {
       claimSequence: (database, relation) => sequences.claim(database, relation),
       extendSequence: (database, relation) => sequences.extend(database, relation),
       suspectSequences: (database, schema, table) => sequences.suspect(database, schema, table),
+      fetchFronts: (database, targets) => fronts.fetch(database, targets),
       sharedObjects,
       openMailbox: (database) => {
         const opened = mailbox(database);

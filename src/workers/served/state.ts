@@ -45,6 +45,7 @@ export class ServedState {
       canHold: commits.canHold(),
       hasLease: commits.lease.isAvailable,
       inBlocks: ddl.sequences.inBlocks(),
+      frontsEdition: ddl.fronts.edition,
     };
     this.#standing = now;
     if (before !== undefined && !isSame(before, now)) this.#changed();

@@ -56,6 +56,8 @@ const CONTROL: readonly PeerMessage[] = [
   { t: 'read-index-is', id: 1, index: undefined },
   { t: 'outcome', id: 1, gid },
   { t: 'outcome-is', id: 1, outcome: 'committed' },
+  { t: 'want-block', id: 1, database: 'postgres', sequence: 'public.s' },
+  { t: 'block-answer', id: 1, isDone: true },
   { t: 'history', id: 1, database: 'postgres', after: index, limit: 5, headersOnly: false },
   { t: 'clone', id: 1, from: 0, limit: 5 },
 ];

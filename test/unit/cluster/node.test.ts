@@ -87,6 +87,7 @@ function setUp({ isBulkUp = true } = {}) {
       observer: unused,
       bypasses: { isEmpty: true, add: unused, addUnseen: unused },
       checkJobs: unused,
+      checkSequences: () => undefined,
       needed: () => undefined,
     }),
   });

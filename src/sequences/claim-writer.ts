@@ -1,0 +1,135 @@
+import { readClaims, type SequenceClaims } from '../catalog/sequence-message.ts';
+import type { ServerObjects } from '../jobs/server-objects.ts';
+import type { Commits } from '../ports/commits.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
+import { errorCode } from '../postgres/errors.ts';
+import { GID_PREFIX, SEQUENCES_PREFIX } from '../postgres/message-prefixes.ts';
+import { prepareAndCommit } from '../postgres/own-commit.ts';
+import type { Gid } from '../runtime/ids.ts';
+import type { Logger } from '../runtime/log.ts';
+
+/** Milliseconds for which `keep` keeps a connection open. */
+const KEPT_FOR = 60_000;
+/** Another node may share out values of the same sequence at the same moment. */
+const ATTEMPTS = 5;
+
+/** Conflicts, lock timeouts, a dropped sequence, and the loss of the server or the cluster. */
+const PASSES = /^(?:40|55P03|42P01|57|08|25006)/;
+
+const NO_CLAIMS: SequenceClaims = { told: undefined, lost: undefined, due: [], apart: [] };
+
+export interface ClaimWriterOptions {
+  readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
+  readonly objects: Pick<ServerObjects, 'ownWrite'>;
+  readonly carry: (gid: Gid, claims: string) => string;
+  readonly connect: (database: string) => Promise<ControlClient>;
+  readonly log: Logger;
+}
+
+/** A call of a function that returns claims like multimaster.claim_values(). */
+export interface ClaimCall {
+  readonly sql: string;
+  readonly values: unknown[];
+}
+
+/** The proxy's own transactions about sequences: one connection for each database, and one task at a time. */
+export class ClaimWriter {
+  readonly #options: ClaimWriterOptions;
+  readonly #clients = new Map<string, Promise<ControlClient>>();
+  readonly #last = new Map<string, Promise<unknown>>();
+  readonly #kept = new Map<string, NodeJS.Timeout>();
+  #isStopped = false;
+
+  constructor(options: ClaimWriterOptions) {
+    this.#options = options;
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    for (const database of [...this.#last.keys()]) await this.leave(database);
+  }
+
+  /** Waits for the task in progress, and disconnects unless another one has followed. */
+  async leave(database: string): Promise<void> {
+    clearTimeout(this.#kept.get(database));
+    this.#kept.delete(database);
+    const last = this.#last.get(database);
+    await last;
+    if (this.#last.get(database) !== last && !this.#isStopped) return;
+    const client = this.#clients.get(database);
+    for (const known of [this.#clients, this.#last]) known.delete(database);
+    await (await client?.catch(() => undefined))?.end();
+  }
+
+  /** More tasks are likely to follow soon. */
+  keep(database: string): void {
+    clearTimeout(this.#kept.get(database));
+    this.#kept.set(database, setTimeout(() => void this.leave(database), KEPT_FOR).unref());
+  }
+
+  /** Disconnects, unless the connection is kept. */
+  release(database: string): void {
+    if (!this.#kept.has(database)) void this.leave(database);
+  }
+
+  /** Runs a task after the earlier ones. Undefined if it has failed, or if this node accepts no writes. */
+  run<Result>(database: string, task: (client: ControlClient) => Promise<Result>): Promise<Result | undefined> {
+    const { commits, objects, log } = this.#options;
+    const done = (this.#last.get(database) ?? Promise.resolve()).then(async () => {
+      if (this.#isStopped || commits.refusal() !== undefined) return undefined;
+      try {
+        return await objects.ownWrite(database, async () => await task(await this.#client(database)));
+      } catch (error) {
+        const level = PASSES.test(errorCode(error)) ? 'debug' : 'warn';
+        log[level]({ err: error, database }, 'could not allocate values of a sequence');
+        return undefined;
+      }
+    });
+    this.#last.set(database, done);
+    return done;
+  }
+
+  /** Commits the call's claims on all nodes, and tries again after a conflict. Undefined if that has failed. */
+  async write(database: string, call: ClaimCall): Promise<SequenceClaims | undefined> {
+    for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
+      const claims = await this.run(database, (client) => this.commit(client, database, call));
+      if (claims !== undefined) return claims;
+    }
+    return undefined;
+  }
+
+  /** One attempt of `write`, inside a task. Rejects if it fails. */
+  async commit(client: ControlClient, database: string, { sql, values }: ClaimCall): Promise<SequenceClaims> {
+    const { commits, carry } = this.#options;
+    try {
+      await client.ask('BEGIN');
+      const { rows } = await client.ask<{ claims: string | null }>(`SELECT ${sql} AS claims`, values);
+      const claims = readClaims(rows[0].claims) ?? NO_CLAIMS;
+      if (claims.told === undefined) return claims;
+      const gid = commits.allocate(database);
+      const emit = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.text)';
+      await client.ask(emit, [SEQUENCES_PREFIX, carry(gid, claims.told)]);
+      await client.ask(emit, [GID_PREFIX, gid]);
+      // The outcome can precede the answer to PREPARE, and `ask` keeps the next statement behind that answer.
+      const connection = { query: (text: string) => client.ask(text) };
+      // A request for a block may follow at once, and the other nodes must know who has it.
+      const error = await prepareAndCommit(connection, commits, gid, database, 'remote_apply');
+      if (error !== undefined) throw error;
+      return claims;
+    } finally {
+      await client.ask('ROLLBACK');
+    }
+  }
+
+  #client(database: string): Promise<ControlClient> {
+    const known = this.#clients.get(database);
+    if (known !== undefined) return known;
+    const client = this.#options.connect(database);
+    this.#clients.set(database, client);
+    const forget = (): void => {
+      if (this.#clients.get(database) === client) this.#clients.delete(database);
+    };
+    client.then((one) => one.once('end', forget), forget);
+    return client;
+  }
+}

@@ -1,0 +1,117 @@
+import type { SequenceFronts } from '../ports/schema.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
+import type { NodeId } from '../runtime/ids.ts';
+import type { ClaimWriter } from './claim-writer.ts';
+import { Handovers, withPatience, type HandoversOptions } from './handovers.ts';
+
+/** Milliseconds for which a node stays in a block that another node has overtaken. */
+const DELAY = 350;
+/** The nodes move one after the other, because simultaneous moves conflict. */
+const STAGGER = 80;
+/** Milliseconds between rounds while the node cannot write, or while the overtaken sequences must pause. */
+const LONGEST_DELAY = 10_000;
+
+export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' | 'send'> {
+  readonly self: NodeId;
+  readonly writer: Pick<ClaimWriter, 'run' | 'commit' | 'keep' | 'release'>;
+  readonly databases: () => readonly string[];
+  /** True if `sequences.ordered` is on, and every node can replay a handover. */
+  readonly isAvailable: () => boolean;
+  /** `edition` has changed. */
+  readonly editionChanged: () => void;
+}
+
+interface Overtaken {
+  readonly sequence: number;
+  /** The least time between two of its moves, in milliseconds. */
+  readonly pause: number;
+}
+
+/** Keeps the values of sequences in time order (catalog/sql/sequence-order.ts). */
+export class SequenceOrder implements SequenceFronts {
+  readonly handovers: Handovers;
+  edition = 0;
+  readonly #options: SequenceOrderOptions;
+  readonly #timers = new Map<string, { readonly at: number; readonly timer: NodeJS.Timeout }>();
+  /** By database and OID, for sequences with so few values that they must pause. */
+  readonly #notBefore = new Map<string, number>();
+  /** The databases whose last round has succeeded. */
+  readonly #current = new Set<string>();
+
+  constructor(options: SequenceOrderOptions) {
+    this.#options = options;
+    this.handovers = new Handovers({ ...options, changing: () => this.#newEdition() });
+  }
+
+  stop(): void {
+    for (const { timer } of this.#timers.values()) clearTimeout(timer);
+  }
+
+  fetch(database: string, targets: readonly string[]): Promise<void> {
+    return withPatience(this.#fetch(database, targets), undefined);
+  }
+
+  async #fetch(database: string, targets: readonly string[]): Promise<void> {
+    if (!this.#options.isAvailable()) return;
+    this.#options.writer.keep(database);
+    // A node that has been away is still in its old blocks.
+    if (!this.#current.has(database)) await this.#round(database, 0);
+    await Promise.all(targets.map((target) => this.handovers.fetch(database, target)));
+  }
+
+  /** Another node's transaction has changed blocks, or may have. */
+  changed(database: string): void {
+    this.#newEdition();
+    this.#schedule(database, DELAY + (this.#options.self % 4) * STAGGER);
+  }
+
+  #newEdition(): void {
+    this.edition += 1;
+    this.#options.editionChanged();
+  }
+
+  #schedule(database: string, after: number, failures = 0): void {
+    const [known, at] = [this.#timers.get(database), performance.now() + after];
+    if (known !== undefined && known.at <= at) return;
+    clearTimeout(known?.timer);
+    const timer = setTimeout(() => void this.#round(database, failures), after).unref();
+    this.#timers.set(database, { at, timer });
+  }
+
+  async #round(database: string, failures: number): Promise<void> {
+    const { writer, databases, isAvailable } = this.#options;
+    clearTimeout(this.#timers.get(database)?.timer);
+    this.#timers.delete(database);
+    if (!databases().includes(database)) return;
+    const left = isAvailable() ? await writer.run(database, (client) => this.#move(client, database)) : undefined;
+    writer.release(database);
+    if (left === undefined) {
+      this.#current.delete(database);
+      this.#schedule(database, Math.min(STAGGER * 2 ** failures, LONGEST_DELAY), failures + 1);
+      return;
+    }
+    this.#current.add(database);
+    if (left !== 'none') this.#schedule(database, left === 'paused' ? LONGEST_DELAY : DELAY);
+  }
+
+  /** Moves the overtaken sequences ahead, and returns which are left. */
+  async #move(client: ControlClient, database: string): Promise<'none' | 'paused' | 'in use'> {
+    const { writer } = this.#options;
+    const keyOf = ({ sequence }: Overtaken): string => `${sequence} ${database}`;
+    const find = async (): Promise<Overtaken[]> =>
+      (await client.ask<Overtaken>('SELECT * FROM multimaster.overtaken_sequences()')).rows;
+    const overtaken = await find();
+    const due = overtaken.filter((one) => (this.#notBefore.get(keyOf(one)) ?? 0) <= performance.now());
+    if (due.length === 0) return overtaken.length === 0 ? 'none' : 'paused';
+    writer.keep(database);
+    const values = [due.map(({ sequence }) => sequence)];
+    const { told } = await writer.commit(client, database, { sql: 'multimaster.move_ahead($1)', values });
+    if (told === undefined) return 'in use';
+    this.#newEdition();
+    for (const { sequence } of due) await client.ask('SELECT multimaster.enter_block($1::pg_catalog.oid)', [sequence]);
+    const left = new Set((await find()).map(keyOf));
+    for (const one of due)
+      if (one.pause > 0 && !left.has(keyOf(one))) this.#notBefore.set(keyOf(one), performance.now() + one.pause);
+    return left.size === 0 ? 'none' : 'in use';
+  }
+}

@@ -1,0 +1,78 @@
+import type { SequenceFronts } from '../../ports/schema.ts';
+import type { PgError } from '../../runtime/errors.ts';
+import { TokenBucket } from '../../runtime/token-bucket.ts';
+import { CANCELLED } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+
+/** Statements for one target, at once and then per second, beyond which none of them waits for a handover. */
+const [BURST, PER_SECOND] = [50, 5];
+const MOST_KNOWN = 10_000;
+
+interface Target {
+  readonly name: string;
+  readonly uses: TokenBucket;
+  /** The edition in which it was last fetched. */
+  edition: number | undefined;
+}
+
+/** By database and name, for all sessions of a process. */
+const KNOWN = new WeakMap<SequenceFronts, Map<string, Target>>();
+
+function targetOf(fronts: SequenceFronts, database: string, name: string): Target {
+  const known = KNOWN.get(fronts) ?? new Map<string, Target>();
+  const key = `${name}\0${database}`;
+  let target = known.get(key);
+  if (target !== undefined) return target;
+  if (known.size >= MOST_KNOWN) known.clear();
+  target = { name, uses: new TokenBucket(BURST, PER_SECOND), edition: undefined };
+  KNOWN.set(fronts, known.set(key, target));
+  return target;
+}
+
+/**
+ * True if a statement has to wait until its sequences have moved to this node (sequences/handovers.ts). The first call
+ * after that wait is for the same statement, and returns false.
+ */
+export function lacksSequences(context: Context, names: readonly string[]): boolean {
+  const { transaction, database, link } = context;
+  const { fronts } = context.ddl;
+  if (names.length === 0 || fronts === undefined || !context.usesLease || link.status === 'E') return false;
+  if (transaction.fetch !== undefined) {
+    if (transaction.fetch.done) transaction.fetch = undefined;
+    return transaction.fetch !== undefined;
+  }
+  const [{ edition }, now] = [fronts, performance.now()];
+  const due = names
+    .map((name) => targetOf(fronts, database, name))
+    .filter((target) => target.uses.take(now) && target.edition !== edition);
+  if (due.length === 0) return false;
+  const fetch = (transaction.fetch = { done: false as boolean });
+  const wanted = due.map(({ name }) => name);
+  void fronts.fetch(database, wanted).then(() => {
+    for (const target of due) target.edition = edition;
+    fetch.done = true;
+    context.wake();
+  });
+  return true;
+}
+
+/** Waits for what `lacksSequences` has begun. Returns the error that has ended the wait, if any. */
+export function* awaitSequences(context: Context): Procedure<PgError | undefined> {
+  const { transaction } = context;
+  const isCancelled = (): boolean => context.cancelled;
+  context.cancelled = false;
+  // An earlier statement of a pipeline may be running, and a cancel request must reach it.
+  context.waitsToRepeat = context.isSettled || !transaction.hasRun;
+  while (transaction.fetch?.done === false && context.aborted === undefined && !isCancelled()) yield;
+  context.waitsToRepeat = false;
+  if (!transaction.hasRun) context.link.idleAt = performance.now();
+  return isCancelled() ? CANCELLED : undefined;
+}
+
+/** Both in one, for a statement that is not examined again after the wait. */
+export function* sequencesFor(context: Context, names: readonly string[]): Procedure<PgError | undefined> {
+  if (!lacksSequences(context, names)) return undefined;
+  const error = yield* awaitSequences(context);
+  context.transaction.fetch = undefined;
+  return error;
+}

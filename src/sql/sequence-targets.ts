@@ -1,0 +1,29 @@
+import type { StatementKind } from './kinds.ts';
+
+/** Bytes. The name follows the first keywords, at most behind a WITH clause. */
+const SEARCHED = 4096;
+const MOST_TARGETS = 8;
+
+const PART = String.raw`(?:"(?:[^"]|"")+"|[a-z_\u0080-\uffff][\w$\u0080-\uffff]*)`;
+const BEFORE = [
+  String.raw`\b(?:insert|merge)\s+into\s+`,
+  String.raw`^\s*copy\s+`,
+  String.raw`\bnextval\s*\(\s*(?:pg_get_serial_sequence\s*\(\s*)?'`,
+];
+const TARGET = new RegExp(String.raw`(?:${BEFORE.join('|')})(${PART}(?:\.${PART}){0,2})`, 'gi');
+
+export const NO_TARGETS: readonly string[] = [];
+
+/**
+ * The tables that a text inserts into, and the sequences that it calls nextval() for, as it writes their names. A
+ * missing or a false name affects only the order of values, so a pattern suffices.
+ */
+export function sequenceTargets(kind: StatementKind, bytes: Buffer, start: number, end: number): readonly string[] {
+  if (kind.type !== 'write' && kind.type !== 'locking') return NO_TARGETS;
+  const text = bytes.toString('utf8', start, Math.min(end, start + SEARCHED));
+  const targets: string[] = [];
+  TARGET.lastIndex = 0;
+  for (let found; targets.length < MOST_TARGETS && (found = TARGET.exec(text)) !== null;)
+    if (!targets.includes(found[1])) targets.push(found[1]);
+  return targets;
+}

@@ -1,0 +1,162 @@
+import pg from 'pg';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { SharedCluster } from '../support/shared-cluster.ts';
+import { waitFor } from '../support/wait-for.ts';
+
+const NODES = [1, 2, 3];
+const INSERT = 'INSERT INTO t (v) VALUES (0) RETURNING id';
+const PATIENT = { timeout: 60_000 };
+
+describe('the order of sequence values', () => {
+  let cluster: SharedCluster;
+  const opened: pg.Client[] = [];
+  let nodes: pg.Client[];
+
+  async function connect(node: number): Promise<pg.Client> {
+    const client = new pg.Client({ connectionString: cluster.node(node).uri });
+    await client.connect();
+    opened.push(client);
+    return client;
+  }
+
+  beforeAll(async () => {
+    cluster = await SharedCluster.createDatabase();
+  });
+  afterAll(() => cluster.stop());
+  beforeEach(async () => {
+    nodes = await Promise.all(NODES.map(connect));
+    await nodes[0].query('DROP SCHEMA public CASCADE; CREATE SCHEMA public');
+    await nodes[0].query('CREATE TABLE t (id bigserial PRIMARY KEY, v int)');
+  });
+  afterEach(async () => {
+    for (const client of opened.splice(0)) await client.end();
+  });
+
+  async function take(client: pg.Client, sql = INSERT, values?: unknown[]): Promise<number> {
+    const results = [await client.query<Record<string, string>>(sql, values)].flat();
+    return Number(Object.values(results.flatMap(({ rows }) => rows)[0])[0]);
+  }
+
+  async function inBlock(client: pg.Client, begin: string, sql = INSERT, values?: unknown[]): Promise<number> {
+    await client.query(begin);
+    const value = await take(client, sql, values);
+    await client.query('COMMIT');
+    return value;
+  }
+
+  /** One value from each node, and then another from the first. */
+  async function inTurn(one: (client: pg.Client) => Promise<number> = take): Promise<number[]> {
+    const values = [];
+    for (const client of [...nodes, nodes[0]]) values.push(await one(client));
+    return values;
+  }
+
+  /** What a dump through this node would record. */
+  const position = (node: number): Promise<number> => take(nodes[node - 1], 'SELECT last_value FROM t_id_seq');
+
+  const WITH_VALUE = 'INSERT INTO t (v) VALUES ($1) RETURNING id';
+  const SNAPSHOT = 'BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM t';
+
+  it.each<[string, (client: pg.Client) => Promise<number>]>([
+    ['single statements', take],
+    ['the extended protocol', (client) => take(client, WITH_VALUE, [0])],
+    ['transaction blocks', (client) => inBlock(client, 'BEGIN')],
+    ['blocks in the extended protocol', (client) => inBlock(client, 'BEGIN', WITH_VALUE, [0])],
+    ['blocks in one Query', (client) => take(client, `BEGIN; ${INSERT}; COMMIT`)],
+    ['blocks with an earlier snapshot', (client) => inBlock(client, SNAPSHOT)],
+    ['nextval()', (client) => take(client, `SELECT nextval('public."t_id_seq"')`)],
+  ])('counts without a gap on all nodes, with %s', async (_way, one) => {
+    expect(await inTurn(one)).toEqual([1, 2, 3, 4]);
+  });
+
+  it('holds for the identity of a partitioned table, and for a sequence that counts down in steps', async () => {
+    await nodes[1].query(`CREATE TABLE "P" (id int GENERATED ALWAYS AS IDENTITY) PARTITION BY RANGE (id);
+      CREATE TABLE first PARTITION OF "P" FOR VALUES FROM (1) TO (1000); CREATE SEQUENCE s INCREMENT -5`);
+    expect(await inTurn((client) => take(client, 'INSERT INTO "P" DEFAULT VALUES RETURNING id'))).toEqual([1, 2, 3, 4]);
+    expect(await inTurn((client) => take(client, `SELECT nextval('s')`))).toEqual([-1, -6, -11, -16]);
+  });
+
+  it('continues after setval(), a restart, a new type and a rollback', async () => {
+    await take(nodes[1]);
+    await nodes[2].query(`SELECT setval('t_id_seq', 100)`);
+    expect(await inTurn()).toEqual([101, 102, 103, 104]);
+    await nodes[1].query('TRUNCATE t RESTART IDENTITY');
+    await nodes[2].query(`BEGIN; ${INSERT}; ROLLBACK`);
+    await nodes[1].query('ALTER SEQUENCE t_id_seq AS integer');
+    expect(await inTurn()).toEqual([2, 3, 4, 5]);
+  });
+
+  it('leaves a sequence with a cache in its blocks, like a session without the lease', async () => {
+    await nodes[0].query('CREATE SEQUENCE s CACHE 2');
+    expect(await take(nodes[1], `SELECT nextval('s')`)).toBe(32_769);
+    await nodes[2].query('SET multimaster.write_lease = off');
+    expect(await take(nodes[2])).toBe(65_537);
+  });
+
+  it('moves every node past a value that a trigger has taken elsewhere', async () => {
+    await nodes[0].query(`CREATE TABLE u (v int);
+      CREATE FUNCTION log() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN INSERT INTO t (v) VALUES (0); RETURN NULL; END$$;
+      CREATE TRIGGER log AFTER INSERT ON u EXECUTE FUNCTION log()`);
+    await take(nodes[0]);
+    await nodes[2].query('INSERT INTO u VALUES (0)');
+    const highest = await take(nodes[0], 'SELECT max(id) FROM t');
+    for (const node of [1, 2]) await expect.poll(() => position(node), PATIENT).toBeGreaterThan(highest);
+    expect(await inTurn()).toEqual([1, 2, 3, 4].map((step) => highest + step));
+  });
+
+  it('neither waits for an open transaction that has taken values, nor fails it', async () => {
+    const open = await connect(1);
+    await open.query('BEGIN ISOLATION LEVEL REPEATABLE READ');
+    const first = await take(open);
+    const other = await take(nodes[1]);
+    await expect.poll(() => position(1), PATIENT).toBeGreaterThan(other);
+    const second = await take(open);
+    await open.query('COMMIT');
+    expect([first, other, second > other]).toEqual([1, 32_769, true]);
+    expect(await take(nodes[2], 'SELECT count(*) FROM t')).toBe(3);
+  });
+
+  it('lets an integer sequence skip values only seldom, once it has left the first part of its range', async () => {
+    await nodes[0].query(`CREATE SEQUENCE s AS integer; SELECT setval('s', 100000000)`);
+    for (const client of nodes) await client.query('SET multimaster.write_lease = off');
+    const next = (node: number, sequence: string) => take(nodes[node - 1], `SELECT nextval('${sequence}')`);
+    const narrow = (node: number) => take(nodes[node - 1], 'SELECT last_value FROM s');
+    for (const [by, node] of [
+      [2, 1],
+      [1, 2],
+    ]) {
+      const value = await next(by, 's');
+      await expect.poll(() => narrow(node), PATIENT).toBeGreaterThan(value);
+    }
+    // The round that moves the wide sequence would move the narrow one too.
+    const [value, wide] = [await next(2, 's'), await next(2, 't_id_seq')];
+    await expect.poll(() => position(1), PATIENT).toBeGreaterThan(wide);
+    expect(await narrow(1)).toBeLessThan(value);
+  });
+
+  it('repeats no value and fails no transaction while all nodes keep overtaking each other', async () => {
+    await nodes[0].query('ALTER TABLE t DROP CONSTRAINT t_pkey');
+    const ways = [
+      take,
+      (client: pg.Client) => inBlock(client, 'BEGIN'),
+      (client: pg.Client) => inBlock(client, SNAPSHOT),
+    ];
+    const blocks = NODES.map(() => new Set<number>());
+    const state = { isOver: false, values: [] as number[] };
+    const writers = NODES.flatMap((node) =>
+      ways.map(async (way) => {
+        for (const client = await connect(node); !state.isOver;) {
+          const value = await way(client);
+          state.values.push(value);
+          blocks[node - 1].add(Math.floor((value - 1) / 32_768));
+        }
+      }),
+    );
+    const moved = waitFor('each node has had six blocks', () => state.isOver || blocks.every(({ size }) => size >= 6), {
+      timeoutMs: PATIENT.timeout,
+    });
+    await Promise.race([moved, ...writers]).finally(() => (state.isOver = true));
+    await Promise.all(writers);
+    expect(new Set(state.values).size).toBe(state.values.length);
+  });
+});
