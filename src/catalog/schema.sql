@@ -1331,9 +1331,11 @@ DECLARE
 BEGIN
   IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
   -- Every nextval() would queue behind the lock, so a sequence in concurrent or long use stays here.
-  IF (SELECT count(*) > 1 OR bool_or(
-      (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a) < now() - current_setting('lock_timeout')::interval)
-    FROM pg_locks l WHERE l.relation = sequence_oid AND l.pid <> pg_backend_pid() AND l.mode <> 'AccessShareLock'
+  IF (SELECT count(*) > 2 OR bool_or(
+      (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL)
+        < now() - current_setting('lock_timeout')::interval)
+    FROM pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
+      AND l.mode <> 'AccessShareLock'
       AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()))
   THEN RETURN NULL; END IF;
   PERFORM multimaster.lock_sequence(sequence_oid);
@@ -1361,8 +1363,9 @@ CREATE OR REPLACE FUNCTION multimaster.receive_values(sequence_oid regclass, rec
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF recipient <> multimaster.own_node() THEN RETURN; END IF;
-  IF EXISTS (SELECT FROM pg_locks l WHERE l.relation = sequence_oid AND l.pid <> pg_backend_pid() AND l.mode <> 'AccessShareLock'
-      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())) THEN
+  IF EXISTS (SELECT FROM pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
+      AND l.mode <> 'AccessShareLock'
+      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()) AND l.pid IS NOT NULL) THEN
     RAISE EXCEPTION 'could not move sequence % because it is in use', sequence_oid
       USING ERRCODE = 'serialization_failure';
   END IF;

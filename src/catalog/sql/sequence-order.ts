@@ -12,8 +12,9 @@ const isOrdered = (sequence: string): string => `EXISTS (
     SELECT FROM pg_sequence o WHERE o.seqrelid = ${sequence} AND o.seqcache = 1 AND NOT o.seqcycle
       AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid))`;
 
-/** The locks of other backends that make ALTER SEQUENCE wait. Those of prepared transactions are left out. */
-const USERS = `pg_locks l WHERE l.relation = sequence_oid AND l.pid <> pg_backend_pid() AND l.mode <> 'AccessShareLock'
+/** The locks of other transactions that make ALTER SEQUENCE wait. Those of prepared ones have no pid. */
+const USERS = `pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
+      AND l.mode <> 'AccessShareLock'
       AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())`;
 
 /**
@@ -86,8 +87,9 @@ DECLARE
 BEGIN
   IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
   -- Every nextval() would queue behind the lock, so a sequence in concurrent or long use stays here.
-  IF (SELECT count(*) > 1 OR bool_or(
-      (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a) < now() - current_setting('lock_timeout')::interval)
+  IF (SELECT count(*) > 2 OR bool_or(
+      (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL)
+        < now() - current_setting('lock_timeout')::interval)
     FROM ${USERS})
   THEN RETURN NULL; END IF;
   PERFORM multimaster.lock_sequence(sequence_oid);
@@ -115,7 +117,7 @@ CREATE OR REPLACE FUNCTION multimaster.receive_values(sequence_oid regclass, rec
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF recipient <> multimaster.own_node() THEN RETURN; END IF;
-  IF EXISTS (SELECT FROM ${USERS}) THEN
+  IF EXISTS (SELECT FROM ${USERS} AND l.pid IS NOT NULL) THEN
     RAISE EXCEPTION 'could not move sequence % because it is in use', sequence_oid
       USING ERRCODE = 'serialization_failure';
   END IF;

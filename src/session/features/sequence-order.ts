@@ -6,6 +6,8 @@ import type { Context, Procedure } from '../context.ts';
 
 /** Statements for one target, at once and then per second, beyond which none of them waits for a handover. */
 const [BURST, PER_SECOND] = [50, 5];
+/** More statements than these at once are the beginning of a high rate. */
+const MOST_WAITING = 3;
 const MOST_KNOWN = 10_000;
 
 interface Target {
@@ -13,6 +15,7 @@ interface Target {
   readonly uses: TokenBucket;
   /** The edition in which it was last fetched. */
   edition: number | undefined;
+  waiting: number;
 }
 
 /** By database and name, for all sessions of a process. */
@@ -24,7 +27,7 @@ function targetOf(fronts: SequenceFronts, database: string, name: string): Targe
   let target = known.get(key);
   if (target !== undefined) return target;
   if (known.size >= MOST_KNOWN) known.clear();
-  target = { name, uses: new TokenBucket(BURST, PER_SECOND), edition: undefined };
+  target = { name, uses: new TokenBucket(BURST, PER_SECOND), edition: undefined, waiting: 0 };
   KNOWN.set(fronts, known.set(key, target));
   return target;
 }
@@ -44,12 +47,16 @@ export function lacksSequences(context: Context, names: readonly string[]): bool
   const [{ edition }, now] = [fronts, performance.now()];
   const due = names
     .map((name) => targetOf(fronts, database, name))
-    .filter((target) => target.uses.take(now) && target.edition !== edition);
+    .filter((target) => target.uses.take(now) && target.edition !== edition && target.waiting < MOST_WAITING);
   if (due.length === 0) return false;
   const fetch = (transaction.fetch = { done: false as boolean });
   const wanted = due.map(({ name }) => name);
+  for (const target of due) target.waiting += 1;
   void fronts.fetch(database, wanted).then(() => {
-    for (const target of due) target.edition = edition;
+    for (const target of due) {
+      target.edition = edition;
+      target.waiting -= 1;
+    }
     fetch.done = true;
     context.wake();
   });
