@@ -49,13 +49,11 @@ export class ClaimWriter {
     for (const database of [...this.#last.keys()]) await this.leave(database);
   }
 
-  /** Waits for the task in progress, and disconnects unless another one has followed. */
+  /** Waits for all tasks, and disconnects. */
   async leave(database: string): Promise<void> {
+    for (let last; last !== this.#last.get(database); await last) last = this.#last.get(database);
     clearTimeout(this.#kept.get(database));
     this.#kept.delete(database);
-    const last = this.#last.get(database);
-    await last;
-    if (this.#last.get(database) !== last && !this.#isStopped) return;
     const client = this.#clients.get(database);
     for (const known of [this.#clients, this.#last]) known.delete(database);
     await (await client?.catch(() => undefined))?.end();
