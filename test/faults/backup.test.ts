@@ -111,7 +111,9 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     const again = new Inserters(all);
     await again.advance();
     await again.stop();
-    const handedOut = [...load.ids, ...later, ...next.flat(), ...again.ids];
+    // As on one server, ids from after the target may come again: the nodes had moved to later blocks by then.
+    expect(Math.min(...next.flat().map(Number))).toBeGreaterThan(Math.max(...kept.map(Number)));
+    const handedOut = [...kept, ...next.flat(), ...again.ids];
     expect(handedOut.filter((id, n) => handedOut.indexOf(id) < n)).toEqual([]);
     await two.values('CREATE TABLE u (n int)', { database: 'second' });
     expect(await one.pgmm('verify')).toMatch(/database second: [^]*the same on node 1, node 2, node 3/);

@@ -18,7 +18,8 @@ describe('confined transactions', () => {
     }
     await nodes[0].query(`
       CREATE TABLE plain (id int PRIMARY KEY, n bigint); INSERT INTO plain VALUES (1, 0);
-      CREATE TABLE counted (id smallserial PRIMARY KEY);
+      -- With CYCLE each node stays in its own blocks.
+      CREATE TABLE counted (id smallserial PRIMARY KEY); ALTER SEQUENCE counted_id_seq CYCLE;
       CREATE TABLE files (id int PRIMARY KEY REFERENCES plain ON DELETE CASCADE, content oid);
       CREATE TABLE blanks (content oid DEFAULT lo_create(0));
       CREATE FUNCTION unlink() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM lo_unlink(OLD.content); RETURN OLD; END';
