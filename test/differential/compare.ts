@@ -1,0 +1,41 @@
+import { describeRequest, type Program } from './program.ts';
+import { run, type Observation, type Target } from './target.ts';
+
+export interface Difference {
+  /** A smaller program must show a difference of the same kind. */
+  readonly kind: string;
+  readonly lines: readonly string[];
+}
+
+const same = (a: readonly string[], b: readonly string[]): boolean => JSON.stringify(a) === JSON.stringify(b);
+const only = (a: readonly string[], b: readonly string[]): string => a.filter((line) => !b.includes(line)).join('; ');
+
+/** Runs a program on both targets, and returns the first difference. */
+export async function compare([plain, cluster]: readonly Target[], program: Program): Promise<Difference | undefined> {
+  const [expected, seen] = await Promise.all([run(plain, program), run(cluster, program)]);
+  const [first, ...others] = seen.contents;
+  const diverged = others.find((contents) => !same(contents, first));
+  if (diverged !== undefined)
+    return { kind: 'the nodes differ', lines: [`node 1: ${only(first, diverged)}`, `other: ${only(diverged, first)}`] };
+  const at = seen.answers.findIndex(({ lines }, i) => !same(lines, expected.answers[i].lines));
+  if (at < 0) return compareEffects(expected, seen);
+  const [wanted, { lines, errors }] = [expected.answers[at], seen.answers[at]];
+  return {
+    kind: `answer ${wanted.errors.at(0)?.slice(0, 5) ?? 'ok'} became ${errors.at(0)?.slice(0, 5) ?? 'ok'}`,
+    lines: [
+      describeRequest(program.flatMap(({ requests }) => requests)[at]),
+      `one server: ${[...wanted.lines, ...wanted.errors].join(', ')}`,
+      `cluster: ${[...lines, ...errors].join(', ')}`,
+    ],
+  };
+}
+
+function compareEffects(expected: Observation, seen: Observation): Difference | undefined {
+  const pairs = [
+    ['contents', expected.contents[0], seen.contents[0]],
+    ['notifications', expected.notifications, seen.notifications],
+  ] as const;
+  const [kind, wanted, got] = pairs.find(([, a, b]) => !same(a, b)) ?? [];
+  if (kind === undefined) return undefined;
+  return { kind, lines: [`one server: ${only(wanted, got)}`, `cluster: ${only(got, wanted)}`] };
+}

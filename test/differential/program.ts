@@ -1,0 +1,38 @@
+/** Messages up to one ReadyForQuery. */
+export type Request =
+  | { readonly query: string }
+  /** Parse, Bind and Execute for each statement, and one Sync. */
+  | { readonly pipeline: readonly string[] }
+  | { readonly parse: string; readonly name: string }
+  | { readonly execute: string };
+
+/** Requests that the shrinker does not separate. In a cluster, session N is on node N. */
+export interface Step {
+  readonly session: number;
+  readonly requests: readonly Request[];
+}
+
+export type Program = readonly Step[];
+
+export const SESSIONS = [1, 2, 3];
+
+/** A role that the program's own role is a member of. */
+export const OTHER_ROLE = 'differential_other';
+
+/** What every program begins with. Temporary tables named `x` hide the permanent one. */
+export const SCHEMA = `
+DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC;
+SELECT lo_unlink(oid) FROM pg_largeobject_metadata; SELECT lo_from_bytea(700000, 'first');
+CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0);
+CREATE TABLE log (what text, id bigserial); GRANT ALL ON log, log_id_seq TO PUBLIC;
+CREATE TABLE child (k int REFERENCES t INITIALLY DEFERRED);
+CREATE TABLE x (i int, permanent int)`;
+
+export function describeRequest(request: Request): string {
+  if ('query' in request) return request.query;
+  if ('pipeline' in request) return `[extended] ${request.pipeline.join(' | ')}`;
+  return 'parse' in request ? `[parse ${request.name}] ${request.parse}` : `[execute ${request.execute}]`;
+}
+
+export const describeProgram = (program: Program): string[] =>
+  program.flatMap(({ session, requests }) => requests.map((one) => `${session}: ${describeRequest(one)}`));

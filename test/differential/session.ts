@@ -1,0 +1,104 @@
+import { once } from 'node:events';
+import pg from 'pg';
+import type { Request } from './program.ts';
+
+/** Milliseconds after which a request counts as hung. */
+const PATIENCE = 60_000;
+
+/** What a client could act on: rows, command tags, SQLSTATEs and the transaction status. */
+export interface Answer {
+  readonly lines: readonly string[];
+  /** The texts of errors, which are not compared. */
+  readonly errors: readonly string[];
+}
+
+interface Message {
+  readonly name: string;
+  readonly fields: readonly (string | null)[];
+  readonly chunk: Buffer;
+  readonly text: string;
+  readonly code: string;
+  readonly message: string;
+  readonly status: string;
+  readonly payload: string;
+}
+
+/** The part of node-postgres's connection that its type declarations leave out. */
+type Connection = pg.Connection & {
+  connect(port: number, host: string): void;
+  startup(parameters: Record<string, string>): void;
+};
+
+/** A client that sends exactly the messages of a request. */
+export class Session {
+  status = 'I';
+  readonly notifications: string[] = [];
+  readonly #connection = new pg.Connection() as Connection;
+  #lines: string[] = [];
+  #errors: string[] = [];
+
+  static async open(uri: string): Promise<Session> {
+    const session = new Session();
+    const { hostname, port, username, pathname } = new URL(uri);
+    const connection = session.#connection;
+    connection.on('message', (message: Message) => session.#receive(message));
+    connection.connect(Number(port), hostname);
+    await once(connection, 'connect');
+    connection.startup({ user: username, database: pathname.slice(1) });
+    await session.#answer();
+    return session;
+  }
+
+  send(request: Request): Promise<Answer> {
+    const connection = this.#connection;
+    const execute = (statement: string): void => {
+      connection.bind({ statement }, true);
+      connection.execute({}, true);
+    };
+    if ('query' in request) connection.query(request.query);
+    else {
+      if ('parse' in request) connection.parse({ name: request.name, text: request.parse, types: [] }, true);
+      else if ('execute' in request) execute(request.execute);
+      else {
+        for (const text of request.pipeline) {
+          connection.parse({ name: '', text, types: [] }, true);
+          execute('');
+        }
+      }
+      connection.sync();
+    }
+    return this.#answer();
+  }
+
+  /** For the tester's own statements, which must succeed. Returns the rows. */
+  async rows(query: string): Promise<string[]> {
+    const { lines, errors } = await this.send({ query });
+    if (errors.length > 0) throw new Error(`${query}: ${errors.join()}`);
+    return lines.filter((line) => line.startsWith('row ')).map((line) => line.slice(4));
+  }
+
+  async close(): Promise<void> {
+    const ended = once(this.#connection, 'end');
+    this.#connection.end();
+    await ended;
+  }
+
+  async #answer(): Promise<Answer> {
+    await once(this.#connection, 'readyForQuery', { signal: AbortSignal.timeout(PATIENCE) });
+    const answer = { lines: this.#lines, errors: this.#errors };
+    [this.#lines, this.#errors] = [[], []];
+    return answer;
+  }
+
+  #receive({ name, fields, chunk, text, code, message, status, payload }: Message): void {
+    if (name === 'notification') this.notifications.push(payload);
+    else if (name === 'dataRow') this.#lines.push(`row ${fields.map(String).join('|')}`);
+    else if (name === 'copyData') this.#lines.push(`copy ${chunk.toString().trim()}`);
+    else if (name === 'commandComplete') this.#lines.push(text);
+    else if (name === 'readyForQuery') this.#lines.push(`status ${(this.status = status)}`);
+    else if (name === 'error') {
+      this.#lines.push(`error ${code}`);
+      this.#errors.push(`${code} ${message}`);
+    }
+  }
+}

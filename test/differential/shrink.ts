@@ -1,0 +1,24 @@
+import type { Difference } from './compare.ts';
+import type { Program } from './program.ts';
+
+export interface Finding {
+  readonly program: Program;
+  readonly difference: Difference;
+}
+
+/** Removes ever shorter runs of steps, for as long as the same kind of difference remains. */
+export async function shrink(
+  finding: Finding,
+  compare: (program: Program) => Promise<Difference | undefined>,
+): Promise<Finding> {
+  let least = finding;
+  for (let length = Math.ceil(least.program.length / 2); length > 0; length >>= 1) {
+    // From the end, because later steps depend on earlier ones.
+    for (let end = least.program.length; end > 0; end -= length) {
+      const program = least.program.filter((_step, at) => at < end - length || at >= end);
+      const difference = program.length === 0 ? undefined : await compare(program);
+      if (difference?.kind === finding.difference.kind) least = { program, difference };
+    }
+  }
+  return least;
+}

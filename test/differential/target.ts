@@ -1,0 +1,98 @@
+import type { RunningCluster } from '../support/running-cluster.ts';
+import type { TestPostgres } from '../support/postgres.ts';
+import { waitFor } from '../support/wait-for.ts';
+import { OTHER_ROLE, SCHEMA, SESSIONS, type Program } from './program.ts';
+import { Session, type Answer } from './session.ts';
+
+/** One plain server, or a cluster. */
+export interface Target {
+  readonly uri: (session: number) => string;
+  /** A superuser's connection to each server, past any proxy. */
+  readonly servers: readonly string[];
+}
+
+/** What a program has shown on one target. */
+export interface Observation {
+  readonly answers: readonly Answer[];
+  readonly notifications: readonly string[];
+  /** For each server. */
+  readonly contents: readonly (readonly string[])[];
+}
+
+const OWNER = 'differential';
+const asOwner = (uri: string): string => Object.assign(new URL(uri), { username: OWNER }).href;
+
+async function inSession<Result>(uri: string, work: (session: Session) => Promise<Result>): Promise<Result> {
+  const session = await Session.open(uri);
+  try {
+    return await work(session);
+  } finally {
+    await session.close();
+  }
+}
+
+/** Gives a plain server the cluster's database, and both the same ordinary owner. The cluster needs `asSuperuser`. */
+export async function prepareTargets(plain: TestPostgres, cluster: RunningCluster): Promise<[Target, Target]> {
+  const { database } = cluster;
+  const nodes = SESSIONS.map((id) => cluster.node(id));
+  if (database !== 'postgres') await inSession(plain.uri(), (session) => session.rows(`CREATE DATABASE ${database}`));
+  for (const uri of [plain.uri(database), nodes[0].uri]) {
+    await inSession(uri, async (session) => {
+      await session.rows(`CREATE ROLE ${OWNER} LOGIN; CREATE ROLE ${OTHER_ROLE} ROLE ${OWNER}`);
+      await session.rows(`ALTER DATABASE ${database} OWNER TO ${OWNER}`);
+    });
+  }
+  return [
+    { uri: () => asOwner(plain.uri(database)), servers: [plain.uri(database)] },
+    { uri: (session) => asOwner(nodes[session - 1].uri), servers: nodes.map(({ postgresUri }) => postgresUri) },
+  ];
+}
+
+/** The values of sequences may differ, as long as they are distinct. */
+const CONTENTS = `
+SELECT c.relname, c.relkind, c.relacl,
+  ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 ORDER BY attnum),
+  CASE WHEN c.relkind = 'r' THEN regexp_replace(query_to_xml(format(
+    'SELECT to_jsonb(r) - ''id'' AS r FROM %s r ORDER BY 1', c.oid::regclass), true, true, '')::text, '<[^>]*>|\\s', '', 'g') END
+FROM pg_class c WHERE c.relnamespace = 'public'::regnamespace ORDER BY 1;
+SELECT 'repeated ids', count(*) - count(DISTINCT id) FROM log;
+SELECT 'large object', oid, lomowner::regrole, lo_get(oid) FROM pg_largeobject_metadata ORDER BY oid`;
+
+const LAST = 'last';
+
+export async function run({ uri, servers }: Target, program: Program): Promise<Observation> {
+  return await inSession(uri(2), async (listener) => {
+    await listener.rows(SCHEMA);
+    await listener.rows('LISTEN c');
+    const answers = await answersOf(uri, program);
+    if ((await listener.rows('SELECT gid FROM pg_prepared_xacts')).includes('p'))
+      await listener.rows(`ROLLBACK PREPARED 'p'`);
+    // Every node has committed all of the program when this has returned.
+    await listener.rows(`NOTIFY c, '${LAST}'`);
+    await waitFor('the last notification arrives', () => listener.notifications.includes(LAST));
+    const contents = await Promise.all(servers.map((server) => inSession(server, (one) => one.rows(CONTENTS))));
+    return { answers, notifications: listener.notifications, contents };
+  });
+}
+
+async function answersOf(uri: Target['uri'], program: Program): Promise<Answer[]> {
+  const sessions = new Map<number, Session>();
+  const answers: Answer[] = [];
+  let last: Session | undefined;
+  try {
+    for (const { session: number, requests } of program) {
+      const session = sessions.get(number) ?? (await Session.open(uri(number)));
+      sessions.set(number, session);
+      // Only one transaction is open at a time, so that no statement waits.
+      if (last !== session && last?.status !== 'I') await last?.send({ query: 'ROLLBACK' });
+      last = session;
+      for (const request of requests) answers.push(await session.send(request));
+    }
+    // The next program must not meet the locks of a session that is still ending.
+    for (const session of sessions.values())
+      for (const query of ['ROLLBACK', 'DISCARD ALL']) await session.send({ query });
+    return answers;
+  } finally {
+    await Promise.all([...sessions.values()].map((session) => session.close()));
+  }
+}
