@@ -188,6 +188,11 @@ export class Context implements ContextParts {
     return (this.reads.usesLease ?? this.commits.lease.isDefault) && this.commits.lease.isAvailable;
   }
 
+  /** True if the classifier may not know all unsafe names, so that even a read needs a transaction that can write. */
+  get doubtsReads(): boolean {
+    return this.classifier.changingSince !== undefined || this.backend.temporary.hasViews;
+  }
+
   /** True if the backend may have released advisory locks that the cluster still grants to this session. */
   get hasLocksToSettle(): boolean {
     return this.advisoryIfUsed?.dirty === true;

@@ -13,6 +13,7 @@ import { hashNames } from './names.ts';
 import type { NameHashes, SafetyNames, SessionDependence } from './names.ts';
 import { HashedReach } from './reach.ts';
 import type { Words } from './reach.ts';
+import { UnsafeSince } from './unsafe-since.ts';
 import { charsetOf, lenient } from './reading.ts';
 import type { Reading } from './reading.ts';
 
@@ -78,6 +79,7 @@ export class Classifier {
   readonly #parsed: Lru<Classified>;
   /** Texts that looked like reads and turned out to write. */
   readonly #writing = new Lru<true>(MAX_CACHED);
+  readonly #unsafeSince = new UnsafeSince();
   #hashedFrom: SafetyNames | undefined;
   #hashes: NameHashes | undefined;
   #reach: HashedReach | undefined;
@@ -114,10 +116,19 @@ export class Classifier {
   examine(bytes: Buffer, start: number, end: number): Verdict {
     // Whatever it is, it is nothing for this thread.
     if (end - start > MAX_EXAMINED) return 'parse';
-    const verdict = examine(bytes, start, end, this.#names());
-    if (verdict !== 'read' || this.#writing.size === 0) return verdict;
+    const names = this.#names();
+    const verdict = examine(bytes, start, end, names);
+    if (verdict !== 'read') return verdict;
+    if (names.operators.some((operator) => bytes.subarray(start, end).includes(operator))) return 'parse';
+    if (this.#writing.size === 0) return verdict;
     // What it does is not to be seen in it.
     return this.#writing.get(bytes.toString('latin1', start, end)) === undefined ? 'read' : 'locking';
+  }
+
+  /** Up to date with the names by which texts are judged now. */
+  get unsafeSince(): Pick<UnsafeSince, 'edition' | 'affects'> {
+    this.#names();
+    return this.#unsafeSince;
   }
 
   /** Of a short text that the lexer understands; else undefined. */
@@ -203,7 +214,9 @@ export class Classifier {
     const names = this.#safety();
     if (this.#hashes === undefined || names !== this.#hashedFrom) {
       if (this.#hashedFrom?.hiddenAdvisory !== names.hiddenAdvisory) this.#parsed.clear();
-      this.#hashes = hashNames(names, this.#followLocks);
+      const hashes = hashNames(names, this.#followLocks);
+      this.#unsafeSince.update(this.#hashes ?? hashes, hashes);
+      this.#hashes = hashes;
       this.#hashedFrom = names;
     }
     return this.#hashes;

@@ -194,12 +194,14 @@ function declareCursor(node: Node): StatementKind {
   return LOCAL;
 }
 
+const COPY_OUT: StatementKind = { type: 'read', runsQuery: true };
+
 function classifyCopy(node: Node): StatementKind {
   if (flag(node, 'is_from')) return text(node, 'filename') === '' && !flag(node, 'is_program') ? COPY_IN : WRITE;
   const query = child(node, 'query');
   const [name, body] = firstEntry(query);
-  if (name === '') return READ;
-  return name === 'SelectStmt' && !('withClause' in body) && !namesLocks(body) ? READ : MAYBE;
+  if (name === '') return COPY_OUT;
+  return name === 'SelectStmt' && !('withClause' in body) && !namesLocks(body) ? COPY_OUT : MAYBE;
 }
 
 /** Without ANALYZE nothing is run. With it even CREATE TABLE AS is. */

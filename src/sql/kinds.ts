@@ -48,7 +48,8 @@ export interface FinishPrepared {
  */
 export type StatementKind =
   /** Certainly changes nothing: goes straight to the local server. */
-  | { readonly type: 'read' }
+  /** `runsQuery`: it is a read only if the names in its text are harmless. */
+  | { readonly type: 'read'; readonly runsQuery?: true }
   /**
    * Runs in a transaction and may change data; the server is asked at the end. `certain`: an INSERT and the like, which
    * may be refused before it runs. `copyIn`: the client will send data. `locksTable`: under a lock of the whole table,
@@ -61,7 +62,7 @@ export type StatementKind =
       readonly locksTable?: true;
       readonly instead?: Instead;
       /** It makes something temporary. `actsAtCommit`: a table that is dropped or emptied then. */
-      readonly temporary?: { readonly actsAtCommit: boolean };
+      readonly temporary?: { readonly actsAtCommit: boolean; readonly isView?: boolean };
       /** LISTEN or UNLISTEN; see listening.ts. */
       readonly listens?: true;
       /** It asks for default_transaction_read_only, of which the server has another value than the client. */

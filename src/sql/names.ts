@@ -18,6 +18,10 @@ export interface SafetyNames {
   readonly volatileNames: ReadonlySet<string>;
   /** Relations whose mere reading runs such a function (views, tables with policies). */
   readonly taintedRelations: ReadonlySet<string>;
+  /** Types whose casts or domain checks run such a function. */
+  readonly volatileTypes?: ReadonlySet<string>;
+  /** Operators that are such a function. */
+  readonly volatileOperators?: ReadonlySet<string>;
   /** Functions, and views, that take advisory locks. */
   readonly hiddenAdvisory?: HiddenLocks;
   /** Some function, rule or view locks rows or tables. */
@@ -66,6 +70,8 @@ export const LARGE_OBJECT_OIDS: ReadonlySet<number> = new Set([715, 957, 964, 34
 export interface NameHashes {
   readonly volatile: ReadonlySet<number>;
   readonly tainted: ReadonlySet<number>;
+  /** Not hashed, because the lexer skips operators. */
+  readonly operators: readonly string[];
   /** Functions that need the parser's look. */
   readonly unsupported: ReadonlySet<number>;
   /** Relations, all of them tainted, that do. */
@@ -79,7 +85,9 @@ export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const hidden = names.hiddenAdvisory;
   return {
     volatile: new Set([...names.volatileNames, ...EFFECTFUL_FUNCTIONS].map(hashName)),
-    tainted: new Set([...names.taintedRelations].map(hashName)),
+    // The catalog's names do not include temporary functions, but each call of one names their schema.
+    tainted: new Set([...names.taintedRelations, ...(names.volatileTypes ?? []), 'pg_temp'].map(hashName)),
+    operators: [...(names.volatileOperators ?? [])],
     unsupported: followLocks ? new Set([...LOCK_FUNCTIONS, ...(hidden?.functions ?? [])].map(hashName)) : NONE,
     locking: followLocks && hidden !== undefined ? new Set([...hidden.relations].map(hashName)) : NONE,
   };

@@ -138,7 +138,7 @@ function make(
     certain: true,
     copyIn: false,
     instead: { sql: `DO ${plainLiteral(body)}`, tag, own: { before, length: charactersOf(words) } },
-    temporary: { actsAtCommit },
+    temporary: { actsAtCommit, ...(kind === 'view' && { isView: true }) },
   };
 }
 

@@ -10,6 +10,8 @@ class TemporaryState {
   /** The statement that opened their schema. */
   opened: InjectedSegment | undefined;
   any = false;
+  /** True if the session has made a temporary view, whose functions no other session knows. */
+  hasViews = false;
   /** True if some are dropped or emptied at COMMIT. */
   actsAtCommit = false;
   /** True if the schema statement in progress concerns one. */

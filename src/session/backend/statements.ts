@@ -15,6 +15,8 @@ export interface Prepared {
   readonly name: string;
   /** Becomes a write when what looked like a read turns out to write. */
   kind: StatementKind;
+  /** The edition of the unsafe names by which `kind` was last judged; see sql/unsafe-since.ts. */
+  edition?: number;
   /** May lock rows or tables. */
   locks: boolean;
   /** Only where the text itself is needed later: schema statements, jobs and calls. */

@@ -24,6 +24,7 @@ export function noteOfSession(context: Context, kind: Extract<StatementKind, { t
   context.transaction.listens ||= kind.listens === true;
   if (kind.temporary === undefined) return;
   temporary.any = true;
+  temporary.hasViews ||= kind.temporary.isView === true;
   temporary.actsAtCommit ||= kind.temporary.actsAtCommit;
 }
 
@@ -42,7 +43,9 @@ export function* concernsTemporary(context: Context, style: Style, text: ClientT
     `SELECT pg_catalog.bool_or(${IS_OWN}), CASE WHEN pg_catalog.bool_or(${IS_OWN}) THEN pg_catalog.set_config('multimaster.of_temporary', CASE WHEN pg_catalog.bool_and(${IS_OWN}) THEN 'on' ELSE 'some' END, true) END, pg_catalog.set_config('multimaster.ddl', '', true) FROM pg_catalog.pg_class c WHERE c.oid OPERATOR(pg_catalog.=) ANY (ARRAY[${relations.join(', ')}]::pg_catalog.oid[])`,
   );
   yield* answered(asked);
-  return asked.rows.at(0)?.at(0) === 't';
+  const concerns = asked.rows.at(0)?.at(0) === 't';
+  context.backend.temporary.hasViews ||= concerns && /\bview\b/i.test(text.bytes.toString('latin1'));
+  return concerns;
 }
 
 const MAY_ADD_SEQUENCE = /\balter\s+table\b[^]*\badd\b[^]*\b((small|big)?serial[248]?|identity)\b/i;

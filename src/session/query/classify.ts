@@ -129,8 +129,21 @@ export function classifyStatements(state: ClassifyState, statements: readonly St
     return { type: 'refused', error: NOT_BY_EXECUTE };
   if (statements.some((statement) => isMisread(state, statement, text))) return { type: 'refused', error: MISREAD };
   const holdsCursor = statements.some(({ kind }) => kind.type === 'local' && kind.holdsCursor === true);
-  const summary = summarise(statements, text);
+  const summary = summarise(
+    statements.map((statement) => judgedByNames(state, statement, text)),
+    text,
+  );
   return holdsCursor ? { ...summary, holdsCursor } : summary;
+}
+
+const SELECT = Buffer.from('SELECT ');
+
+/** The lexer judges the names of a COPY as it would those of a SELECT. */
+function judgedByNames({ classifier, link }: ClassifyState, statement: Statement, text: Buffer): Statement {
+  const { kind, start, end } = statement;
+  if (kind.type !== 'read' || kind.runsQuery !== true) return statement;
+  const query = Buffer.concat([SELECT, readable(text.subarray(start, end), link)]);
+  return classifier.examine(query, 0, query.length) === 'read' ? statement : { ...statement, kind: MAYBE };
 }
 
 const MISREAD = refused(

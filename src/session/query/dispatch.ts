@@ -42,6 +42,8 @@ import type { PgError } from '../../runtime/errors.ts';
 /** Returns the error that has ended it, if any. */
 type Wait = Procedure<PgError | undefined>;
 
+const DOUBTFUL_READ = { style: 'simple', certain: false, copyIn: false, locks: false, isRead: true } as const;
+
 /** pg_proc.dat: built-in oids never change. */
 const SET_CONFIG = 2077;
 
@@ -252,6 +254,8 @@ export class Dispatcher {
         context.hooks.count('read');
         this.#passQuery({ implicit: true, retain: !context.link.clientReadOnly });
         return 'passed';
+      case 'doubtful read':
+        return wrapped(context, { ...DOUBTFUL_READ, message: this.#message });
       case 'pass': {
         const segment = this.#passQuery(route);
         if (route.forgets !== undefined) segment.forgets.push(route.forgets);

@@ -59,6 +59,7 @@ function announce(
     name,
     kind,
     text: kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) ? context.clientText(kept ?? '') : undefined,
+    edition: context.classifier.unsafeSince.edition,
     locks,
     words: isBeginOrCommit(kind) ? [] : context.classifier.words(bytes, textStart, textEnd, context.link),
     targets: sequenceTargets(kind, bytes, textStart, textEnd),

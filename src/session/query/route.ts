@@ -17,6 +17,7 @@ export interface RouteState {
   readonly transaction: { readonly hasRun: boolean };
   readonly advisoryIfUsed: { readonly any: boolean } | undefined;
   readonly isSerializable: boolean;
+  readonly doubtsReads?: boolean;
 }
 
 export type Begin = Extract<StatementKind, { type: 'begin' }>;
@@ -25,6 +26,8 @@ export type Begin = Extract<StatementKind, { type: 'begin' }>;
 export type Route =
   /** Nothing: outside a block it runs read-only, and is repeated as a write if it turns out to be one. */
   | { readonly type: 'read' }
+  /** A transaction block of the session's own, but not the write lease: it will hardly write. */
+  | { readonly type: 'doubtful read' }
   /** Nothing. With `control`, later messages wait for its answer, which may change the transaction status. */
   | { readonly type: 'pass'; readonly control: boolean; readonly forgets?: Forgets }
   /** A transaction block of the session's own, so that the commit can be coordinated. */
@@ -45,6 +48,7 @@ export type Route =
 type Repeat = 'never' | 'if repeatable' | 'always';
 
 const READ: Route = { type: 'read' };
+const DOUBTFUL_READ: Route = { type: 'doubtful read' };
 const PASS = { type: 'pass', control: false } as const;
 const PASS_CONTROL: Route = { type: 'pass', control: true };
 const SAVEPOINT: Route = { type: 'savepoint' };
@@ -63,7 +67,8 @@ export function routeQuery(state: RouteState, query: Classified): Route {
   const inBlock = state.link.status !== 'I';
   switch (query.type) {
     case 'read':
-      return inBlock ? PASS : READ;
+      if (inBlock) return PASS;
+      return state.doubtsReads === true ? DOUBTFUL_READ : READ;
     case 'plain':
       return inBlock ? routeWriteInBlock(state, query) : { type: 'wrap', write: query };
     case 'local':

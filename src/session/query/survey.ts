@@ -70,7 +70,7 @@ function isHarmless(
       segment.executes.push(prepared);
       segment.setsReads = prepared.setsReads;
       recordDefaultLevel(context, prepared.kind);
-      return isPassable(prepared);
+      return isPassable(context, prepared);
     }
     case Frontend.close:
       segment.closes.push(readStatementName(bytes, start, end));
@@ -82,10 +82,18 @@ function isHarmless(
   }
 }
 
-function isPassable({ kind }: Prepared): boolean {
+/** A function that the statement calls may have been replaced since it was prepared. */
+function isStillRead({ classifier: { unsafeSince } }: Context, prepared: Prepared): boolean {
+  if (unsafeSince.affects(prepared.edition ?? 0, prepared.words)) return false;
+  prepared.edition = unsafeSince.edition;
+  return true;
+}
+
+function isPassable(context: Context, prepared: Prepared): boolean {
+  const { kind } = prepared;
   switch (kind.type) {
     case 'read':
-      return true;
+      return !context.doubtsReads && isStillRead(context, prepared);
     case 'local':
       return kind.forgets.what === 'nothing';
     default:

@@ -1,4 +1,4 @@
-import { MAYBE, WRITE } from '../../sql/kinds.ts';
+import { MAYBE, READ, WRITE } from '../../sql/kinds.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { maySkipChecks } from '../backend/check-setting.ts';
@@ -25,6 +25,8 @@ export interface WrappedMessage {
   readonly style: Style;
   /** It changes data if it runs: refused before it runs when writes can't be coordinated now. */
   readonly certain: boolean;
+  /** It was classified as a read. */
+  readonly isRead?: boolean;
   /** The client will send CopyData. */
   readonly copyIn: boolean;
   /** It may lock rows or tables. */
@@ -52,7 +54,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   if (parts.takesLocks === true || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
   const begin = context.injectBegin(style);
   const isQuery = message[0] === Frontend.query;
-  const kind = certain ? WRITE : MAYBE;
+  const kind = certain ? WRITE : parts.isRead === true ? READ : MAYBE;
   const interrupted =
     (yield* leaseFor(context, style, { kind, locks: parts.locks })) ??
     (yield* sequencesFor(context, isQuery ? sequenceTargets(kind, message, 5, message.length) : NO_TARGETS));

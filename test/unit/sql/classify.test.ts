@@ -241,7 +241,7 @@ describe('what becomes of a statement', () => {
   it('of the rest', () => {
     expect(kindOf('copy t from stdin')).toEqual({ type: 'write', certain: true, copyIn: true });
     for (const sql of ['copy t to stdout', 'copy (select 1) to stdout', 'explain update t set a = 1', 'show all']) {
-      expect(kindOf(sql), sql).toEqual({ type: 'read' });
+      expect(kindOf(sql), sql).toEqual({ type: 'read', ...(sql.startsWith('copy') && { runsQuery: true }) });
     }
     expect(kindOf('commit and chain')).toEqual({ type: 'commit', chain: true });
     expect(kindOf('end')).toEqual({ type: 'commit', chain: false });

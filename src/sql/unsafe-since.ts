@@ -1,0 +1,26 @@
+import type { NameHashes } from './names.ts';
+import type { Words } from './reach.ts';
+
+/** Records when names became unsafe, so that a prepared read can be judged again without its text. */
+export class UnsafeSince {
+  /** Increases whenever a name becomes unsafe. */
+  edition = 0;
+  readonly #words = new Map<number, number>();
+  #operators = 0;
+
+  update(before: NameHashes, now: NameHashes): void {
+    const edition = this.edition + 1;
+    for (const set of ['volatile', 'tainted'] as const) {
+      for (const word of before[set]) if (!now.volatile.has(word) && !now.tainted.has(word)) this.#words.delete(word);
+      for (const word of now[set]) if (!before[set].has(word)) this.#words.set(word, (this.edition = edition));
+    }
+    if (now.operators.some((operator) => !before.operators.includes(operator)))
+      this.#operators = this.edition = edition;
+  }
+
+  /** True if a read of that edition may write now. */
+  affects(edition: number, words: Words | undefined): boolean {
+    if (edition === this.edition) return false;
+    return this.#operators > edition || (words?.some((word) => (this.#words.get(word) ?? 0) > edition) ?? true);
+  }
+}
