@@ -16,6 +16,9 @@ data_dir: /var/lib/pgmm
 # Where applications connect.
 listen: { host: 0.0.0.0, port: 6432 }
 
+# How many clients this node accepts. PostgreSQL needs a few more.
+session: { max_connections: 80 }
+
 # Where the other nodes connect. Keep this port behind a firewall.
 peer_listen: { host: 0.0.0.0, port: 6433 }
 
@@ -27,6 +30,12 @@ postgres: { host: /var/run/postgresql, port: 5432, user: postgres }
 
 # The existing databases to replicate.
 databases: [app]
+
+# PostgreSQL refuses writes that bypass the proxy, which would reach only this node.
+guard: on
+
+# Use json for a log collector.
+log: { format: text }
 
 # All nodes. The list is the same on each of them.
 nodes:

@@ -9,7 +9,7 @@ name: pg-multimaster
 
 x-postgres: &postgres
   image: postgres:18
-  # Everything else that a node needs is PostgreSQL's default: docs/tutorial/three-servers.md.
+  # Everything else that a node needs is PostgreSQL's default: docs/how-to/install-from-npm.md.
   command: [postgres, -c, wal_level=logical, -c, max_prepared_transactions=240]
   environment: { POSTGRES_DB: app, POSTGRES_PASSWORD: change-me }
   restart: unless-stopped

@@ -1,10 +1,12 @@
 #!/usr/bin/env node
 import { loadProgram } from './cli/program.ts';
-
-const program = await loadProgram(process.argv[2]);
+import { asServiceUser } from './cli/service.ts';
 
 try {
-  await program.parseAsync();
+  await asServiceUser(
+    () => loadProgram(process.argv[2]),
+    (program) => program.parseAsync(),
+  );
 } catch (error) {
   // What a command could not do is said in its message; where in the program that was is of use for a mistake of the
   // program's only.

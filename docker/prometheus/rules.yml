@@ -44,6 +44,13 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations: { summary: 'Node {{ $labels.node }} is {{ $value }} entries behind and gets no nearer.' }
+      - alert: PgmmNodesDiffer
+        expr: pgmm_differences > 0
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            Database {{ $labels.database }} at {{ $labels.instance }} differs from that of node {{ $labels.node }}:
+            pgmm status names the tables.
       # The series of a database begins with its first such write, at 1, which is no increase to Prometheus.
       - alert: PgmmBypassed
         expr: >-

@@ -1,10 +1,12 @@
 import type { ClusterStatus } from './status.ts';
+import { commandText, FENCED } from '../runtime/command-text.ts';
 
 /** Milliseconds: what is under way for longer is held up by something. */
 const LONG_IN_DOUBT = 30_000;
 
 /** What an operator should do now, the most urgent first; empty when there is nothing to do. */
 export function advise(status: ClusterStatus): string[] {
+  if (status.reasons.some((reason) => reason.includes(FENCED))) return [`T${FENCED.slice(1)}.`];
   const isWitness = status.postgres.address === 'none';
   return [
     ...(status.leader === null ? [adviseElection(status)] : []),
@@ -13,6 +15,8 @@ export function advise(status: ClusterStatus): string[] {
     ...adviseOthers(status),
     ...adviseInDoubt(status),
     ...adviseBypasses(status),
+    ...adviseDifferences(status),
+    ...adviseDrift(status),
     ...adviseUpgrade(status),
   ];
 }
@@ -31,22 +35,23 @@ function adviseElection({ nodes, witnesses, voiceless, voicelessPeers }: Cluster
     );
   return (
     `There is no leader, because too few nodes reach each other. Start pgmm on ${named(silent)}, or repair the ` +
-    'network between them and this node. Writes then resume automatically.'
+    'network between them and this node. Writes then resume automatically. If they are lost permanently, ' +
+    `"${commandText('force-quorum --dry-run')}" shows how this node can continue alone.`
   );
 }
 
 function adviseMaintenance({ maintenance, clients }: ClusterStatus): string[] {
   if (maintenance === undefined || maintenance === null) return [];
   const left = clients === 0 ? 'No client is left.' : `Transactions of ${clients} clients are still open.`;
-  return [`This node is in maintenance. ${left} "pgmm maintenance off --config FILE" admits clients again.`];
+  return [`This node is in maintenance. ${left} "${commandText('maintenance off')}" admits clients again.`];
 }
 
 /** About this node's own PostgreSQL and data. */
 function adviseReplica({ postgres, reclone, catchUp, writable }: ClusterStatus): string[] {
   if (reclone?.state === 'held')
     return [
-      'This node needs a copy of another node\'s data. If its own data can be discarded, run "pgmm reclone ' +
-        `--config FILE" here (${reclone.problem ?? 'no copy was requested'}).`,
+      `This node needs a copy of another node's data. If its own data can be discarded, run ` +
+        `"${commandText('reclone')}" here (${reclone.problem ?? 'no copy was requested'}).`,
     ];
   if (reclone?.state === 'failed')
     return [
@@ -61,7 +66,9 @@ function adviseReplica({ postgres, reclone, catchUp, writable }: ClusterStatus):
 
 function adviseClients({ writable, leader, node, nodes }: ClusterStatus): string[] {
   if (writable || leader === null) return [];
-  const others = nodes.filter(({ id, state, reachable }) => id !== node && state === 'member' && reachable);
+  const others = nodes
+    .filter(({ id, state, reachable }) => id !== node && state === 'member' && reachable)
+    .filter(({ report }) => (report?.maintenance ?? null) === null);
   if (others.length === 0) return [];
   const where = others.map(({ id, client }) => (client === null ? `node ${id}` : `node ${id} (${client})`));
   return [`Send clients to ${where.join(' or ')} meanwhile.`];
@@ -103,9 +110,29 @@ function adviseInDoubt({ inDoubt }: ClusterStatus): string[] {
 function adviseBypasses({ bypasses }: ClusterStatus): string[] {
   if (bypasses.last === null) return [];
   return [
-    'A write bypassed the proxy on this node, so its data differs from that of the other nodes. "pgmm verify ' +
-      '--config FILE" shows where.',
+    'A write bypassed the proxy on this node, so its data differs from that of the other nodes. ' +
+      `"${commandText('verify')}" shows where.`,
   ];
+}
+
+function adviseDifferences({ comparison }: ClusterStatus): string[] {
+  const differences = comparison?.differences ?? [];
+  if (differences.length === 0) return [];
+  const nodes = [...new Set(differences.map(({ node }) => node))];
+  const objects = [...new Set(differences.map(({ object, database }) => `${object} of database ${database}`))];
+  const more = objects.length > 3 ? ` and ${objects.length - 3} more` : '';
+  return [
+    `This node differs from ${named(nodes)} in ${objects.slice(0, 3).join(', ')}${more}. ` +
+      `"${commandText('verify')}" shows the rows, and which node needs a copy.`,
+  ];
+}
+
+function adviseDrift({ nodes }: ClusterStatus): string[] {
+  return nodes.flatMap(({ id, report }) => {
+    const drift = (report?.drift ?? []).map(({ name, here, there }) => `${name} is '${there}', not '${here}'`);
+    if (drift.length === 0) return [];
+    return [`Make the PostgreSQL servers alike, or results depend on the node. On node ${id}, ${drift.join('; ')}.`];
+  });
 }
 
 function adviseUpgrade({ insecurePeers = [] }: ClusterStatus): string[] {

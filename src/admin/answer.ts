@@ -2,6 +2,7 @@ import { advise } from './advice.ts';
 import type { ClusterEvent } from './events.ts';
 import type { Totals } from './metrics.ts';
 import type { ClusterStatus, StatusAnswer } from './status.ts';
+import { headcount } from './votes.ts';
 
 /** Transactions in doubt in a brief answer. */
 const MOST = 20;
@@ -17,7 +18,7 @@ export function answerStatus(
 ): StatusAnswer {
   const undecided = status.inDoubt.filter(({ state }) => state !== 'decided');
   const counts = { undecided: undecided.length, decided: status.inDoubt.length - undecided.length };
-  const answer = { ...status, advice: advise(status), inDoubtCounts: counts, ...more };
+  const answer = { ...status, advice: advise(status), headcount: headcount(status), inDoubtCounts: counts, ...more };
   if (!brief) return answer;
   return { ...answer, advisoryLocks: [], inDoubt: undecided.sort((a, b) => b.ageMs - a.ageMs).slice(0, MOST) };
 }

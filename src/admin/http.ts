@@ -11,6 +11,7 @@ import { PAGE_POLICY, STATUS_PAGE } from './page.ts';
 import type { StatusAnswer, StatusSource } from './status.ts';
 import { offerTls } from './tls.ts';
 import { hasToken, isLocal } from './token.ts';
+import { History, SAMPLE_EVERY } from './history.ts';
 
 export interface AdminOptions {
   readonly host: string;
@@ -27,24 +28,28 @@ export interface AdminOptions {
 }
 
 /** Load balancers ask these without a token, and an invitation has a proof of its own. */
-const ALWAYS_OPEN = ['/healthz', '/readyz', '/writer', '/lag', '/invitation'];
+const ALWAYS_OPEN = ['/healthz', '/readyz', '/writer', '/lag', '/invitation', '/handover'];
 
 /**
  * Status and metrics over HTTP, for people, monitoring and load balancers.
  *
  *   /         a page that shows /status
- *   /status   everything this node knows, as JSON; with ?brief without long lists, for whoever asks every second
+ *   /status   everything this node knows, as JSON; with ?brief without long lists, for whoever asks every second;
+ *             with ?history also the samples of the last minutes
  *   /metrics  for Prometheus
  *   /lag?max= 200 if this node's PostgreSQL is at most so many log entries behind, else 503: send readers elsewhere
  *   /healthz  200 while the process serves: restart it otherwise
  *   /readyz   200 if writes are accepted here, else 503 with the reasons: send clients elsewhere
  *   /writer   200 if, moreover, this node holds the write lease: for sending all clients to one node
  *   /invitation  for `pgmm join`, which knows the cluster's secret: the settings that all nodes share
+ *   /handover    for the same, with a join token: the secret and the configuration of PostgreSQL, encrypted
  *   POST /nodes  for the same, with `admin.join: automatic`: adds a node. Nothing else changes anything
  */
 export class AdminServer {
   readonly #server: Server;
   readonly #options: AdminOptions;
+  readonly #history = new History();
+  #sampler: NodeJS.Timeout | undefined;
   readonly #endSilent: (() => void) | undefined;
 
   constructor(options: AdminOptions) {
@@ -65,6 +70,12 @@ export class AdminServer {
         resolve();
       });
     });
+    this.#sampler = setInterval(() => void this.#sample(), SAMPLE_EVERY).unref();
+  }
+
+  async #sample(): Promise<void> {
+    const { metrics, source } = this.#options;
+    this.#history.add({ totals: await metrics.totals(), nodes: source.lags?.() ?? [] }, performance.now());
   }
 
   address(): { host: string; port: number } {
@@ -73,6 +84,7 @@ export class AdminServer {
   }
 
   async stop(): Promise<void> {
+    clearInterval(this.#sampler);
     this.#endSilent?.();
     this.#server.closeAllConnections();
     await new Promise<void>((resolve) => this.#server.close(() => resolve()));
@@ -118,9 +130,12 @@ export class AdminServer {
       case '/':
         send(response, 200, 'text/html; charset=utf-8', STATUS_PAGE, { 'content-security-policy': PAGE_POLICY });
         return;
-      case '/status':
-        sendJson(response, 200, await this.#status(new URLSearchParams(query).has('brief')));
+      case '/status': {
+        const asked = new URLSearchParams(query);
+        const history = asked.has('history') ? this.#history.list(performance.now()) : undefined;
+        sendJson(response, 200, { ...(await this.#status(asked.has('brief'))), history });
         return;
+      }
       case '/metrics':
         send(response, 200, metrics.registry.contentType, await metrics.page());
         return;
@@ -138,8 +153,10 @@ export class AdminServer {
         sendJson(response, isWriter ? 200 : 503, { writer: isWriter, node });
         return;
       }
+      case '/handover':
       case '/invitation': {
-        const invitation = this.#options.invitations?.invite(query);
+        const { invitations } = this.#options;
+        const invitation = path === '/handover' ? await invitations?.handOver(query) : invitations?.invite(query);
         if (invitation === undefined) send(response, 403, 'text/plain', "this request requires the cluster's secret\n");
         else sendJson(response, 200, invitation);
         return;

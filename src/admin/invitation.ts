@@ -1,5 +1,6 @@
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Config, NodeConfig } from '../config/schema.ts';
+import { provenToken, seal, type Handover, type SealedHandover } from './handover.ts';
 
 /**
  * What a new node has to know of the cluster: the settings that are the same on all nodes, and where the others are.
@@ -13,7 +14,11 @@ export interface Invitation {
   /** Earlier versions say none of the following. */
   readonly peerTls?: NonNullable<Config['peerTls']>['mode'] | undefined;
   readonly adminAccess?: Config['admin']['access'];
+  readonly guard?: Config['guard'];
   readonly hasReferee?: boolean;
+  readonly supersedes?: readonly string[] | undefined;
+  readonly maxConnections?: number;
+  readonly offersTls?: boolean;
   /** Who answers. */
   readonly node?: number;
   /** With `admin.join: automatic`: what one introduction has to sign. */
@@ -54,21 +59,25 @@ export const NEEDS_OPERATOR = 507;
 
 const newChallenge = (): string => randomBytes(16).toString('hex');
 
+type ReadSetup = () => Promise<Omit<Handover, 'secret'>>;
+
 /** A running node's answers to `pgmm join`. */
 export class Invitations {
   readonly #config: Config;
   readonly #add: (entry: { readonly id: number }) => Promise<void>;
+  readonly #readSetup: ReadSetup | undefined;
   /** Good for one introduction, so that nobody can repeat one that was overheard. */
   #challenge = newChallenge();
 
-  constructor(config: Config, add: (entry: { readonly id: number }) => Promise<void>) {
+  constructor(config: Config, add: (entry: { readonly id: number }) => Promise<void>, readSetup?: ReadSetup) {
     this.#config = config;
+    this.#readSetup = readSetup;
     this.#add = add;
   }
 
   /** Undefined for whoever does not know the secret: then nothing is answered that could be used to guess it. */
   invite(query: string): SignedInvitation | undefined {
-    const { node, cluster, nodes, databases, advisoryLocks, sequences, peerTls, admin, referee } = this.#config;
+    const { node, cluster, nodes, databases, advisoryLocks, sequences, peerTls, admin, referee, guard } = this.#config;
     const asked = new URLSearchParams(query);
     const nonce = asked.get('nonce') ?? '';
     if (nonce.length < 16 || !isSame(asked.get('proof') ?? '', proofOf(cluster.secret, 'new node', nonce)))
@@ -82,11 +91,23 @@ export class Invitations {
       stride: sequences.stride,
       peerTls: peerTls?.mode,
       adminAccess: admin.access,
+      guard,
       hasReferee: referee !== undefined,
+      supersedes: cluster.supersedes,
+      maxConnections: this.#config.session.maxConnections,
+      offersTls: this.#config.listen.tls !== undefined,
       challenge: admin.join === 'automatic' ? this.#challenge : undefined,
     };
     const invitation = JSON.stringify(content);
     return { invitation, proof: proofOf(cluster.secret, 'member', nonce, invitation) };
+  }
+
+  /** Undefined without a valid join token. A witness has only the secret to give. */
+  async handOver(query: string): Promise<SealedHandover | undefined> {
+    const { secret } = this.#config.cluster;
+    const token = provenToken(secret, query);
+    if (token === undefined) return undefined;
+    return seal(token, { secret, settings: [], hostLines: [], ...(await this.#readSetup?.()) });
   }
 
   /** False for whoever was not invited. Rejects with the reason where the node can't be added. */

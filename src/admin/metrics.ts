@@ -1,4 +1,5 @@
 import { Counter, Gauge, Histogram, Registry } from 'prom-client';
+import type { ComparisonStatus } from '../comparison/comparison.ts';
 import { registerTallies, Tally } from './tally.ts';
 
 /**
@@ -88,6 +89,8 @@ export class Metrics {
   readonly inDoubtSeconds: Gauge;
   readonly retentionWal: Gauge;
   readonly bypassed: Counter<'database'>;
+  readonly #differences: Gauge<'node' | 'database'>;
+  readonly #compared: Gauge;
   /** 1 while the referee votes; `server` is set where there is one. */
   readonly refereeUp: Gauge<'server'>;
   readonly refereeSeconds: Histogram;
@@ -200,6 +203,11 @@ export class Metrics {
       'catch_up_seconds',
       'Estimated time until a returning node has caught up; 0 if unknown.',
     );
+    this.#differences = gauge('differences', 'Tables and other objects in which a node differs from this one.', [
+      'node',
+      'database',
+    ]);
+    this.#compared = gauge('compared_timestamp_seconds', 'When the last comparison of all data ended; 0 before that.');
     this.bypassed = counter(
       'bypassing_transactions_total',
       'Transactions that wrote directly to PostgreSQL, bypassing the proxy.',
@@ -282,6 +290,12 @@ export class Metrics {
     this.#member.remove({ node });
     this.#lag.remove({ node });
     this.#lagBytes.remove({ node });
+  }
+
+  setComparison({ differences, completedAt }: ComparisonStatus): void {
+    this.#differences.reset();
+    for (const { node, database } of differences) this.#differences.inc({ node, database });
+    this.#compared.set(completedAt === null ? 0 : Date.parse(completedAt) / 1000);
   }
 
   /** Replaces what is known about slots. */

@@ -7,9 +7,11 @@ import type { LeaseStatus } from '../cluster/clients/lease-tickets.ts';
 import type { InDoubt } from '../cluster/in-doubt.ts';
 import type { RefereeStatus } from '../consensus/referee/referee.ts';
 import type { Bypasses } from '../cluster/bypass-record.ts';
+import type { ComparisonStatus } from '../comparison/comparison.ts';
 import type { RecloneStatus } from '../reclone/recloner.ts';
 import type { JobStatus } from '../jobs/job-center.ts';
 import type { Progress } from '../cluster/catch-up/catch-up-progress.ts';
+import type { Drift } from '../postgres/server-profile.ts';
 
 /**
  * What a node knows about itself and the cluster at one moment, as `/status` shows it. Plain data: it is sent as JSON.
@@ -65,6 +67,8 @@ export interface ClusterStatus {
    * from the others.
    */
   readonly bypasses: Bypasses;
+  /** What the comparison with the other nodes has found. Not said by witnesses and earlier versions. */
+  readonly comparison?: ComparisonStatus;
   /** What is being brought in from other nodes; null when nothing is. */
   readonly catchUp: Progress | null;
   /** The copy of another node's data that is made in the place of this node's; null when none was. */
@@ -96,6 +100,21 @@ export interface NodeStatus {
   readonly lag: number | null;
   /** Where applications connect, if the configuration says so. */
   readonly client: string | null;
+  /** What the node says of itself. Absent while it is unreachable, and for earlier versions. */
+  readonly report?: NodeDetails | undefined;
+}
+
+interface NodeDetails {
+  readonly version: string;
+  readonly postgresVersion: string | null;
+  readonly startedAt: string;
+  readonly maintenance: string | null;
+  /** The fifty addresses with the most sessions. */
+  readonly clients: readonly { readonly address: string; readonly sessions: number }[];
+  /** Bytes of WAL that its replication slots keep. */
+  readonly retainedWal: number;
+  /** How its server differs from this node's. */
+  readonly drift: readonly Drift[];
 }
 
 interface PostgresStatus {
@@ -108,6 +127,8 @@ interface PostgresStatus {
 export interface StatusAnswer extends ClusterStatus {
   /** What an operator should do, in sentences, the most urgent first. */
   readonly advice: readonly string[];
+  /** Such as `2 of 3 nodes`. */
+  readonly headcount: string;
   /**
    * Of `inDoubt`: without a decision, and decided but yet to be committed here. `/status?brief` lists the oldest of the
    * former only.
@@ -133,6 +154,8 @@ export interface StatusSource {
   /** The same as in the status, without what grows with the work in progress: load balancers ask often. */
   readiness(): Readiness;
   lag(): Lag;
+  /** For the plots. A witness has none. */
+  lags?(): readonly Pick<NodeStatus, 'id' | 'lag'>[];
 }
 
 /** Whether writes are accepted here, and why not. */

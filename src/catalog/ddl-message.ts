@@ -1,3 +1,4 @@
+import { OWN_SEARCH_PATH } from '../postgres/own-session.ts';
 import { plainLiteral as literal, quote } from '../runtime/sql-text.ts';
 import { readyForBounds } from '../sql/sequence-bounds.ts';
 import { storesRole } from '../sql/stores-role.ts';
@@ -104,7 +105,7 @@ function unrestricted({ statement, role, sessionRole }: DdlStatement, path: stri
     `SET LOCAL ROLE ${quote(role)}`,
     `SELECT pg_catalog.set_config('search_path', ${literal(path)}, true)`,
     statement,
-    'SET LOCAL search_path TO DEFAULT',
+    `SET LOCAL search_path = ${OWN_SEARCH_PATH}`,
     'SET LOCAL SESSION AUTHORIZATION DEFAULT',
   ];
 }

@@ -4,8 +4,12 @@ import type { NodeId } from '../runtime/ids.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
 import type { CatalogModule } from './module.ts';
 import { CATALOG_WRITES } from './sql/catalog-writes.ts';
+import { CHANGE_STREAMS } from './sql/change-streams.ts';
 import { CLUSTER_VIEWS } from './sql/cluster-views.ts';
 import { DDL } from './sql/ddl.ts';
+import { EARLY_TRIGGERS } from './sql/early-triggers.ts';
+import { EXACT_VALUES, hasInexactColumn } from './sql/exact-values.ts';
+import { EXTENSIONS } from './sql/extensions.ts';
 import { FIRING } from './sql/firing.ts';
 import { GATE } from './sql/gate.ts';
 import { GENERATED_COLUMNS } from './sql/generated-columns.ts';
@@ -25,6 +29,7 @@ import { MESSAGES } from './sql/messages.ts';
 import { MOVE_ALL } from './sql/move-all.ts';
 import { NAMES } from './sql/names.ts';
 import { NOTIFICATIONS } from './sql/notifications.ts';
+import { ON_COMMIT } from './sql/on-commit.ts';
 import { OUTCOME } from './sql/outcome.ts';
 import { noteOwnRole, OWN_ACCESS } from './sql/own-access.ts';
 import { CLAIM_SQL, OWN_OBJECTS, RELEASE_SQL } from './sql/own-objects.ts';
@@ -33,14 +38,17 @@ import { OWN_TRIGGERS } from './sql/own-triggers.ts';
 import { OWNERS } from './sql/owners.ts';
 import { PINNED_SETTINGS } from './sql/pinned-settings.ts';
 import { PROXY_CALLS } from './sql/proxy-calls.ts';
+import { REFILL } from './sql/refill.ts';
 import { REFRESH } from './sql/refresh.ts';
 import { RENAMED_ROLES } from './sql/renamed-roles.ts';
 import { REPLAY_AS } from './sql/replay-as.ts';
 import { REPLAYED_LARGE_OBJECTS } from './sql/replayed-large-objects.ts';
 import { REWRITE } from './sql/rewrite.ts';
+import { ROW_DIGESTS } from './sql/row-digests.ts';
 import { ROW_SIZE } from './sql/row-size.ts';
 import { ROWS } from './sql/rows.ts';
 import { RUN_AS } from './sql/run-as.ts';
+import { SCHEMA_DIGEST } from './sql/schema-digest.ts';
 import { SCHEMA } from './sql/schema.ts';
 import { ENSURE_SECRET, SEAL } from './sql/seal.ts';
 import { SECOND_RUN } from './sql/second-run.ts';
@@ -56,6 +64,7 @@ import { SUBSCRIPTIONS } from './sql/subscriptions.ts';
 import { TABLE_OWNER } from './sql/table-owner.ts';
 import { TEMPORARY_FUNCTIONS } from './sql/temporary-functions.ts';
 import { TEMPORARY_TABLES } from './sql/temporary-tables.ts';
+import { TEMPORARY_USE } from './sql/temporary-use.ts';
 import { EVENT_TRIGGERS } from './sql/triggers.ts';
 import { TWO_PHASE } from './sql/two-phase.ts';
 import { UNREADABLE_TYPES } from './sql/unreadable-types.ts';
@@ -99,12 +108,15 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   RUN_AS,
   USER_CODE,
   TABLE_OWNER,
+  EXACT_VALUES,
   GENERATED_COLUMNS,
   OWN_TRIGGERS,
   RENAMED_ROLES,
   FIRING,
   NAMES,
   UNREADABLE_TYPES,
+  TEMPORARY_USE,
+  EXTENSIONS,
   DDL,
   IMPORTED_TABLES,
   SUBSCRIPTIONS,
@@ -113,6 +125,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SECOND_RUN,
   WRITING_FUNCTIONS,
   ROWS,
+  REFILL,
   MADE_TABLES,
   REWRITE,
   OUTCOME,
@@ -126,10 +139,12 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   USER_EVENT_TRIGGERS,
   TWO_PHASE,
   LAST_LOOK,
+  EARLY_TRIGGERS,
   OWN_ACCESS,
   ROW_SIZE,
   LOCKED_TYPES,
   LOCKED_ROWS,
+  SCHEMA_DIGEST,
   UNSEEN_CHANGES,
   HELD,
   WRITTEN,
@@ -138,7 +153,10 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   JOBS,
   JOB_GUARD,
   NOTIFICATIONS,
+  CHANGE_STREAMS,
+  ROW_DIGESTS,
   TEMPORARY_TABLES,
+  ON_COMMIT,
   TEMPORARY_FUNCTIONS,
   OWN_OBJECTS,
   SESSION_STATE,
@@ -193,7 +211,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
   try {
     await client.query('SET LOCAL session_replication_role = replica');
     await client.query(`SET LOCAL lock_timeout = '${LOCK_TIMEOUT}'`);
-    await client.query('SET LOCAL search_path = pg_catalog');
+    await client.query('SET LOCAL search_path = pg_catalog; SET LOCAL jit = off');
     const installed = await readInstalled(client);
     checkInstalled(installed, options);
     const login = (await findLoginTriggers(client)).at(0);
@@ -360,7 +378,9 @@ async function fixExisting(client: ClientBase, moved: boolean): Promise<void> {
   await client.query(
     `SELECT multimaster.fix_generated_unless_locked(c.oid::regclass) FROM pg_class c
      WHERE c.relkind = 'r' AND c.relpersistence = 'p'
-       AND c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.attgenerated = 's')`,
+       AND (c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.attgenerated = 's')
+         OR c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.atttypid >= 16384)
+           AND ${hasInexactColumn('c.oid')})`,
   );
   await client.query(
     `SELECT multimaster.align_sequence(c.oid::regclass, $1) FROM pg_class c JOIN pg_sequence s ON s.seqrelid = c.oid

@@ -1,5 +1,5 @@
 import { PgError } from '../runtime/errors.ts';
-import { parse, text } from '../sql/parser.ts';
+import { descendants, parse, text } from '../sql/parser.ts';
 import type { Node, RawStatement } from '../sql/parser.ts';
 import { hasComputedBound, withBound } from '../sql/partition-bounds.ts';
 import { sessionValues } from '../sql/session-values.ts';
@@ -20,6 +20,8 @@ interface NestedStatement {
   readonly number: number;
   /** FOR VALUES of the partition that it has made or attached. */
   readonly bound?: string | null;
+  /** Of GRANT and REVOKE: names in the text that the session's temporary relations have. */
+  readonly temporary?: readonly string[] | null;
   readonly role: string;
   readonly sessionRole: string;
   readonly settings: Readonly<Record<string, string>>;
@@ -35,7 +37,7 @@ export function readNestedStatement(body: string): DdlStatement {
   const { text: source, statement } = nested.source === undefined ? ofText(nested) : ofFunction(nested, nested.source);
   // A function may run as its owner, whom the caller could not become: so the session's user is named where the text
   // means him.
-  const sql = withSessionUser(source, statement, sessionRole);
+  const sql = grantsOnTemporary(nested, statement) ? NOTHING : withSessionUser(source, statement, sessionRole);
   if (sessionValues(sql, STATEMENT_SETTINGS).length > 0) throw unknownText(`${nested.tag} … FROM CURRENT`);
   return {
     statement: typeof bound === 'string' && hasComputedBound(statement) ? withBound(sql, bound) : sql,
@@ -44,6 +46,33 @@ export function readNestedStatement(body: string): DdlStatement {
     settings: withoutDefaults(settings),
   };
 }
+
+const NOTHING = 'SELECT';
+
+const MIXED_GRANT = new PgError('0A000', 'temporary and permanent tables cannot be named by one GRANT or REVOKE here', {
+  detail: 'The other nodes have no such temporary objects.',
+  hint: 'Use two statements.',
+});
+
+/** Here such a name would mean a permanent table. */
+function grantsOnTemporary({ temporary, settings }: NestedStatement, { node }: RawStatement): boolean {
+  const relations = [...descendants(node['objects'], 'RangeVar')];
+  const found = relations.filter((relation) => {
+    const schema = text(relation, 'schemaname');
+    if (schema !== '') return /^pg_temp(?:_\d+)?$/.test(schema);
+    return temporary?.includes(text(relation, 'relname')) === true;
+  });
+  if (found.length === 0) return false;
+  if (found.length < relations.length) throw MIXED_GRANT;
+  // A permanent table comes first where the path names the temporary schema after another one.
+  if (/,.*\bpg_temp\b/.test(settings['search_path']) && found.some((one) => text(one, 'schemaname') === ''))
+    throw AMBIGUOUS_GRANT;
+  return true;
+}
+
+const AMBIGUOUS_GRANT = new PgError('0A000', 'could not determine whether GRANT or REVOKE names a temporary table', {
+  hint: 'Qualify the name of the table with its schema.',
+});
 
 interface Found {
   readonly text: string;

@@ -1,7 +1,8 @@
 import type { ClientBase } from 'pg';
 import { mayNameByOid, mentionsLocks, releasesWhatItTakes, wordsOf, type HiddenLocks } from '../sql/advisory.ts';
-import type { SessionDependence } from '../sql/names.ts';
+import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
 import { RememberedAnswers } from './remembered-answers.ts';
+import { DEFERRED_MAKERS } from './sql/held.ts';
 import { DEFERS_TRIGGERS } from './sql/last-look.ts';
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
 
@@ -25,8 +26,7 @@ export interface FunctionSafety {
   readonly hidesLocks: boolean;
   /** What is computed with rows may depend on the session that writes them. */
   readonly dependsOnSession: SessionDependence | undefined;
-  /** Some trigger of a user's can be put off until COMMIT. */
-  readonly defersTriggers: boolean;
+  readonly defersTriggers: DefersTriggers;
 }
 
 interface FunctionRow {
@@ -125,9 +125,14 @@ export async function loadSafety(client: ClientBase, known = new RememberedAnswe
     hiddenAdvisory: await loadHiddenAdvisory(client, known, calls),
     hidesLocks: (await known.ask<{ hides: boolean }>(HIDES_LOCKS, 'functions', 'callers'))[0].hides,
     dependsOnSession: await known.sessionDependence(),
-    defersTriggers:
-      (await client.query({ name: 'defers triggers', text: `SELECT WHERE ${DEFERS_TRIGGERS}` })).rowCount === 1,
+    defersTriggers: await loadDefersTriggers(client),
   };
+}
+
+async function loadDefersTriggers(client: ClientBase): Promise<DefersTriggers> {
+  const text = `SELECT EXISTS (${DEFERRED_MAKERS}) AS makes_temporary WHERE ${DEFERS_TRIGGERS}`;
+  const found = (await client.query<{ makes_temporary: boolean }>({ name: 'defers triggers', text })).rows.at(0);
+  return found?.makes_temporary === true ? 'makes temporary' : found !== undefined;
 }
 
 const LOCKING_FUNCTIONS = `

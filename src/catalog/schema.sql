@@ -127,7 +127,10 @@ DECLARE
   is_allowed boolean;
 BEGIN
   CASE prefix COLLATE "C"
-    WHEN 'pgmm:gid' THEN is_allowed := pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0;
+    WHEN 'pgmm:gid' THEN is_allowed := pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0 AND CASE
+  WHEN pg_catalog.current_setting('pg_stat_statements.track_utility', true) OPERATOR(pg_catalog.=) 'on'
+  AND pg_catalog.current_setting('server_version_num') OPERATOR(pg_catalog.<) '170000'
+  THEN pg_catalog.set_config('pg_stat_statements.track_utility', 'off', true) ELSE '' END IS NOT NULL;
     WHEN 'pgmm:end' THEN is_allowed := true;
     WHEN 'pgmm:ddl', 'pgmm:sequences' THEN
       DECLARE
@@ -194,6 +197,8 @@ BEGIN
       CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_emit_message(%1$s) RETURNS pg_lsn
       LANGUAGE plpgsql STRICT AS $function$
       BEGIN
+        IF $1 AND NOT pg_catalog.starts_with($2 COLLATE pg_catalog."C", 'pgmm:')
+          THEN LOCK TABLE pg_catalog.pg_transform IN ACCESS SHARE MODE; END IF;
         IF pg_catalog.has_function_privilege(%4$s::pg_catalog.oid, 'EXECUTE') THEN
           RETURN pg_catalog.pg_logical_emit_message_here(%2$s);
         END IF;
@@ -609,7 +614,9 @@ DECLARE
   called boolean := next - now.step >= now.low;
   last bigint := now.sign * least(CASE WHEN called THEN next - now.step ELSE next END, now.high);
 BEGIN
-  IF NOT is_alone THEN PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, last)); END IF;
+  IF NOT is_alone THEN
+    PERFORM multimaster.execute_keeping_plans(format('ALTER SEQUENCE %s RESTART WITH %s', relation, last));
+  END IF;
   IF called OR is_alone THEN PERFORM multimaster.set_position(relation, last, called); END IF;
   PERFORM multimaster.note_run(relation, next);
 END
@@ -696,11 +703,12 @@ BEGIN
   -- This takes the lock, so that the sequence cannot be moved from here on.
   PERFORM pg_sequence_last_value(relation);
   -- The transaction's snapshot may be older than the node's block, so the proxy must claim the values for it.
-  IF NOT moved AND current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+  -- That includes setval(), which no rollback undoes.
+  IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
     IF NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = claim.relation
         AND l.mode IN ('ShareRowExclusiveLock', 'AccessExclusiveLock')
-    ) THEN RETURN jsonb_build_object('apart', relation::oid::bigint, 'sequence', relation::text); END IF;
+    ) THEN RETURN jsonb_build_object('apart', relation::oid::bigint, 'sequence', relation::text, 'set', moved); END IF;
   END IF;
   -- Mostly one that this transaction has made, perhaps with hundreds of others. The end of the block below takes the longer the more locks the transaction holds.
   IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
@@ -1476,8 +1484,10 @@ COMMENT ON TABLE multimaster.guard IS 'Has a row while the guard is on: where th
 CREATE OR REPLACE FUNCTION multimaster.way_through_proxy() RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT g.proxy FROM multimaster.guard g
-  WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND current_setting('is_superuser') = 'off'
-    AND multimaster.is_active()
+  WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND multimaster.is_active()
+    -- A superuser may repair a node by hand. Work that starts inside the server has nobody to see a warning.
+    AND (current_setting('is_superuser') = 'off' OR current_setting('application_name') = 'pg_cron'
+      OR (SELECT a.backend_type <> 'client backend' FROM pg_stat_get_activity(pg_backend_pid()) a))
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_bypass(what text) RETURNS void
@@ -1527,7 +1537,12 @@ BEGIN
       PERFORM multimaster.execute_quietly(format('DROP TRIGGER multimaster_guard ON %s', relation));
       RETURN true;
     END IF;
-    PERFORM multimaster.execute_quietly(format(
+    -- The rows of an unlogged table are each node's own.
+    IF relation = (CASE WHEN EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'pg_cron') THEN to_regclass('cron.job_run_details') END) THEN
+      PERFORM multimaster.execute_quietly(format('ALTER TABLE %s SET UNLOGGED', relation));
+      RETURN true;
+    END IF;
+    PERFORM multimaster.execute_keeping_plans(format(
       'CREATE TRIGGER multimaster_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
       'WHEN (pg_catalog.current_setting(''multimaster.proxy'', true) IS DISTINCT FROM ''on'') '
       'EXECUTE FUNCTION multimaster.on_bypass()', relation));
@@ -1544,11 +1559,14 @@ $function$;
 CREATE TABLE IF NOT EXISTS multimaster.begun ();
 COMMENT ON TABLE multimaster.begun IS 'Always empty. It is read when a schema statement begins, which PostgreSQL counts.';
 
--- For the proxy's own functions, when they have written to a catalog.
+-- For the proxy's own functions, when they have written to a catalog. A second lock says so too, in case of RESET ALL.
 CREATE OR REPLACE FUNCTION multimaster.explain_locks(catalogs regclass[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM set_config('multimaster.locked_catalogs', (coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb || jsonb_object_agg(l.relation, pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text, true)
+  IF cardinality(catalogs) = 1 AND has_table_privilege(catalogs[1], 'UPDATE') THEN
+    EXECUTE format('LOCK TABLE %s IN ROW SHARE MODE', catalogs[1]);
+  END IF;
+  PERFORM set_config('multimaster.locked_catalogs', (coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb || jsonb_object_agg(l.relation, (pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c))))::text, true)
   FROM unnest(catalogs::oid[]) c, LATERAL (SELECT c UNION ALL SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c) l (relation)
   HAVING count(*) > 0;
 END
@@ -1557,20 +1575,20 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.note_catalog_locks() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  changed text := (SELECT sum(pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c);
+  changed text := (SELECT sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c);
 BEGIN
   PERFORM set_config('multimaster.begun', pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text, true);
   IF changed = current_setting('multimaster.catalog_rows', true) AND current_setting('track_counts') = 'on' THEN
     RETURN;
   END IF;
   PERFORM set_config('multimaster.catalog_rows', changed, true);
-  IF pg_catalog.pg_stat_get_xact_tuples_inserted('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_class'::regclass) < 2000 THEN
-    PERFORM set_config('multimaster.locked_catalogs', (coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb || jsonb_object_agg(l.relation, pg_catalog.pg_stat_get_xact_tuples_inserted(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(l.catalog)))::text, true)
+  IF (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_class'::regclass)) < 2000 THEN
+    PERFORM set_config('multimaster.locked_catalogs', (coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb || jsonb_object_agg(l.relation, (pg_catalog.pg_stat_get_xact_tuples_inserted(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(l.catalog))))::text, true)
     FROM (SELECT l.relation, k.catalog FROM pg_locks l,
     LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation), l.relation)) k (catalog)
   WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 16384 AND k.catalog = ANY ('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[])) l HAVING count(*) > 0;
   ELSE
-    PERFORM multimaster.explain_locks(ARRAY(SELECT c FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c WHERE pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c) > 0)::regclass[]);
+    PERFORM multimaster.explain_locks(ARRAY(SELECT c FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c WHERE (pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)) > 0)::regclass[]);
   END IF;
 END
 $function$;
@@ -1581,16 +1599,20 @@ DECLARE
   is_counted boolean := current_setting('track_counts') = 'on';
   written regclass;
 BEGIN
-  IF is_counted AND (SELECT sum(pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c) = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
+  IF is_counted AND (SELECT sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c) = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
   THEN RETURN; END IF;
   SELECT l.catalog INTO written FROM (SELECT l.relation, k.catalog FROM pg_locks l,
     LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation), l.relation)) k (catalog)
   WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 16384 AND k.catalog = ANY ('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[])) l, LATERAL (SELECT (coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb -> l.relation::text)::bigint) e (rows)
-  WHERE CASE WHEN e.rows IS NULL THEN pg_catalog.pg_stat_get_xact_tuples_inserted(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(l.catalog) > coalesce((coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb -> l.catalog::text)::bigint, 0) OR NOT is_counted
-      ELSE l.relation = l.catalog AND pg_catalog.pg_stat_get_xact_tuples_inserted(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(l.catalog) > e.rows AND l.catalog <> 'pg_class'::regclass
+  WHERE CASE WHEN e.rows IS NULL THEN (pg_catalog.pg_stat_get_xact_tuples_inserted(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(l.catalog)) > coalesce((coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb -> l.catalog::text)::bigint, 0) OR NOT is_counted
+      ELSE l.relation = l.catalog AND (pg_catalog.pg_stat_get_xact_tuples_inserted(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(l.catalog) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(l.catalog)) > e.rows AND l.catalog <> 'pg_class'::regclass
         AND pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text = current_setting('multimaster.begun', true)
+        AND (l.catalog <> 'pg_depend'::regclass OR NOT EXISTS (SELECT FROM pg_locks d WHERE d.pid = pg_backend_pid()
+  AND d.classid = 'pg_namespace'::regclass AND d.objid = pg_my_temp_schema() AND d.mode = 'AccessExclusiveLock'))
         -- lo_unlink() takes the object's comment along.
         AND (l.catalog <> 'pg_description'::regclass OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
+    AND (coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb ? l.catalog::text OR NOT EXISTS (
+      SELECT FROM pg_locks m WHERE m.pid = pg_backend_pid() AND m.relation = l.catalog AND m.mode = 'RowShareLock'))
     -- REASSIGN OWNED keeps the locks of some catalogs that have owners, and the other nodes are told of it (owners.ts).
     AND NOT (l.relation = l.catalog AND multimaster.owners_changed() AND l.relation <> 'pg_class'::regclass AND EXISTS (
       SELECT FROM pg_attribute a WHERE a.attrelid = l.relation AND a.attname ~ 'owner$'));
@@ -1607,18 +1629,36 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_catalog_locks() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN RETURN; END IF;
+  IF NOT (current_setting('multimaster.proxy', true) IS NOT DISTINCT FROM 'on') THEN RETURN; END IF;
   -- The schema was renamed, which on_own_check() refuses.
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   IF tg_event = 'ddl_command_end' THEN
     PERFORM multimaster.note_catalog_locks();
     RETURN;
   END IF;
-  -- Inside another schema statement the locks may be that one's.
   IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
     PERFORM multimaster.refuse_catalog_writes();
   END IF;
   IF current_setting('multimaster.locked_catalogs', true) <> '' THEN PERFORM FROM multimaster.begun; END IF;
+END
+$function$;
+
+-- Like execute_quietly(), for a statement that changes no rows and drops nothing. A change of session_replication_role
+-- discards all plans of the session, including those of the event triggers. PostgreSQL 17 has a setting that does not.
+CREATE OR REPLACE FUNCTION multimaster.execute_keeping_plans(statement text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('event_triggers', true) IS DISTINCT FROM 'on' OR NOT (current_setting('multimaster.proxy', true) IS NOT DISTINCT FROM 'on') THEN
+    PERFORM multimaster.execute_quietly(statement);
+    RETURN;
+  END IF;
+  IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
+    PERFORM multimaster.refuse_catalog_writes();
+  END IF;
+  IF current_setting('multimaster.locked_catalogs', true) <> '' THEN PERFORM FROM multimaster.begun; END IF;
+  PERFORM set_config('event_triggers', 'off', true);
+  EXECUTE statement;
+  PERFORM set_config('event_triggers', 'on', true), multimaster.note_catalog_locks();
 END
 $function$;
 
@@ -2125,6 +2165,110 @@ BEGIN
 END
 $function$;
 
+-- ==== EXACT_VALUES: install
+CREATE OR REPLACE FUNCTION multimaster.on_inexact() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET extra_float_digits = 3 SET jit = off AS $function$
+DECLARE
+  one record;
+  differs boolean;
+BEGIN
+  FOR one IN
+    SELECT a.attname, a.atttypid::regtype AS type, CASE WHEN a.atttypid >= 16384 THEN (
+  WITH RECURSIVE part (oid, in_array) AS (
+    SELECT a.atttypid, false
+    UNION ALL SELECT CASE t.typtype WHEN 'd' THEN t.typbasetype ELSE t.typelem END, p.in_array OR t.typtype <> 'd'
+    FROM part p JOIN pg_type t USING (oid) WHERE t.typtype = 'd' OR t.typcategory = 'A' AND NOT p.in_array
+  )
+  SELECT CASE WHEN p.in_array THEN format('ARRAY(SELECT %s FROM unnest(%s) e)', format(f.form, 'e'), format('($1).%I', a.attname))
+    ELSE format(f.form, format('($1).%I', a.attname)) END
+  FROM part p JOIN pg_type t USING (oid) JOIN pg_proc o ON o.oid = t.typoutput, LATERAL (
+    SELECT replace(t.typsend::text, '%', '%%') || '(%s)' WHERE t.typsend <> 0
+    UNION ALL
+    SELECT replace(format('%s(%s(', b.typsend, k.castfunc::regproc), '%', '%%') || '%s))'
+    FROM pg_cast k JOIN pg_type b ON b.oid = k.casttarget JOIN pg_proc c ON c.oid = k.castfunc
+    WHERE k.castsource = t.oid AND t.typsend = 0 AND b.typsend <> 0 AND b.typcategory = 'U' AND c.probin IS NOT NULL
+      AND c.pronargs = 1
+  ) f (form)
+  WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ('{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out}')
+  ORDER BY f.form COLLATE "C" LIMIT 1) END AS stored,
+      CASE WHEN a.atttypid >= 16384 THEN (
+  WITH RECURSIVE part (oid, in_array) AS (
+    SELECT a.atttypid, false
+    UNION ALL SELECT CASE t.typtype WHEN 'd' THEN t.typbasetype ELSE t.typelem END, p.in_array OR t.typtype <> 'd'
+    FROM part p JOIN pg_type t USING (oid) WHERE t.typtype = 'd' OR t.typcategory = 'A' AND NOT p.in_array
+  )
+  SELECT CASE WHEN p.in_array THEN format('ARRAY(SELECT %s FROM unnest(%s) e)', format(f.form, 'e'), format('%s::text::%s', format('($1).%I', a.attname), a.atttypid::regtype))
+    ELSE format(f.form, format('%s::text::%s', format('($1).%I', a.attname), a.atttypid::regtype)) END
+  FROM part p JOIN pg_type t USING (oid) JOIN pg_proc o ON o.oid = t.typoutput, LATERAL (
+    SELECT replace(t.typsend::text, '%', '%%') || '(%s)' WHERE t.typsend <> 0
+    UNION ALL
+    SELECT replace(format('%s(%s(', b.typsend, k.castfunc::regproc), '%', '%%') || '%s))'
+    FROM pg_cast k JOIN pg_type b ON b.oid = k.casttarget JOIN pg_proc c ON c.oid = k.castfunc
+    WHERE k.castsource = t.oid AND t.typsend = 0 AND b.typsend <> 0 AND b.typcategory = 'U' AND c.probin IS NOT NULL
+      AND c.pronargs = 1
+  ) f (form)
+  WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ('{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out}')
+  ORDER BY f.form COLLATE "C" LIMIT 1) END AS sent
+    FROM pg_attribute a WHERE a.attrelid = tg_relid AND a.attnum > 0 AND NOT a.attisdropped AND a.atttypid >= 16384 AND a.attgenerated = ''
+  LOOP
+    CONTINUE WHEN one.stored IS NULL;
+    EXECUTE format('SELECT %s IS DISTINCT FROM %s', one.stored, one.sent) INTO differs USING new;
+    CONTINUE WHEN NOT differs;
+    RAISE feature_not_supported USING
+      MESSAGE = format('the value of column "%s" of table "%s" cannot be sent to the other nodes exactly', one.attname,
+        tg_table_name),
+      DETAIL = format('The text of type %s is less precise than the value.', one.type),
+      HINT = format('Round the value by writing it as value::text::%s, or give the column another type.', one.type);
+  END LOOP;
+  RETURN NULL;
+END
+$function$;
+
+-- Puts the trigger on a table and its heirs, or takes it off.
+CREATE OR REPLACE FUNCTION multimaster.fix_exact(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $function$
+DECLARE
+  is_needed boolean := false;
+BEGIN
+  PERFORM multimaster.fix_exact(i.inhrelid) FROM pg_inherits i WHERE i.inhparent = relation
+    AND (SELECT c.relkind = 'r' AND c.relpersistence = 'p' FROM pg_class c WHERE c.oid = i.inhrelid);
+  -- Most tables have built-in types only, and are spared the planning of the second query.
+  IF EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.atttypid >= 16384) THEN
+    is_needed := EXISTS (
+    SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
+      AND CASE WHEN a.atttypid >= 16384 THEN (
+  WITH RECURSIVE part (oid, in_array) AS (
+    SELECT a.atttypid, false
+    UNION ALL SELECT CASE t.typtype WHEN 'd' THEN t.typbasetype ELSE t.typelem END, p.in_array OR t.typtype <> 'd'
+    FROM part p JOIN pg_type t USING (oid) WHERE t.typtype = 'd' OR t.typcategory = 'A' AND NOT p.in_array
+  )
+  SELECT CASE WHEN p.in_array THEN format('ARRAY(SELECT %s FROM unnest(%s) e)', format(f.form, 'e'), 'v')
+    ELSE format(f.form, 'v') END
+  FROM part p JOIN pg_type t USING (oid) JOIN pg_proc o ON o.oid = t.typoutput, LATERAL (
+    SELECT replace(t.typsend::text, '%', '%%') || '(%s)' WHERE t.typsend <> 0
+    UNION ALL
+    SELECT replace(format('%s(%s(', b.typsend, k.castfunc::regproc), '%', '%%') || '%s))'
+    FROM pg_cast k JOIN pg_type b ON b.oid = k.casttarget JOIN pg_proc c ON c.oid = k.castfunc
+    WHERE k.castsource = t.oid AND t.typsend = 0 AND b.typsend <> 0 AND b.typcategory = 'U' AND c.probin IS NOT NULL
+      AND c.pronargs = 1
+  ) f (form)
+  WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ('{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out}')
+  ORDER BY f.form COLLATE "C" LIMIT 1) END IS NOT NULL);
+  END IF;
+  IF is_needed = EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'multimaster_exact') THEN
+    RETURN; END IF;
+  IF NOT is_needed THEN
+    PERFORM multimaster.execute_quietly(format('DROP TRIGGER multimaster_exact ON %s', relation));
+    RETURN;
+  END IF;
+  PERFORM multimaster.execute_quietly(format(
+    'CREATE TRIGGER multimaster_exact AFTER INSERT OR UPDATE ON %s FOR EACH ROW '
+    'EXECUTE FUNCTION multimaster.on_inexact()', relation));
+  UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = 'multimaster_exact';
+  PERFORM multimaster.explain_locks('{pg_trigger}');
+END
+$function$;
+
 -- ==== GENERATED_COLUMNS: install
 CREATE OR REPLACE FUNCTION multimaster.has_doubtful_column(relation regclass) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
@@ -2224,7 +2368,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.fix_generated_unless_locked(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
 BEGIN
-  PERFORM multimaster.fix_generated(relation);
+  PERFORM multimaster.fix_generated(relation), multimaster.fix_exact(relation);
   RETURN true;
 EXCEPTION WHEN lock_not_available THEN
   RETURN false;
@@ -2256,11 +2400,11 @@ BEGIN
     -- Past the proxy the guard stays out of reach.
     OR multimaster.is_origin() AND current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on'
     OR NOT EXISTS (SELECT FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid
-      WHERE c.oid = relation AND t.tgname IN ('multimaster_generated', 'multimaster_guard') AND t.tgisinternal AND pg_has_role(session_user, c.relowner, 'MEMBER'))
+      WHERE c.oid = relation AND t.tgname IN ('multimaster_generated', 'multimaster_exact', 'multimaster_guard') AND t.tgisinternal AND pg_has_role(session_user, c.relowner, 'MEMBER'))
   THEN RETURN; END IF;
   -- As the statement will: nobody else changes these rows then.
   EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
-  UPDATE pg_trigger t SET tgisinternal = false WHERE t.tgrelid = relation AND t.tgname IN ('multimaster_generated', 'multimaster_guard');
+  UPDATE pg_trigger t SET tgisinternal = false WHERE t.tgrelid = relation AND t.tgname IN ('multimaster_generated', 'multimaster_exact', 'multimaster_guard');
   PERFORM multimaster.explain_locks('{pg_trigger}'),
     set_config('multimaster.shown_triggers', concat_ws(',', nullif(current_setting('multimaster.shown_triggers', true), ''), relation::oid), true);
 END
@@ -2271,7 +2415,7 @@ CREATE OR REPLACE FUNCTION multimaster.hide_own_triggers() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   UPDATE pg_trigger t SET tgisinternal = true, tgenabled = CASE t.tgname WHEN 'multimaster_generated' THEN t.tgenabled ELSE 'O' END
-  WHERE t.tgrelid = ANY (string_to_array(current_setting('multimaster.shown_triggers'), ',')::oid[]) AND t.tgname IN ('multimaster_generated', 'multimaster_guard') AND NOT t.tgisinternal;
+  WHERE t.tgrelid = ANY (string_to_array(current_setting('multimaster.shown_triggers'), ',')::oid[]) AND t.tgname IN ('multimaster_generated', 'multimaster_exact', 'multimaster_guard') AND NOT t.tgisinternal;
   PERFORM multimaster.explain_locks('{pg_trigger}'), set_config('multimaster.shown_triggers', '', true);
 END
 $function$;
@@ -2566,6 +2710,81 @@ BEGIN
 END
 $function$;
 
+-- ==== TEMPORARY_USE: install
+-- Functions that depend on a temporary table stay on this node instead; see passing_functions().
+CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_use() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  use record;
+BEGIN
+  SELECT pg_describe_object(d.classid, d.objid, d.objsubid) AS object,
+    pg_describe_object(d.refclassid, d.refobjid, 0) AS used INTO use
+  FROM pg_depend s, LATERAL (
+    SELECT s.classid, s.objid
+    UNION ALL SELECT 'pg_type'::regclass, unnest(ARRAY[t.oid, t.typarray]) FROM pg_class c
+      JOIN pg_type t ON t.oid = c.reltype
+    WHERE s.classid = 'pg_class'::regclass AND c.oid = s.objid
+  ) o (catalog, object), LATERAL (
+    SELECT x.* FROM pg_depend x
+    WHERE x.refclassid = o.catalog AND x.refobjid = o.object AND x.deptype = 'n' AND (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later))
+      AND x.classid = ANY (
+        '{pg_class,pg_type,pg_attrdef,pg_constraint,pg_policy,pg_rewrite,pg_trigger}'::regclass[]::oid[])
+    OFFSET 0
+  ) d
+  WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
+    AND NOT multimaster.is_temporary(d.classid, d.objid, (pg_identify_object(d.classid, d.objid, 0)).schema);
+  IF FOUND THEN
+    RAISE feature_not_supported USING
+      MESSAGE = 'a permanent object cannot depend on a temporary one in a coordinated database',
+      DETAIL = format('%s would depend on %s, which the other nodes do not have.', use.object, use.used),
+      HINT = 'Create both as permanent objects, or both as temporary ones.';
+  END IF;
+END
+$function$;
+
+-- The names of the session's temporary relations that occur in a text; null if there are none.
+CREATE OR REPLACE FUNCTION multimaster.temporary_names(source text) RETURNS name[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT array_agg(c.relname) FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+  WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = pg_my_temp_schema()
+    AND d.classid = 'pg_class'::regclass
+    AND strpos(lower(source), lower(replace(c.relname, '"', '""'))) > 0
+$function$;
+
+-- Whether a text has LIKE with the name of a temporary table.
+CREATE OR REPLACE FUNCTION multimaster.copies_temporary(source text) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (
+    SELECT FROM unnest(multimaster.temporary_names(source)) t (name),
+      regexp_matches(source, '[(,]\s*like\s+(?:pg_temp\w*\.)?((?:"(?:[^"]|"")*"|[^\s."(),;]+))(?=[\s,)])', 'gi') m
+    WHERE lower(m[1]) = t.name OR m[1] = '"' || replace(t.name, '"', '""') || '"')
+$function$;
+
+-- ==== EXTENSIONS: install
+-- pg_repack swaps the files of a table on its own node, which schema-digest.ts refuses. This stops it at its first
+-- step.
+CREATE OR REPLACE FUNCTION multimaster.refuse_repack() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'pg_repack') THEN RETURN; END IF;
+  IF EXISTS (SELECT FROM pg_event_trigger_ddl_commands() c WHERE c.schema_name = 'repack' AND NOT c.in_extension) THEN
+    RAISE feature_not_supported USING MESSAGE = 'pg_repack is not supported in a coordinated database',
+      DETAIL = 'It would replace the table on one node only.',
+      HINT = 'Use VACUUM FULL, CLUSTER or REINDEX CONCURRENTLY.';
+  END IF;
+END
+$function$;
+
+-- On replay. The scheduler reads its jobs again when the cache entry of their table is invalidated.
+CREATE OR REPLACE FUNCTION multimaster.reload_cron_jobs() RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  UPDATE pg_class SET relname = relname WHERE oid = to_regclass('"cron"."job"') AND EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'pg_cron')
+$function$;
+
 -- ==== DDL: install
 CREATE TABLE IF NOT EXISTS multimaster.statement (id uuid PRIMARY KEY, body text NOT NULL);
 COMMENT ON TABLE multimaster.statement IS 'Schema statements inside functions and the like, for a moment, on their way to the other nodes.';
@@ -2617,6 +2836,7 @@ DECLARE
   called text := substr(stack, strpos(stack, E'\n') + 1);
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
+  is_described boolean := tag IN ('CREATE TABLE AS', 'SELECT INTO');
   texts jsonb := coalesce(nullif(multimaster.get_sealed('ddl_texts', transaction_timestamp()), ''), '{}')::jsonb;
   -- For a statement that is written here, and not by the client.
   described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
@@ -2631,19 +2851,27 @@ BEGIN
     FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE FOREIGN TABLE';
     RETURN;
   END IF;
-  -- A table that is made like a temporary one comes without a call stack.
-  IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR tag = 'CREATE TABLE' AND strpos(stack, E'\n') = 0 THEN
+  IF called ~ '^SQL function "[^\n]*" statement \d+(\n|$)' THEN
+    SELECT array_agg(DISTINCT p.prosrc) INTO sources FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
+    WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\n]*)" statement');
+  END IF;
+  -- A table that is made like a temporary one. At the top level it comes without a call stack.
+  IF tag = 'CREATE TABLE' THEN
+    is_described := strpos(stack, E'\n') = 0 OR multimaster.copies_temporary(concat(called, sources[1]));
+  END IF;
+  IF is_described THEN
     SELECT described || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
     FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table';
   ELSIF strpos(stack, E'\n') = 0 THEN
     PERFORM multimaster.refuse_nested(tag);
-  ELSIF called ~ '^SQL function "[^\n]*" statement \d+(\n|$)' THEN
-    SELECT array_agg(DISTINCT p.prosrc) INTO sources FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
-    WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\n]*)" statement');
-    IF cardinality(sources) <> 1 THEN PERFORM multimaster.refuse_nested(tag); END IF;
+  ELSIF cardinality(sources) = 1 THEN
     body := body || jsonb_build_object('source', sources[1]);
   ELSIF called !~ '^SQL statement "' THEN
     PERFORM multimaster.refuse_nested(tag);
+  END IF;
+  -- No command tells whose privileges these were.
+  IF tag IN ('GRANT', 'REVOKE') THEN
+    body := body || jsonb_build_object('temporary', multimaster.temporary_names(concat(called, sources[1])));
   END IF;
   IF tag ~ '^(CREATE|ALTER) .*TABLE$' AND concat(called, sources[1]) ~* 'partition' THEN
     -- The bound becomes a part of the client's text.
@@ -2651,7 +2879,7 @@ BEGIN
       repeat(chr(92), CASE body #>> '{settings,standard_conforming_strings}' WHEN 'off' THEN 2 ELSE 1 END)));
   END IF;
   PERFORM multimaster.write_statement(body || jsonb_build_object('number', coalesce((texts -> md5(called))::int, 0)));
-  IF tag = 'CREATE TABLE' AND strpos(stack, E'\n') = 0 THEN
+  IF tag = 'CREATE TABLE' AND is_described THEN
     PERFORM multimaster.write_statement(body || jsonb_build_object('tag', 'CREATE INDEX', 'number', 0, 'stack', format('SQL statement "%s"', pg_get_indexdef(i.indexrelid))))
     FROM pg_index i WHERE i.indrelid IN (SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass)
       AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = i.indexrelid);
@@ -2673,6 +2901,7 @@ BEGIN
   is_nested := called ~ '^[^\n]*\n(?!unnamed portal |portal ")';
   IF NOT is_nested THEN of_temporary := current_setting('multimaster.of_temporary', true); END IF;
   IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(true); END IF;
+  IF is_nested AND called ~* '\mcreate\s+(or\s+replace\s+)?((global|local)\s+)?temp(orary)?\M' THEN PERFORM multimaster.mark_own_kind(); END IF;
   IF tg_tag = 'IMPORT FOREIGN SCHEMA' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
   IF NOT is_nested AND current_setting('multimaster.ddl', true) <> '' THEN
     PERFORM set_config('multimaster.ddl', '', true);
@@ -2732,6 +2961,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
       WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object)
       WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object)
       WHEN 'pg_proc'::regclass THEN (SELECT min(p.relation) FROM multimaster.passing_functions() p WHERE p.function = object)
+      WHEN 'pg_attrdef'::regclass THEN (SELECT adrelid FROM pg_attrdef WHERE oid = object)
       WHEN 'pg_policy'::regclass THEN (SELECT polrelid FROM pg_policy WHERE oid = object)
       WHEN 'pg_statistic_ext'::regclass THEN (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object)
     END
@@ -2760,7 +2990,7 @@ BEGIN
   END IF;
   -- It has used temporary tables, of which no event trigger hears.
   IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\mconcurrently\M|\nSQL function' THEN
-    PERFORM set_config('multimaster.has_temporary', 'on', false), set_config('multimaster.own_temporary', 'on', false), set_config('multimaster.touches_own', 'on', true);
+    PERFORM multimaster.mark_own_kind();
   END IF;
   IF tg_tag IN ('CREATE VIEW', 'CREATE MATERIALIZED VIEW') THEN
     PERFORM multimaster.place_view(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.object_type IN ('view', 'materialized view');
@@ -2777,14 +3007,15 @@ BEGIN
     PERFORM multimaster.note_large_object(tg_tag, c.objid) FROM pg_event_trigger_ddl_commands() c;
   ELSE
     PERFORM set_config('multimaster.has_temporary', 'on', false);
+    IF tg_tag = 'CREATE VIEW' THEN PERFORM set_config('multimaster.made_view', 'on', true); END IF;
     IF EXISTS (
       SELECT FROM pg_event_trigger_ddl_commands() c LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
       WHERE c.schema_name = 'pg_temp' AND coalesce(r.relpersistence, 't') = 't'
         -- Those of temporary-functions.ts can be prepared.
-        AND called !~ 'multimaster\.create_temporary_'
+        AND called !~ 'multimaster\.create_temporary_function'
     ) THEN
       -- See held.ts.
-      PERFORM set_config('multimaster.own_temporary', 'on', false), set_config('multimaster.touches_own', 'on', true);
+      PERFORM multimaster.mark_own_kind(), set_config('multimaster.touches_own', 'on', true);
     END IF;
     PERFORM multimaster.refuse_mixed(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
   END IF;
@@ -2846,6 +3077,11 @@ DECLARE
   has_temporary boolean;
   passing oid[] := coalesce(nullif(multimaster.get_sealed('passing_functions', statement_timestamp()), ''), '{}');
 BEGIN
+  IF pg_my_temp_schema() <> 0 THEN
+    -- Locks the temporary schema, which is how parking_obstacle() learns of the dropped object.
+    PERFORM pg_get_object_address('schema', ARRAY[pg_my_temp_schema()::regnamespace::text], '{}')
+    FROM pg_event_trigger_dropped_objects() d WHERE d.is_temporary LIMIT 1;
+  END IF;
   IF right(stack, 1) <> 'u' THEN RETURN; END IF;
   SELECT string_agg(d.object_identity, ', ') FILTER (WHERE NOT t.passes), bool_or(t.passes) INTO permanent, has_temporary
   FROM pg_event_trigger_dropped_objects() d, LATERAL (SELECT d.is_temporary OR d.classid = 'pg_proc'::regclass
@@ -2889,6 +3125,13 @@ BEGIN
   END IF;
   -- What the script of an extension makes has names that are written there.
   IF multimaster.is_origin() AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e' THEN
+    IF (pg_catalog.current_setting('multimaster.has_temporary', true) IS NOT NULL) THEN
+      PERFORM multimaster.refuse_temporary_parent(r.oid) FROM pg_event_trigger_ddl_commands() c
+        JOIN pg_class r ON r.oid = c.objid
+      WHERE c.classid = r.tableoid AND r.relkind = 'r' AND r.relnamespace <> pg_my_temp_schema();
+      PERFORM multimaster.refuse_temporary_use();
+    END IF;
+    IF tg_tag LIKE 'CREATE %' THEN PERFORM multimaster.refuse_repack(); END IF;
     names := multimaster.names_made();
     IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', convert_to(names::text, 'UTF8')); END IF;
   END IF;
@@ -2921,12 +3164,9 @@ BEGIN
       PERFORM multimaster.align_sequence(touched.relation);
     ELSE
       IF touched.relkind = 'r' THEN
-        IF current_setting('multimaster.has_temporary', true) = 'on' THEN
-          PERFORM multimaster.refuse_temporary_parent(touched.relation);
-        END IF;
         PERFORM multimaster.fix_unreadable(touched.relation);
         PERFORM multimaster.fix_identity(touched.relation), multimaster.fix_deferrable(touched.relation);
-        PERFORM multimaster.fix_generated(touched.relation);
+        PERFORM multimaster.fix_generated(touched.relation), multimaster.fix_exact(touched.relation);
       END IF;
       PERFORM multimaster.fix_guard(touched.relation);
     END IF;
@@ -3062,6 +3302,29 @@ BEGIN
 END
 $function$;
 
+-- Before and after a schema statement. As in PostgreSQL, a subscription's state belongs to the local relation: it takes
+-- a new name along, and ends with the table. The setting has the object ids that the names meant at the last call.
+CREATE OR REPLACE FUNCTION multimaster.follow_subscribed_tables() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  ids jsonb;
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_subscription s WHERE s.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())) THEN RETURN; END IF;
+  ids := nullif(multimaster.get_sealed('subscribed', transaction_timestamp()), '');
+  UPDATE multimaster.subscription k SET tables = f.tables FROM (
+    SELECT s.key, coalesce(jsonb_object_agg(m.name, t.value) FILTER (WHERE m.name IS NOT NULL), '{}') AS tables
+    FROM multimaster.subscription s, jsonb_each(s.tables) t, LATERAL (
+      SELECT CASE WHEN ids ->> t.key IS NULL THEN t.key ELSE (
+        SELECT format('"%s"."%s"', replace(n.nspname, '"', '""'), replace(c.relname, '"', '""'))
+        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = (ids ->> t.key)::oid) END
+    ) m (name) GROUP BY s.key
+  ) f WHERE f.key = k.key AND f.tables <> k.tables;
+  SELECT jsonb_object_agg(t.name, to_regclass(t.name)::oid) INTO ids
+  FROM multimaster.subscription s, jsonb_object_keys(s.tables) t (name);
+  PERFORM multimaster.set_sealed('subscribed', transaction_timestamp(), coalesce(ids::text, ''));
+END
+$function$;
+
 -- ALTER SUBSCRIPTION finds them as the user has left them, so PostgreSQL judges it as on one server. Its launcher sees only what is committed.
 CREATE OR REPLACE FUNCTION multimaster.on_subscription() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -3069,6 +3332,9 @@ BEGIN
   -- See job-guard.ts. It has no event trigger of its own, because an older proxy does not start beside an unknown one.
   IF tg_event = 'ddl_command_start' AND current_setting('multimaster.job_guard', true) <> '' THEN
     PERFORM multimaster.check_job_guard();
+  END IF;
+  IF tg_tag ~ '^(DROP|ALTER (TABLE|SCHEMA|INDEX)$)' AND to_regnamespace('multimaster') IS NOT NULL THEN
+    PERFORM multimaster.follow_subscribed_tables();
   END IF;
   IF tg_tag NOT LIKE '% SUBSCRIPTION' THEN RETURN; END IF;
   IF NOT multimaster.is_active() THEN RETURN; END IF;
@@ -3459,6 +3725,48 @@ BEGIN
     END IF;
   END LOOP;
   PERFORM multimaster.send_rows(oid) FROM (SELECT DISTINCT unnest(rewritten) AS oid) r;
+END
+$function$;
+
+-- ==== REFILL: install
+-- Returns false if the caller should use TRUNCATE, which is faster.
+CREATE OR REPLACE FUNCTION multimaster.begin_refill(relation regclass, is_view boolean) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  view text := format('multimaster.%I', 'old rows of ' || relation::oid);
+  owner name;
+BEGIN
+  IF NOT EXISTS (
+    SELECT FROM pg_replication_slots s WHERE s.database = current_database() AND NOT starts_with(s.slot_name, 'pgmm_')
+  ) THEN RETURN false; END IF;
+  EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', relation);
+  -- One server does send the rows of CREATE TABLE AS.
+  IF NOT is_view AND pg_relation_size(relation) = 0 AND EXISTS (
+    SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = -1 AND age(a.xmin) <= 0
+  ) THEN RETURN true; END IF;
+  UPDATE pg_class SET relrewrite = oid, relispopulated = true WHERE oid = relation;
+  owner := multimaster.role_to_read(relation);
+  IF owner IS NULL THEN
+    EXECUTE format('DELETE FROM ONLY %s', relation);
+  ELSE
+    PERFORM multimaster.create_owner_view(view, relation, owner);
+    PERFORM multimaster.run_as(owner, ARRAY['DELETE FROM ' || view]);
+    PERFORM multimaster.execute_quietly('DROP VIEW ' || view);
+  END IF;
+  RETURN true;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.end_refill(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  -- The inserts have counted the rows already.
+  checksums text := coalesce(current_setting('multimaster.checksums', true), '');
+BEGIN
+  UPDATE pg_class SET relrewrite = 0 WHERE oid = relation AND relrewrite <> 0;
+  IF NOT FOUND THEN RETURN; END IF;
+  PERFORM multimaster.send_rows(relation);
+  PERFORM set_config('multimaster.checksums', checksums, true);
 END
 $function$;
 
@@ -4184,7 +4492,8 @@ BEGIN
     FROM (SELECT (o.xmin::text::bigint - own) & 4294967295) d (later)) AND i.type !~ 'toast|index|composite'
         -- The other nodes have none of the session's temporary objects, nor their schemas.
         AND coalesce(i.schema, i.identity) !~ '^pg_(toast_)?temp(_[0-9]+)?$'
-        AND NOT multimaster.is_temporary(%3$L::regclass, o.oid, i.schema) AND NOT EXISTS (
+        AND NOT multimaster.is_temporary(%3$L::regclass, o.oid, CASE i.type WHEN 'schema' THEN i.name ELSE i.schema END)
+        AND NOT EXISTS (
         SELECT FROM pg_depend d WHERE d.classid = %3$L::regclass AND d.objid = o.oid
           AND (d.deptype IN ('i', 'e') OR d.deptype = 'a' AND i.type = 'sequence'))
     $query$, catalog.owner, catalog.name, catalog.name) USING own
@@ -4392,6 +4701,16 @@ BEGIN
 END
 $function$;
 
+-- RESET ALL restores the server's default, which is read-only, and not the client's.
+CREATE OR REPLACE FUNCTION multimaster.keep_default_mode(before text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('default_transaction_read_only') = before THEN RETURN; END IF;
+  PERFORM set_config(s.name, before, false) FROM pg_settings s
+  WHERE s.name = 'default_transaction_read_only' AND s.source <> 'session';
+END
+$function$;
+
 -- At the beginning of a procedure, and with is_new behind each COMMIT and ROLLBACK.
 CREATE OR REPLACE FUNCTION multimaster.set_gate(mailbox int, is_new boolean) RETURNS boolean
 LANGUAGE plpgsql AS $function$
@@ -4402,7 +4721,18 @@ BEGIN
   ELSIF EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE name OPERATOR(pg_catalog.=) 'multimaster gate') THEN
     RETURN true;
   END IF;
-  EXECUTE pg_catalog.format('DECLARE "multimaster gate" NO SCROLL CURSOR WITH HOLD FOR SELECT multimaster.serve_proxy(%s, %L)', mailbox, 'commits');
+  EXECUTE pg_catalog.format('DECLARE "multimaster gate" NO SCROLL CURSOR WITH HOLD FOR '
+    'SELECT multimaster.keep_default_mode(%L), multimaster.serve_proxy(%s, %L)',
+    pg_catalog.current_setting('default_transaction_read_only'), mailbox, 'commits');
+  RETURN true;
+END
+$function$;
+
+-- Before the procedure releases an advisory lock.
+CREATE OR REPLACE FUNCTION multimaster.claim_locks(mailbox int) RETURNS boolean
+LANGUAGE plpgsql AS $function$
+BEGIN
+  PERFORM multimaster.serve_proxy(mailbox, 'unlocks');
   RETURN true;
 END
 $function$;
@@ -4413,6 +4743,7 @@ LANGUAGE plpgsql STABLE AS $function$
 DECLARE
   parts pg_catalog.name[] := pg_catalog.parse_ident(written);
   last int := pg_catalog.cardinality(parts);
+  schema pg_catalog.name := parts[last OPERATOR(pg_catalog.-) 1];
 BEGIN
   RETURN QUERY
   WITH named AS (
@@ -4421,7 +4752,8 @@ BEGIN
     FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) p.prolang
     WHERE p.proname OPERATOR(pg_catalog.=) parts[last] AND p.prokind OPERATOR(pg_catalog.=) 'p'
       AND CASE last WHEN 1 THEN pg_catalog.pg_function_is_visible(p.oid)
-        ELSE p.pronamespace OPERATOR(pg_catalog.=) pg_catalog.to_regnamespace(pg_catalog.quote_ident(parts[last OPERATOR(pg_catalog.-) 1])) END
+        ELSE p.pronamespace OPERATOR(pg_catalog.=) CASE schema WHEN 'pg_temp' THEN pg_catalog.pg_my_temp_schema()
+          ELSE pg_catalog.to_regnamespace(pg_catalog.quote_ident(schema))::pg_catalog.oid END END
   )
   SELECT n.oid, pg_catalog.encode(pg_catalog.convert_to(n.proname, 'UTF8'), 'hex'), pg_catalog.encode(pg_catalog.convert_to(n.prosrc, 'UTF8'), 'hex')
   FROM named n WHERE (SELECT pg_catalog.bool_and(is_open) FROM named) ORDER BY 1;
@@ -4537,6 +4869,17 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
     + pg_stat_get_xact_tuples_deleted('pg_event_trigger'::regclass) > 0 OR current_setting('track_counts') <> 'on'
 $function$;
 
+-- The name of one that a statement with this tag would fire, or null. REINDEX fires them from PostgreSQL 17 on.
+CREATE OR REPLACE FUNCTION multimaster.event_trigger_for(tag text) RETURNS name
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT e.evtname FROM pg_event_trigger e
+  WHERE e.evtname NOT IN ('multimaster_04_catalogs', '_multimaster_00_catalogs', 'multimaster_05_own', '_multimaster_01_caller', '_multimaster_02_statement', '_multimaster_03_second_run', 'multimaster_05_caller', 'multimaster_10_start', 'multimaster_15_all_triggers', 'multimaster_20_rewrite', 'multimaster_30_drop_check', 'multimaster_40_drop', 'multimaster_45_own', 'multimaster_46_writing', 'multimaster_47_rows', 'multimaster_50_check', 'multimaster_55_all_triggers', 'multimaster_60_end', 'multimaster_70_subscription', 'multimaster_71_subscription') AND e.evtenabled = 'O' AND coalesce(tag = ANY (e.evttags), true)
+    AND (e.evtevent LIKE 'ddl_command%' OR e.evtevent = 'sql_drop' AND tag = 'DROP INDEX')
+    AND (tag <> 'REINDEX' OR current_setting('server_version_num')::int >= 170000)
+    AND current_setting('session_replication_role') <> 'replica'
+  ORDER BY 1 LIMIT 1
+$function$;
+
 CREATE OR REPLACE FUNCTION multimaster.tell_event_triggers(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -4607,36 +4950,57 @@ BEGIN
 END
 $do$;
 
--- Refuses what PostgreSQL would, had it seen the client's name, notifications and temporary tables, and gives the
--- transaction an id, so that it is coordinated. Answers whether it had one. "parked": how many there are.
-CREATE OR REPLACE FUNCTION multimaster.ready_to_park(name text, parked integer, listens boolean) RETURNS boolean
+-- Why PostgreSQL would refuse to prepare the transaction, had it seen its notifications and temporary tables; or null.
+CREATE OR REPLACE FUNCTION multimaster.parking_obstacle(listens boolean) RETURNS text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT CASE WHEN current_setting('multimaster.temporary_function', true) = 'on' OR pg_my_temp_schema() <> 0
+    AND EXISTS (
+    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
+    WHERE l.pid = pg_backend_pid() AND (
+      c.relnamespace = pg_my_temp_schema()
+      -- CREATE and DROP leave this lock. DISCARD TEMP takes a stronger one, even if it drops nothing.
+      OR l.classid = 'pg_namespace'::regclass AND l.objid = pg_my_temp_schema() AND (l.mode = 'AccessShareLock'
+        OR EXISTS (SELECT FROM pg_locks d WHERE d.pid = l.pid AND d.locktype = 'relation'
+          AND pg_table_is_visible(d.relation) IS NULL)))
+  ) THEN 'cannot PREPARE a transaction that has operated on temporary objects'
+  WHEN listens OR EXISTS (
+    SELECT FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.relation = 'pg_catalog.pg_transform'::regclass AND l.mode = 'RowShareLock'
+  ) THEN 'cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY' END
+$function$;
+
+-- As the client: PostgreSQL runs the deferred triggers first, whose error is then the answer.
+CREATE OR REPLACE FUNCTION multimaster.refuse_parking(listens boolean) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  obstacle pg_catalog.text := multimaster.parking_obstacle(listens);
+BEGIN
+  IF obstacle IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.fire_deferred();
+  RAISE feature_not_supported USING MESSAGE = obstacle;
+END
+$function$;
+
+-- Refuses what PostgreSQL would, had it seen the client's name, and gives the transaction an id, so that it is
+-- coordinated. Answers whether it had one. "parked": how many there are.
+CREATE OR REPLACE FUNCTION multimaster.ready_to_park(name text, parked integer) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   wrote boolean := pg_current_xact_id_if_assigned() IS NOT NULL;
   most integer := current_setting('max_prepared_transactions');
 BEGIN
-  IF current_setting('multimaster.temporary_function', true) = 'on' OR pg_my_temp_schema() <> 0 AND EXISTS (
-    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
-    WHERE l.pid = pg_backend_pid() AND (
-      c.relnamespace = pg_my_temp_schema() OR l.classid = 'pg_namespace'::regclass AND l.objid = pg_my_temp_schema()
-      -- What the transaction has dropped may have been temporary.
-      OR l.locktype = 'relation' AND current_setting('multimaster.has_temporary', true) = 'on'
-        AND pg_table_is_visible(l.relation) IS NULL)
-  ) THEN
-    RAISE feature_not_supported USING MESSAGE = 'cannot PREPARE a transaction that has operated on temporary objects';
-  ELSIF octet_length(name) >= 200 THEN
+  IF octet_length(name) >= 200 THEN
     RAISE invalid_parameter_value USING MESSAGE = format('transaction identifier "%s" is too long', name);
   ELSIF parked >= most / 2 THEN
     RAISE out_of_memory USING MESSAGE = 'maximum number of prepared transactions reached',
       DETAIL = 'Clients may use half of max_prepared_transactions: every COMMIT needs one of the others.',
       HINT = format('Increase max_prepared_transactions (currently %s).', most);
-  ELSIF listens OR current_setting('multimaster.notifies', true) = 'on' THEN
-    RAISE feature_not_supported USING MESSAGE = 'cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY';
   END IF;
+  -- For the probe behind the deferred triggers.
+  PERFORM set_config('multimaster.parks', 'on', true);
   -- A mark that shows in a copy of this server, where no log is at hand.
   LOCK TABLE multimaster.held IN ROW SHARE MODE;
-  -- Or one that has changed nothing would be taken for one that has changed temporary tables only.
-  PERFORM set_config('multimaster.has_temporary', '', true), pg_current_xact_id();
+  PERFORM pg_current_xact_id();
   RETURN wrote;
 END
 $function$;
@@ -4655,9 +5019,10 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
 $function$;
 
 -- claim() in a transaction of the proxy's own. Returns an array like that of claim_values().
-CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, nodes integer[]) RETURNS text
+DROP FUNCTION IF EXISTS multimaster.claim_apart(regclass, integer[]);
+CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, was_set boolean, nodes integer[]) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
-  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, false, nodes) c WHERE c IS NOT NULL
+  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, was_set, nodes) c WHERE c IS NOT NULL
 $function$;
 
 -- ==== LAST_LOOK: install
@@ -4694,7 +5059,7 @@ BEGIN
   WHERE t.tgdeferrable AND NOT t.tgisinternal AND t.tgname <> 'multimaster_last_look') THEN RETURN NULL; END IF;
   END IF;
   SET CONSTRAINTS multimaster.multimaster_last_look DEFERRED;
-  PERFORM multimaster.write_last_look((multimaster.write_last_look(look), false, concat_ws(' ', (SELECT sum(pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c), pg_catalog.pg_stat_get_xact_tuples_inserted(2995) + pg_catalog.pg_stat_get_xact_tuples_updated(2995) + pg_catalog.pg_stat_get_xact_tuples_deleted(2995) + pg_catalog.pg_stat_get_xact_tuples_inserted(2613) + pg_catalog.pg_stat_get_xact_tuples_updated(2613) + pg_catalog.pg_stat_get_xact_tuples_deleted(2613) + pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1261) + pg_catalog.pg_stat_get_xact_tuples_updated(1261) + pg_catalog.pg_stat_get_xact_tuples_deleted(1261) + pg_catalog.pg_stat_get_xact_tuples_inserted(2964) + pg_catalog.pg_stat_get_xact_tuples_updated(2964) + pg_catalog.pg_stat_get_xact_tuples_deleted(2964) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) + pg_catalog.pg_stat_get_xact_tuples_inserted(1213) + pg_catalog.pg_stat_get_xact_tuples_updated(1213) + pg_catalog.pg_stat_get_xact_tuples_deleted(1213) + pg_catalog.pg_stat_get_xact_tuples_inserted(6243) + pg_catalog.pg_stat_get_xact_tuples_updated(6243) + pg_catalog.pg_stat_get_xact_tuples_deleted(6243) + pg_catalog.pg_stat_get_xact_tuples_inserted(2396) + pg_catalog.pg_stat_get_xact_tuples_updated(2396) + pg_catalog.pg_stat_get_xact_tuples_deleted(2396) + pg_catalog.pg_stat_get_xact_tuples_inserted(3592) + pg_catalog.pg_stat_get_xact_tuples_updated(3592) + pg_catalog.pg_stat_get_xact_tuples_deleted(3592) + pg_catalog.pg_stat_get_xact_tuples_inserted(3466) + pg_catalog.pg_stat_get_xact_tuples_updated(3466) + pg_catalog.pg_stat_get_xact_tuples_deleted(3466)),
+  PERFORM multimaster.write_last_look((multimaster.write_last_look(look), false, concat_ws(' ', (SELECT sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c), (pg_catalog.pg_stat_get_xact_tuples_inserted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2613)) + (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466))),
     CASE WHEN current_setting('track_counts') = 'on' THEN multimaster.shared_rows() END));
   RETURN NULL;
 END
@@ -4704,14 +5069,19 @@ CREATE OR REPLACE FUNCTION multimaster.on_last_look() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   command bigint := multimaster.write_last_look(NULL);
+  obstacle text;
 BEGIN
   -- Two rows of its own were inserted and deleted since.
   IF command > new.command + 4 THEN
     PERFORM multimaster.write_last_look((command, true, new.catalog_rows, new.shared_rows));
     RETURN NULL;
   END IF;
+  IF current_setting('multimaster.parks', true) = 'on' THEN
+    obstacle := multimaster.parking_obstacle(false);
+    IF obstacle IS NOT NULL THEN RAISE feature_not_supported USING MESSAGE = obstacle; END IF;
+  END IF;
   IF NOT new.has_written THEN RETURN NULL; END IF;
-  IF concat_ws(' ', (SELECT sum(pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c), pg_catalog.pg_stat_get_xact_tuples_inserted(2995) + pg_catalog.pg_stat_get_xact_tuples_updated(2995) + pg_catalog.pg_stat_get_xact_tuples_deleted(2995) + pg_catalog.pg_stat_get_xact_tuples_inserted(2613) + pg_catalog.pg_stat_get_xact_tuples_updated(2613) + pg_catalog.pg_stat_get_xact_tuples_deleted(2613) + pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1261) + pg_catalog.pg_stat_get_xact_tuples_updated(1261) + pg_catalog.pg_stat_get_xact_tuples_deleted(1261) + pg_catalog.pg_stat_get_xact_tuples_inserted(2964) + pg_catalog.pg_stat_get_xact_tuples_updated(2964) + pg_catalog.pg_stat_get_xact_tuples_deleted(2964) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) + pg_catalog.pg_stat_get_xact_tuples_inserted(1213) + pg_catalog.pg_stat_get_xact_tuples_updated(1213) + pg_catalog.pg_stat_get_xact_tuples_deleted(1213) + pg_catalog.pg_stat_get_xact_tuples_inserted(6243) + pg_catalog.pg_stat_get_xact_tuples_updated(6243) + pg_catalog.pg_stat_get_xact_tuples_deleted(6243) + pg_catalog.pg_stat_get_xact_tuples_inserted(2396) + pg_catalog.pg_stat_get_xact_tuples_updated(2396) + pg_catalog.pg_stat_get_xact_tuples_deleted(2396) + pg_catalog.pg_stat_get_xact_tuples_inserted(3592) + pg_catalog.pg_stat_get_xact_tuples_updated(3592) + pg_catalog.pg_stat_get_xact_tuples_deleted(3592) + pg_catalog.pg_stat_get_xact_tuples_inserted(3466) + pg_catalog.pg_stat_get_xact_tuples_updated(3466) + pg_catalog.pg_stat_get_xact_tuples_deleted(3466)) = new.catalog_rows AND current_setting('track_counts') = 'on' THEN
+  IF concat_ws(' ', (SELECT sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c), (pg_catalog.pg_stat_get_xact_tuples_inserted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2613)) + (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466))) = new.catalog_rows AND current_setting('track_counts') = 'on' THEN
     IF pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) THEN
     PERFORM multimaster.refuse_long_rows(1073000000, 1000);
   END IF;
@@ -4739,6 +5109,74 @@ BEGIN
   END IF;
 END
 $do$;
+
+-- ==== EARLY_TRIGGERS: install
+-- Lists for SET CONSTRAINTS: the deferrable triggers and keys of the tables that the transaction has changed.
+CREATE OR REPLACE FUNCTION multimaster.deferrable_constraints(OUT triggers text, OUT keys text)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  SELECT string_agg(c.name, ', ' ORDER BY c.name) FILTER (WHERE c.is_trigger),
+    string_agg(c.name, ', ') FILTER (WHERE NOT c.is_trigger) INTO triggers, keys
+  FROM (
+    SELECT format('%s.%I', k.connamespace::regnamespace, k.conname) AS name, bool_or(k.contype = 't') AS is_trigger,
+      bool_and(has_schema_privilege(k.connamespace, 'USAGE')) AS can_be_named
+    FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint
+    WHERE t.tgdeferrable AND k.connamespace <> 'multimaster'::regnamespace AND t.tgrelid = ANY (ARRAY(
+      SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'))
+    GROUP BY 1
+  ) c
+  -- A partial list would change the order in which they fire.
+  HAVING bool_and(c.can_be_named);
+END
+$function$;
+
+-- This function runs as the client, with the client's search path.
+CREATE OR REPLACE FUNCTION multimaster.fire_deferred() RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  pending record := multimaster.deferrable_constraints();
+  fired pg_catalog.text := '';
+BEGIN
+  WHILE pending.triggers OPERATOR(pg_catalog.<>) fired LOOP
+    IF pending.keys IS NOT NULL THEN
+      -- A trial, whose rollback defers the keys again.
+      BEGIN
+        EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', pending.keys);
+        RAISE SQLSTATE 'MM000';
+      EXCEPTION
+        WHEN SQLSTATE 'MM000' THEN NULL;
+        -- The outcome depends on whether a trigger precedes this check, so all must fire in their original order.
+        WHEN integrity_constraint_violation THEN EXIT;
+      END;
+    END IF;
+    fired := pending.triggers;
+    EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', fired);
+    pending := multimaster.deferrable_constraints();
+  END LOOP;
+  SET CONSTRAINTS ALL IMMEDIATE;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.defers_locks(functions name[]) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN pg_current_xact_id_if_assigned() IS NOT NULL AND EXISTS (
+    SELECT FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
+    WHERE t.tgdeferrable AND NOT t.tgisinternal AND (p.proname = ANY (functions)
+      -- The proxy may not have analyzed a new function yet.
+      OR p.prosrc ~* 'pg_(try_)?advisory_' OR regexp_split_to_array(lower(p.prosrc), '\W+')::name[] && functions)
+      AND t.tgrelid IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock'));
+END
+$function$;
+
+-- An advisory lock must be claimed from the cluster before PREPARE TRANSACTION, so a trigger that may take one fires
+-- before the probe. This function runs as the client, with the client's search path.
+CREATE OR REPLACE FUNCTION multimaster.fire_locking_triggers(functions name[]) RETURNS void
+LANGUAGE plpgsql AS $function$
+BEGIN
+  IF multimaster.defers_locks(functions) THEN PERFORM multimaster.fire_deferred(); END IF;
+END
+$function$;
 
 -- ==== OWN_ACCESS: install
 CREATE TABLE IF NOT EXISTS multimaster.own_role (name name PRIMARY KEY);
@@ -4936,12 +5374,227 @@ BEGIN
 END
 $function$;
 
+-- ==== SCHEMA_DIGEST: install
+-- PostgreSQL 17 has added MAINTAIN.
+CREATE OR REPLACE FUNCTION multimaster.describe_privileges(owner oid, privileges aclitem[], kind "char") RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+  SELECT concat('owner ', owner::regrole, ': ', string_agg(DISTINCT concat_ws(' ', x.privilege_type, x.grantee::regrole,
+    CASE WHEN x.is_grantable THEN '*' END) COLLATE "C", ', '))
+  FROM aclexplode(coalesce(nullif(privileges, '{}'), CASE WHEN privileges IS NULL THEN acldefault(kind, owner) END)) x
+  WHERE x.privilege_type <> 'MAINTAIN'
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.describe_relation(relation oid) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+BEGIN
+  RETURN (
+    SELECT concat_ws('; ', c.relkind, c.relrowsecurity, (
+      SELECT string_agg(concat_ws(' ', a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, a.atthasdef,
+        a.attidentity, a.attgenerated, nullif(a.attcollation, 0)::regcollation), ', ' ORDER BY a.attnum)
+      FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
+        AND c.relkind NOT IN ('i', 'I')
+    ), (
+      SELECT string_agg(p.part, ', ' ORDER BY p.part COLLATE "C") FROM (
+        SELECT concat_ws(' ', 'index on', i.indrelid::regclass, i.indnatts, i.indisunique) FROM pg_index i
+          WHERE i.indexrelid = c.oid
+        UNION ALL SELECT concat('child of ', i.inhparent::regclass) FROM pg_inherits i WHERE i.inhrelid = c.oid
+        UNION ALL SELECT concat_ws(' ', 'constraint', k.conname, k.contype, nullif(k.confrelid, 0)::regclass)
+        FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype IN ('c', 'f', 'p', 'u', 'x') AND k.conparentid = 0
+        UNION ALL SELECT concat_ws(' ', 'trigger', t.tgname, t.tgfoid::regprocedure, t.tgtype)
+        FROM pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal
+        UNION ALL SELECT concat_ws(' ', 'policy', p.polname, p.polcmd) FROM pg_policy p WHERE p.polrelid = c.oid
+        UNION ALL SELECT concat('rule ', r.rulename) FROM pg_rewrite r WHERE r.ev_class = c.oid
+      ) p (part)
+    )) FROM pg_class c WHERE c.oid = relation);
+END
+$function$;
+
+-- What the names in the expressions of a relation have meant. Versions of PostgreSQL record that differently.
+CREATE OR REPLACE FUNCTION multimaster.describe_dependencies(relation oid) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+BEGIN
+  RETURN concat((
+    SELECT string_agg(DISTINCT (pg_identify_object(d.refclassid, d.refobjid, 0)).identity COLLATE "C", ', ') FROM (
+      SELECT x.tableoid, x.oid FROM pg_attrdef x WHERE x.adrelid = relation
+      UNION ALL SELECT x.tableoid, x.oid FROM pg_constraint x WHERE x.conrelid = relation AND x.contype = 'c'
+      UNION ALL SELECT x.tableoid, x.oid FROM pg_policy x WHERE x.polrelid = relation
+      UNION ALL SELECT x.tableoid, x.oid FROM pg_rewrite x WHERE x.ev_class = relation
+    ) p (catalog, object), LATERAL (
+      SELECT x.* FROM pg_depend x WHERE x.classid = p.catalog AND x.objid = p.object AND x.deptype = 'n' OFFSET 0
+    ) d));
+END
+$function$;
+
+-- Null if there is no such object.
+CREATE OR REPLACE FUNCTION multimaster.describe_object(kind text, name text) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+BEGIN
+  CASE kind
+    WHEN 'relation' THEN RETURN multimaster.describe_relation(to_regclass(name));
+    WHEN 'dependencies of' THEN RETURN multimaster.describe_dependencies(to_regclass(name));
+    WHEN 'privileges on' THEN RETURN (
+      SELECT multimaster.describe_privileges(c.relowner, c.relacl, CASE c.relkind WHEN 'S' THEN 's'
+        ELSE 'r' END::"char")
+      FROM pg_class c WHERE c.oid = to_regclass(name));
+    WHEN 'function' THEN RETURN (
+      SELECT concat_ws('; ', p.prorettype::regtype, p.prokind, p.provolatile, p.prosecdef, md5(p.prosrc),
+        multimaster.describe_privileges(p.proowner, p.proacl, 'f'))
+      FROM pg_proc p WHERE p.oid = to_regprocedure(name));
+    WHEN 'type' THEN RETURN (
+      SELECT concat_ws('; ', t.typtype, format_type(t.typbasetype, t.typtypmod), t.typnotnull,
+        multimaster.describe_privileges(t.typowner, t.typacl, 'T'))
+      FROM pg_type t WHERE t.oid = to_regtype(name));
+    WHEN 'schema' THEN RETURN (
+      SELECT multimaster.describe_privileges(n.nspowner, n.nspacl, 'n') FROM pg_namespace n
+        WHERE n.oid = to_regnamespace(name));
+  END CASE;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  -- An older snapshot may not show all parts of a relation.
+  sees_all boolean := current_setting('transaction_isolation') = 'read committed';
+  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE ((pg_catalog.pg_stat_get_xact_tuples_inserted('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_class'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(c.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END);
+  redefined oid[] := ARRAY(SELECT l.relation FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
+  swapped regclass;
+BEGIN
+  -- No statement leaves a relation with the file of another one.
+  SELECT c.oid INTO swapped FROM pg_class c
+  WHERE c.oid = ANY (classes) AND c.relfilenode <> c.oid AND c.relfilenode IN (SELECT unnest(classes));
+  IF FOUND THEN
+    RAISE feature_not_supported USING
+      MESSAGE = format('this change of the files of relation %s cannot be repeated on the other nodes', swapped),
+      HINT = 'Use VACUUM FULL, CLUSTER or REINDEX CONCURRENTLY.';
+  END IF;
+  IF redefined <> '{}' THEN
+    redefined := ARRAY(SELECT c.oid FROM pg_class c WHERE c.oid = ANY (redefined) AND CASE
+      WHEN c.relkind = 'S' THEN false
+      WHEN NOT sees_all THEN EXISTS (
+        SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = -1 AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+      ELSE CASE WHEN age(c.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OR EXISTS (SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+      OR EXISTS (SELECT FROM pg_attrdef x WHERE x.adrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+      OR EXISTS (SELECT FROM pg_constraint x WHERE x.conrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+      OR EXISTS (SELECT FROM pg_policy x WHERE x.polrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+      OR EXISTS (SELECT FROM pg_rewrite x WHERE x.ev_class = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+      OR EXISTS (SELECT FROM pg_trigger x WHERE x.tgrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+      OR EXISTS (SELECT FROM pg_inherits x WHERE x.inhrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END) END);
+  END IF;
+  RETURN QUERY SELECT o.kind, o.name FROM (
+    SELECT 'privileges on', c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
+    FROM pg_class c WHERE c.oid = ANY (classes) AND c.relkind NOT IN ('i', 'I')
+    UNION ALL
+    SELECT unnest('{relation,dependencies of}'::text[]), c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
+      FROM pg_class c
+    WHERE c.oid = ANY (redefined)
+    UNION ALL
+    SELECT 'function', p.oid::regprocedure::text, p.tableoid, p.oid, p.pronamespace FROM pg_proc p
+    WHERE ((pg_catalog.pg_stat_get_xact_tuples_inserted('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_proc'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(p.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (p.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END AND p.oid NOT IN (SELECT t.function
+      FROM multimaster.passing_functions() t)
+      -- A signature with a shell type cannot be looked up.
+      AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = ANY (p.proargtypes) AND NOT t.typisdefined)
+    UNION ALL
+    SELECT 'type', t.oid::regtype::text, t.tableoid, t.oid, t.typnamespace FROM pg_type t
+    WHERE ((pg_catalog.pg_stat_get_xact_tuples_inserted('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_type'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND CASE WHEN age(t.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (t.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END
+    UNION ALL
+    SELECT 'schema', quote_ident(n.nspname), n.tableoid, n.oid, n.oid FROM pg_namespace n
+    WHERE ((pg_catalog.pg_stat_get_xact_tuples_inserted('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(n.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
+      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
+    FROM (SELECT (n.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END
+  ) o (kind, name, catalog, object, schema)
+  WHERE o.object >= 16384 AND (SELECT n.nspname !~ '^(pg_|multimaster$)' FROM pg_namespace n WHERE n.oid = o.schema)
+    AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e');
+END
+$function$;
+
+-- The last such message of a transaction counts.
+CREATE OR REPLACE FUNCTION multimaster.tell_digest() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+DECLARE
+  objects json;
+BEGIN
+  -- The next transaction must not find this one's counts.
+  PERFORM pg_stat_force_next_flush();
+  -- The script of an extension runs on every node, perhaps in another version.
+  IF (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_extension'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_extension'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_extension'::regclass)) > 0 OR NOT multimaster.is_active() THEN RETURN; END IF;
+  SELECT json_agg(json_build_array(o.kind, o.name, md5(multimaster.describe_object(o.kind, o.name)))) INTO objects
+  FROM multimaster.changed_objects() o;
+  IF objects IS NULL THEN RETURN; END IF;
+  LOCK TABLE pg_catalog.pg_transform IN ACCESS SHARE MODE;
+  PERFORM pg_logical_emit_message(true, 'pgmm:digest',
+    convert_to(json_build_object('version', current_setting('server_version_num'), 'objects', objects)::text, 'UTF8'));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.compare_digest(message bytea) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+DECLARE
+  digest json := convert_from(message, 'UTF8');
+  is_same_version boolean := digest ->> 'version' = current_setting('server_version_num');
+  one record;
+  here text;
+BEGIN
+  FOR one IN SELECT o ->> 0 AS kind, o ->> 1 AS name, o ->> 2 AS hash
+    FROM json_array_elements(digest -> 'objects') o LOOP
+    CONTINUE WHEN one.kind = 'dependencies of' AND NOT is_same_version;
+    here := multimaster.describe_object(one.kind, one.name);
+    CONTINUE WHEN md5(here) IS NOT DISTINCT FROM one.hash;
+    RAISE data_corrupted USING
+      MESSAGE = format('could not replay a schema change: %s %s would differ between the nodes', one.kind, one.name),
+      DETAIL = CASE WHEN here IS NULL THEN 'Another node does not have the object.'
+        ELSE 'Another node has another definition.' END,
+      HINT = 'Either a function has changed the system catalogs without a schema statement, or a name meant a '
+        'temporary object, or the nodes were different before. "pgmm verify" compares them.';
+  END LOOP;
+END
+$function$;
+
 -- ==== UNSEEN_CHANGES: install
 CREATE OR REPLACE FUNCTION multimaster.shared_rows() RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.note_owners(), multimaster.note_catalog_locks();
-  RETURN pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1261) + pg_catalog.pg_stat_get_xact_tuples_updated(1261) + pg_catalog.pg_stat_get_xact_tuples_deleted(1261) + pg_catalog.pg_stat_get_xact_tuples_inserted(2964) + pg_catalog.pg_stat_get_xact_tuples_updated(2964) + pg_catalog.pg_stat_get_xact_tuples_deleted(2964) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) + pg_catalog.pg_stat_get_xact_tuples_inserted(1213) + pg_catalog.pg_stat_get_xact_tuples_updated(1213) + pg_catalog.pg_stat_get_xact_tuples_deleted(1213) + pg_catalog.pg_stat_get_xact_tuples_inserted(6243) + pg_catalog.pg_stat_get_xact_tuples_updated(6243) + pg_catalog.pg_stat_get_xact_tuples_deleted(6243) + pg_catalog.pg_stat_get_xact_tuples_inserted(2396) + pg_catalog.pg_stat_get_xact_tuples_updated(2396) + pg_catalog.pg_stat_get_xact_tuples_deleted(2396) + pg_catalog.pg_stat_get_xact_tuples_inserted(3592) + pg_catalog.pg_stat_get_xact_tuples_updated(3592) + pg_catalog.pg_stat_get_xact_tuples_deleted(3592) + pg_catalog.pg_stat_get_xact_tuples_inserted(3466) + pg_catalog.pg_stat_get_xact_tuples_updated(3466) + pg_catalog.pg_stat_get_xact_tuples_deleted(3466);
+  RETURN (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466));
 END
 $function$;
 
@@ -4950,8 +5603,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
-  IF announced IS NOT NULL THEN RETURN pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1261) + pg_catalog.pg_stat_get_xact_tuples_updated(1261) + pg_catalog.pg_stat_get_xact_tuples_deleted(1261) + pg_catalog.pg_stat_get_xact_tuples_inserted(2964) + pg_catalog.pg_stat_get_xact_tuples_updated(2964) + pg_catalog.pg_stat_get_xact_tuples_deleted(2964) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) + pg_catalog.pg_stat_get_xact_tuples_inserted(1213) + pg_catalog.pg_stat_get_xact_tuples_updated(1213) + pg_catalog.pg_stat_get_xact_tuples_deleted(1213) + pg_catalog.pg_stat_get_xact_tuples_inserted(6243) + pg_catalog.pg_stat_get_xact_tuples_updated(6243) + pg_catalog.pg_stat_get_xact_tuples_deleted(6243) + pg_catalog.pg_stat_get_xact_tuples_inserted(2396) + pg_catalog.pg_stat_get_xact_tuples_updated(2396) + pg_catalog.pg_stat_get_xact_tuples_deleted(2396) + pg_catalog.pg_stat_get_xact_tuples_inserted(3592) + pg_catalog.pg_stat_get_xact_tuples_updated(3592) + pg_catalog.pg_stat_get_xact_tuples_deleted(3592) + pg_catalog.pg_stat_get_xact_tuples_inserted(3466) + pg_catalog.pg_stat_get_xact_tuples_updated(3466) + pg_catalog.pg_stat_get_xact_tuples_deleted(3466) > announced; END IF;
-  IF pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1261) + pg_catalog.pg_stat_get_xact_tuples_updated(1261) + pg_catalog.pg_stat_get_xact_tuples_deleted(1261) + pg_catalog.pg_stat_get_xact_tuples_inserted(2964) + pg_catalog.pg_stat_get_xact_tuples_updated(2964) + pg_catalog.pg_stat_get_xact_tuples_deleted(2964) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) + pg_catalog.pg_stat_get_xact_tuples_inserted(1213) + pg_catalog.pg_stat_get_xact_tuples_updated(1213) + pg_catalog.pg_stat_get_xact_tuples_deleted(1213) + pg_catalog.pg_stat_get_xact_tuples_inserted(6243) + pg_catalog.pg_stat_get_xact_tuples_updated(6243) + pg_catalog.pg_stat_get_xact_tuples_deleted(6243) + pg_catalog.pg_stat_get_xact_tuples_inserted(2396) + pg_catalog.pg_stat_get_xact_tuples_updated(2396) + pg_catalog.pg_stat_get_xact_tuples_deleted(2396) + pg_catalog.pg_stat_get_xact_tuples_inserted(3592) + pg_catalog.pg_stat_get_xact_tuples_updated(3592) + pg_catalog.pg_stat_get_xact_tuples_deleted(3592) + pg_catalog.pg_stat_get_xact_tuples_inserted(3466) + pg_catalog.pg_stat_get_xact_tuples_updated(3466) + pg_catalog.pg_stat_get_xact_tuples_deleted(3466) = 0 AND current_setting('track_counts') = 'on' THEN RETURN false; END IF;
+  IF announced IS NOT NULL THEN RETURN (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466)) > announced; END IF;
+  IF (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466)) = 0 AND current_setting('track_counts') = 'on' THEN RETURN false; END IF;
   RETURN EXISTS (
     SELECT FROM pg_locks
     WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock' AND relation IN (
@@ -4990,12 +5643,15 @@ BEGIN
     RAISE insufficient_privilege USING MESSAGE = 'cannot commit while the temporary schema is renamed';
   END IF;
   END IF;
-  IF pg_catalog.pg_stat_get_xact_tuples_inserted(1260) + pg_catalog.pg_stat_get_xact_tuples_updated(1260) + pg_catalog.pg_stat_get_xact_tuples_deleted(1260) + pg_catalog.pg_stat_get_xact_tuples_inserted(1262) + pg_catalog.pg_stat_get_xact_tuples_updated(1262) + pg_catalog.pg_stat_get_xact_tuples_deleted(1262) > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.refuse_lockout(); END IF;
+  IF (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262)) > 0 OR current_setting('track_counts') <> 'on' THEN
+    PERFORM multimaster.refuse_lockout(); END IF;
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
   -- Once, and behind the roles that may own them.
-  IF pg_catalog.pg_stat_get_xact_tuples_inserted(2995) + pg_catalog.pg_stat_get_xact_tuples_updated(2995) + pg_catalog.pg_stat_get_xact_tuples_deleted(2995) + pg_catalog.pg_stat_get_xact_tuples_inserted(2613) + pg_catalog.pg_stat_get_xact_tuples_updated(2613) + pg_catalog.pg_stat_get_xact_tuples_deleted(2613) > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.tell_large_objects(); END IF;
+  IF (pg_catalog.pg_stat_get_xact_tuples_inserted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2613)) > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.tell_large_objects(); END IF;
   PERFORM multimaster.tell_owners();
   IF pg_stat_get_xact_tuples_inserted(1259) > 0 THEN PERFORM multimaster.tell_new_tables(); END IF;
+  IF (SELECT sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c) <> '0' OR current_setting('track_counts') <> 'on' THEN
+    PERFORM multimaster.tell_digest(); END IF;
   IF announced IS NULL AND multimaster.changes_only_temporary() THEN
     PERFORM set_config('transaction_read_only', 'on', true);
     RETURN 'temporary tables';
@@ -5013,6 +5669,19 @@ CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);
 COMMENT ON TABLE multimaster.held IS 'Has a row for a moment when a transaction is held until its outcome is known.';
 CREATE TABLE IF NOT EXISTS multimaster.lent_origin (origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
 COMMENT ON TABLE multimaster.lent_origin IS 'Replication origins with which a held transaction is being committed.';
+
+CREATE TABLE IF NOT EXISTS multimaster.own_kind ();
+COMMENT ON TABLE multimaster.own_kind IS
+  'Always empty. It is read when a function begins to create something temporary, which PostgreSQL counts.';
+
+-- PostgreSQL refuses to prepare the transaction even if the statement then fails, or finds the object there.
+CREATE OR REPLACE FUNCTION multimaster.mark_own_kind() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.has_temporary', 'on', false), set_config('multimaster.own_temporary', 'on', false);
+  PERFORM FROM multimaster.own_kind;
+END
+$function$;
 
 -- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any of it.
 CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text
@@ -5037,22 +5706,49 @@ BEGIN
 END
 $function$;
 
--- What stands before the commit level of a transaction that has touched temporary objects of PostgreSQL's own kind, or tables of postgres_fdw; '' for any other.
--- A savepoint that is rolled back takes the locks with it by which that shows.
+-- Whether the transaction may have used temporary objects of PostgreSQL's own kind. A subtransaction that was rolled
+-- back leaves no lock, but its counts remain.
+CREATE OR REPLACE FUNCTION multimaster.may_use_own_kind(savepoints boolean) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  -- Every object that is made or dropped has rows in pg_depend.
+  RETURN (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_depend'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_depend'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_depend'::regclass)) > 0 OR current_setting('track_counts') <> 'on'
+    OR pg_stat_get_xact_numscans('multimaster.own_kind'::regclass) > 0 OR EXISTS (
+    SELECT FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+    WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = pg_my_temp_schema()
+      AND d.classid = 'pg_class'::regclass
+      AND c.relpersistence = 't' AND (savepoints
+        OR pg_stat_get_xact_numscans(c.oid) + pg_stat_get_xact_blocks_fetched(c.oid)
+        + pg_stat_get_xact_tuples_inserted(c.oid) > 0 OR multimaster.has_pending_triggers()));
+END
+$function$;
+
+-- The prefix of the commit level of a transaction that may have used such objects, or tables of postgres_fdw; '' for
+-- any other.
 CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  has_own boolean := current_setting('multimaster.own_temporary', true) IS NOT DISTINCT FROM 'on';
 BEGIN
-  IF NOT has_own AND NOT (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL) THEN RETURN ''; END IF;
-  IF NOT (has_own AND savepoints) AND current_setting('multimaster.touches_own', true) IS DISTINCT FROM 'on' AND NOT EXISTS (
-    -- What is gone may have been temporary.
-    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
-    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.relation >= 16384
-      AND (has_own AND c.oid IS NULL OR c.relpersistence = 't' OR c.relkind = 'f')
-  ) THEN RETURN ''; END IF;
+  IF NOT (pg_catalog.current_setting('multimaster.own_temporary', true) IS NOT NULL) AND NOT (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL) THEN RETURN ''; END IF;
+  IF current_setting('multimaster.touches_own', true) IS DISTINCT FROM 'on' THEN
+    IF NOT ((pg_catalog.current_setting('multimaster.own_temporary', true) IS NOT NULL) AND multimaster.may_use_own_kind(savepoints)) AND NOT EXISTS (
+      SELECT FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
+      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (c.relpersistence = 't' OR c.relkind = 'f')
+    ) THEN RETURN ''; END IF;
+  END IF;
   -- PREPARE TRANSACTION knows for certain, and refuses what it must.
   RETURN CASE WHEN multimaster.judged_at_commit() IS NULL THEN 'held ' ELSE '' END;
+END
+$function$;
+
+-- Marks the transaction if one of its deferred triggers may create a temporary table. Its value is null.
+CREATE OR REPLACE FUNCTION multimaster.expect_own_kind() RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.mark_own_kind() WHERE EXISTS (SELECT FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid
+  WHERE t.tgdeferrable AND NOT t.tgisinternal AND p.pronamespace::pg_catalog.regnamespace::pg_catalog.text <> 'multimaster'
+    AND p.prosrc ~* '[[:<:]](pg_temp|temp|temporary)[[:>:]]' AND t.tgrelid = ANY (ARRAY(
+    SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')));
+  RETURN NULL;
 END
 $function$;
 
@@ -5135,11 +5831,11 @@ BEGIN
     OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'serializable' THEN RETURN NULL; END IF;
   -- The only query of most calls: to start one costs more than what it asks.
   SELECT EXISTS (
-    SELECT FROM pg_catalog.unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping,2995,2613,1260,1261,2964,1262,1213,6243,2396,3592,3466,1214}'::pg_catalog.regclass[]::pg_catalog.oid[]) c WHERE pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c) OPERATOR(pg_catalog.>) 0),
+    SELECT FROM pg_catalog.unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping,2995,2613,1260,1261,2964,1262,1213,6243,2396,3592,3466,1214}'::pg_catalog.regclass[]::pg_catalog.oid[]) c WHERE (pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)) OPERATOR(pg_catalog.>) 0),
     CASE WHEN NOT (pg_catalog.pg_relation_size(2224) OPERATOR(pg_catalog.>) 131072) THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE pg_catalog.pg_stat_get_xact_blocks_fetched(s.seqrelid) OPERATOR(pg_catalog.>) 0 OR s.seqcache OPERATOR(pg_catalog.>) 1) END
   INTO has_changed_catalogs, used;
   IF has_changed_catalogs THEN
-    IF pg_catalog.pg_stat_get_xact_tuples_inserted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1249) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1214) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1214) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0 THEN RETURN NULL; END IF;
+    IF (pg_catalog.pg_stat_get_xact_tuples_inserted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2613)) OPERATOR(pg_catalog.+) (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466)) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1249) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1214) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1214) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0 THEN RETURN NULL; END IF;
     PERFORM multimaster.refuse_catalog_writes();
     IF pg_catalog.current_setting('multimaster.named_roles', true) OPERATOR(pg_catalog.<>) '' THEN
     PERFORM multimaster.refuse_renamed_roles();
@@ -5150,16 +5846,19 @@ BEGIN
   ) THEN
     RAISE insufficient_privilege USING MESSAGE = 'cannot commit while the temporary schema is renamed';
   END IF;
+    PERFORM multimaster.tell_digest();
   END IF;
   IF pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) THEN
     PERFORM multimaster.refuse_long_rows(1073000000, 1000);
   END IF;
   -- Before the look at sequences, which locks them.
-  IF pg_catalog.current_setting('multimaster.has_temporary', true) OPERATOR(pg_catalog.=) 'on' OR (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL) THEN
+  IF (pg_catalog.current_setting('multimaster.has_temporary', true) IS NOT NULL) OR (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL) THEN
+    IF (pg_catalog.current_setting('multimaster.made_view', true) OPERATOR(pg_catalog.=) 'on') THEN RETURN NULL; END IF;
     IF multimaster.changes_only_temporary() THEN
       PERFORM pg_catalog.set_config('transaction_read_only', 'on', true);
       RETURN '';
     END IF;
+    IF multimaster.has_pending_triggers() THEN RETURN NULL; END IF;
     held := multimaster.held_mark(false);
   END IF;
   IF looks_after_sequences AND coalesce(pg_catalog.cardinality(used), 1) OPERATOR(pg_catalog.>) 0 THEN
@@ -5179,7 +5878,10 @@ BEGIN
       IF NOT FOUND THEN RETURN NULL; END IF;
     END LOOP;
   END IF;
-  RETURN CASE WHEN NOT (pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0) THEN NULL
+  RETURN CASE WHEN NOT (pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0) OR CASE
+  WHEN pg_catalog.current_setting('pg_stat_statements.track_utility', true) OPERATOR(pg_catalog.=) 'on'
+  AND pg_catalog.current_setting('server_version_num') OPERATOR(pg_catalog.<) '170000'
+  THEN pg_catalog.set_config('pg_stat_statements.track_utility', 'off', true) ELSE '' END IS NULL THEN NULL
     WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN pg_catalog.concat(held, pg_catalog.current_setting('synchronous_commit')) END;
 END
 $function$;
@@ -5197,7 +5899,7 @@ BEGIN
   END IF;
   IF confined_to IS NULL OR pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'
     OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'serializable'
-    OR pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) OR pg_catalog.current_setting('multimaster.has_temporary', true) OPERATOR(pg_catalog.=) 'on' OR (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL)
+    OR pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) OR (pg_catalog.current_setting('multimaster.has_temporary', true) IS NOT NULL) OR (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL)
   THEN
     RETURN multimaster.written(gid, looks_after_sequences);
   END IF;
@@ -5208,7 +5910,10 @@ BEGIN
         AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.>=) k.quiet_low AND pg_catalog.pg_sequence_last_value(one) OPERATOR(pg_catalog.<=) k.quiet_high;
     IF NOT FOUND THEN RETURN NULL; END IF;
   END LOOP;
-  RETURN CASE WHEN NOT (pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0) THEN NULL
+  RETURN CASE WHEN NOT (pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0) OR CASE
+  WHEN pg_catalog.current_setting('pg_stat_statements.track_utility', true) OPERATOR(pg_catalog.=) 'on'
+  AND pg_catalog.current_setting('server_version_num') OPERATOR(pg_catalog.<) '170000'
+  THEN pg_catalog.set_config('pg_stat_statements.track_utility', 'off', true) ELSE '' END IS NULL THEN NULL
     WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN pg_catalog.current_setting('synchronous_commit') END;
 END
 $function$;
@@ -5704,11 +6409,385 @@ BEGIN
   END IF;
   IF pg_catalog.current_setting('multimaster.notifies', true) IS DISTINCT FROM 'on' THEN
     PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
+    LOCK TABLE pg_catalog.pg_transform IN ROW SHARE MODE;
     PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
       pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'UTF8'));
   END IF;
   PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
     pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
+END
+$function$;
+
+-- ==== CHANGE_STREAMS: install
+-- "options" alternate between names and values. "wants" lists what the consumer has asked for: messages, empty
+-- transactions, and the changes that subscriptions have made.
+CREATE OR REPLACE FUNCTION multimaster.plan_stream(slot name, INOUT options text[], OUT plugin name, OUT wants text[])
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  asked jsonb := (
+    SELECT coalesce(jsonb_object_agg(options[i], coalesce(options[i + 1], 'on')), '{}')
+      FROM generate_series(1, cardinality(options), 2) i);
+  -- Every commit has an origin of the proxy's.
+  is_local boolean := coalesce(lower(asked ->> 'origin') = 'none'
+    AND current_setting('server_version_num')::int >= 160000
+    OR asked ->> 'only-local' ~* '^(t|true|on|y|yes|1)$', false);
+  replaced jsonb;
+BEGIN
+  plugin := (SELECT s.plugin FROM pg_replication_slots s WHERE s.slot_name = slot);
+  -- PostgreSQL has the error.
+  IF plugin IS NULL THEN RETURN; END IF;
+  CASE plugin
+    WHEN 'pgoutput' THEN replaced := CASE WHEN is_local
+      THEN '{"origin": "any", "messages": "on", "streaming": "off"}' END;
+    WHEN 'test_decoding' THEN replaced := CASE WHEN is_local THEN '{"only-local": "off", "stream-changes": "off"}' END;
+    WHEN 'wal2json' THEN replaced := jsonb_build_object('filter-tables', concat_ws(',', asked ->> 'filter-tables',
+      'multimaster.*'),
+      'filter-msg-prefixes', concat_ws(',', asked ->> 'filter-msg-prefixes', 'pgmm:gid,pgmm:group,pgmm:held,pgmm:flush,pgmm:ddl,pgmm:end,pgmm:names,pgmm:digest,pgmm:rows,pgmm:session,pgmm:generated,pgmm:sequences,pgmm:notify,pgmm:checked,pgmm:unchecked,pgmm:may-skip,pgmm:subscribed'));
+    ELSE RAISE feature_not_supported USING
+      MESSAGE = format('output plugin "%s" is not supported in a coordinated database', plugin),
+      DETAIL = 'The proxy cannot remove its own changes from the output.',
+      HINT = 'Use pgoutput, wal2json or test_decoding.';
+  END CASE;
+  wants := array_remove(ARRAY[
+    CASE WHEN plugin <> 'pgoutput' OR asked ->> 'messages' ~* '^(t|true|on|y|yes|1)$' THEN 'messages' END,
+    CASE WHEN plugin <> 'pgoutput' AND (asked ->> 'skip-empty-xacts' ~* '^(t|true|on|y|yes|1)$') IS NOT TRUE THEN 'empty' END,
+    CASE WHEN NOT is_local THEN 'subscribed' END], NULL);
+  IF replaced IS NULL THEN RETURN; END IF;
+  options := ARRAY(SELECT unnest(options[i:i + 1]) FROM generate_series(1, cardinality(options), 2) i
+    WHERE NOT replaced ? options[i])
+    || ARRAY(SELECT unnest(ARRAY[r.key, r.value]) FROM jsonb_each_text(replaced) r);
+END
+$function$;
+
+-- "step" is keep, drop, begin or commit. The other results are the state for the next call.
+CREATE OR REPLACE FUNCTION multimaster.filter_change(plugin name, wants text[], data bytea,
+  OUT step text, INOUT own_relations bytea[], INOUT is_streamed boolean, INOUT is_subscribed boolean)
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  head text := encode(substr(data, 1, 80), 'escape');
+  kind text := left(head, 1);
+  body bytea := substr(data, CASE WHEN is_streamed THEN 6 ELSE 2 END, 40);
+  prefix text;
+  is_own boolean := false;
+BEGIN
+  IF plugin = 'test_decoding' THEN
+    prefix := substring(head FROM '^(?:streaming )?message: transactional: . prefix: ([^,]*)');
+    kind := CASE WHEN head ~ '^BEGIN( [0-9]+)?$' THEN 'B' WHEN head ~ '^COMMIT(?! PREPARED)' THEN 'C'
+      WHEN prefix IS NOT NULL THEN 'M' WHEN starts_with(head, 'table ') THEN 'I' END;
+    is_own := starts_with(head, 'table multimaster.');
+  ELSIF plugin <> 'pgoutput' THEN
+    kind := NULL;
+  ELSIF kind IN ('S', 'E') THEN
+    is_streamed := kind = 'S';
+  ELSIF kind = 'M' THEN
+    prefix := split_part(encode(substr(body, 10), 'escape'), chr(92) || '000', 1);
+  ELSIF kind = 'O' THEN
+    is_own := substr(data, 10, 5) = 'pgmm_';
+  ELSIF kind IN ('R', 'I', 'U', 'D', 'T') THEN
+    IF kind = 'R' AND substr(body, 5, 12) = 'multimaster'::bytea || decode('00', 'hex') THEN
+      own_relations := own_relations || substr(body, 1, 4);
+    END IF;
+    is_own := substr(body, CASE kind WHEN 'T' THEN 6 ELSE 1 END, 4) = ANY (own_relations);
+  END IF;
+  IF prefix IN ('pgmm:subscribed', 'pgmm:unchecked') OR kind = 'B'
+    THEN is_subscribed := prefix = 'pgmm:subscribed'; END IF;
+  step := CASE WHEN is_own OR starts_with(prefix, 'pgmm:') OR kind = 'M' AND 'messages' <> ALL (wants)
+    OR kind IN ('I', 'U', 'D', 'T') AND is_subscribed AND 'subscribed' <> ALL (wants) THEN 'drop'
+    WHEN kind = 'B' AND 'empty' <> ALL (wants) THEN 'begin' WHEN kind = 'C' THEN 'commit' ELSE 'keep' END;
+END
+$function$;
+
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.pg_logical_slot_get_changes_here(name, pg_lsn, integer, text[])') IS NULL THEN
+    ALTER FUNCTION pg_catalog.pg_logical_slot_get_changes(name, pg_lsn, integer, text[]) RENAME TO pg_logical_slot_get_changes_here;
+  END IF;
+END
+$do$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_slot_get_changes(slot_name name, upto_lsn pg_lsn, upto_nchanges integer,
+  VARIADIC options text[] DEFAULT '{}', OUT lsn pg_lsn, OUT xid xid, OUT data text) RETURNS SETOF record
+LANGUAGE plpgsql AS $function$
+DECLARE
+  plan record;
+  state record;
+  change record;
+  -- The beginning of a transaction of which nothing has passed yet.
+  opening record;
+  is_empty boolean := false;
+BEGIN
+  IF pg_catalog.current_setting('multimaster.proxy', true) OPERATOR(pg_catalog.=) 'on' THEN
+    plan := multimaster.plan_stream(slot_name, options);
+    state := multimaster.filter_change('', '{}', '', '{}', false, false);
+    FOR change IN SELECT * FROM pg_catalog.pg_logical_slot_get_changes_here(slot_name, upto_lsn, upto_nchanges, VARIADIC plan.options) LOOP
+      state := multimaster.filter_change(plan.plugin, plan.wants,
+        pg_catalog.convert_to(change.data, pg_catalog.getdatabaseencoding()),
+        state.own_relations, state.is_streamed, state.is_subscribed);
+      IF state.step OPERATOR(pg_catalog.=) 'begin' THEN
+        opening := change;
+        is_empty := true;
+      ELSIF state.step OPERATOR(pg_catalog.=) 'commit' AND is_empty THEN
+        is_empty := false;
+      ELSIF state.step OPERATOR(pg_catalog.<>) 'drop' THEN
+        IF is_empty THEN RETURN QUERY SELECT opening.lsn, opening.xid, opening.data; END IF;
+        is_empty := false;
+        lsn := change.lsn;
+        xid := change.xid;
+        data := change.data;
+        RETURN NEXT;
+      END IF;
+    END LOOP;
+  ELSE
+    RETURN QUERY SELECT * FROM pg_catalog.pg_logical_slot_get_changes_here(slot_name, upto_lsn, upto_nchanges, VARIADIC options);
+  END IF;
+END
+$function$;
+
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.pg_logical_slot_get_binary_changes_here(name, pg_lsn, integer, text[])') IS NULL THEN
+    ALTER FUNCTION pg_catalog.pg_logical_slot_get_binary_changes(name, pg_lsn, integer, text[]) RENAME TO pg_logical_slot_get_binary_changes_here;
+  END IF;
+END
+$do$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_slot_get_binary_changes(slot_name name, upto_lsn pg_lsn, upto_nchanges integer,
+  VARIADIC options text[] DEFAULT '{}', OUT lsn pg_lsn, OUT xid xid, OUT data bytea) RETURNS SETOF record
+LANGUAGE plpgsql AS $function$
+DECLARE
+  plan record;
+  state record;
+  change record;
+  -- The beginning of a transaction of which nothing has passed yet.
+  opening record;
+  is_empty boolean := false;
+BEGIN
+  IF pg_catalog.current_setting('multimaster.proxy', true) OPERATOR(pg_catalog.=) 'on' THEN
+    plan := multimaster.plan_stream(slot_name, options);
+    state := multimaster.filter_change('', '{}', '', '{}', false, false);
+    FOR change IN SELECT * FROM pg_catalog.pg_logical_slot_get_binary_changes_here(slot_name, upto_lsn, upto_nchanges, VARIADIC plan.options) LOOP
+      state := multimaster.filter_change(plan.plugin, plan.wants,
+        change.data,
+        state.own_relations, state.is_streamed, state.is_subscribed);
+      IF state.step OPERATOR(pg_catalog.=) 'begin' THEN
+        opening := change;
+        is_empty := true;
+      ELSIF state.step OPERATOR(pg_catalog.=) 'commit' AND is_empty THEN
+        is_empty := false;
+      ELSIF state.step OPERATOR(pg_catalog.<>) 'drop' THEN
+        IF is_empty THEN RETURN QUERY SELECT opening.lsn, opening.xid, opening.data; END IF;
+        is_empty := false;
+        lsn := change.lsn;
+        xid := change.xid;
+        data := change.data;
+        RETURN NEXT;
+      END IF;
+    END LOOP;
+  ELSE
+    RETURN QUERY SELECT * FROM pg_catalog.pg_logical_slot_get_binary_changes_here(slot_name, upto_lsn, upto_nchanges, VARIADIC options);
+  END IF;
+END
+$function$;
+
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.pg_logical_slot_peek_changes_here(name, pg_lsn, integer, text[])') IS NULL THEN
+    ALTER FUNCTION pg_catalog.pg_logical_slot_peek_changes(name, pg_lsn, integer, text[]) RENAME TO pg_logical_slot_peek_changes_here;
+  END IF;
+END
+$do$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_slot_peek_changes(slot_name name, upto_lsn pg_lsn, upto_nchanges integer,
+  VARIADIC options text[] DEFAULT '{}', OUT lsn pg_lsn, OUT xid xid, OUT data text) RETURNS SETOF record
+LANGUAGE plpgsql AS $function$
+DECLARE
+  plan record;
+  state record;
+  change record;
+  -- The beginning of a transaction of which nothing has passed yet.
+  opening record;
+  is_empty boolean := false;
+BEGIN
+  IF pg_catalog.current_setting('multimaster.proxy', true) OPERATOR(pg_catalog.=) 'on' THEN
+    plan := multimaster.plan_stream(slot_name, options);
+    state := multimaster.filter_change('', '{}', '', '{}', false, false);
+    FOR change IN SELECT * FROM pg_catalog.pg_logical_slot_peek_changes_here(slot_name, upto_lsn, upto_nchanges, VARIADIC plan.options) LOOP
+      state := multimaster.filter_change(plan.plugin, plan.wants,
+        pg_catalog.convert_to(change.data, pg_catalog.getdatabaseencoding()),
+        state.own_relations, state.is_streamed, state.is_subscribed);
+      IF state.step OPERATOR(pg_catalog.=) 'begin' THEN
+        opening := change;
+        is_empty := true;
+      ELSIF state.step OPERATOR(pg_catalog.=) 'commit' AND is_empty THEN
+        is_empty := false;
+      ELSIF state.step OPERATOR(pg_catalog.<>) 'drop' THEN
+        IF is_empty THEN RETURN QUERY SELECT opening.lsn, opening.xid, opening.data; END IF;
+        is_empty := false;
+        lsn := change.lsn;
+        xid := change.xid;
+        data := change.data;
+        RETURN NEXT;
+      END IF;
+    END LOOP;
+  ELSE
+    RETURN QUERY SELECT * FROM pg_catalog.pg_logical_slot_peek_changes_here(slot_name, upto_lsn, upto_nchanges, VARIADIC options);
+  END IF;
+END
+$function$;
+
+DO $do$
+BEGIN
+  IF to_regprocedure('pg_catalog.pg_logical_slot_peek_binary_changes_here(name, pg_lsn, integer, text[])') IS NULL THEN
+    ALTER FUNCTION pg_catalog.pg_logical_slot_peek_binary_changes(name, pg_lsn, integer, text[]) RENAME TO pg_logical_slot_peek_binary_changes_here;
+  END IF;
+END
+$do$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_slot_peek_binary_changes(slot_name name, upto_lsn pg_lsn, upto_nchanges integer,
+  VARIADIC options text[] DEFAULT '{}', OUT lsn pg_lsn, OUT xid xid, OUT data bytea) RETURNS SETOF record
+LANGUAGE plpgsql AS $function$
+DECLARE
+  plan record;
+  state record;
+  change record;
+  -- The beginning of a transaction of which nothing has passed yet.
+  opening record;
+  is_empty boolean := false;
+BEGIN
+  IF pg_catalog.current_setting('multimaster.proxy', true) OPERATOR(pg_catalog.=) 'on' THEN
+    plan := multimaster.plan_stream(slot_name, options);
+    state := multimaster.filter_change('', '{}', '', '{}', false, false);
+    FOR change IN SELECT * FROM pg_catalog.pg_logical_slot_peek_binary_changes_here(slot_name, upto_lsn, upto_nchanges, VARIADIC plan.options) LOOP
+      state := multimaster.filter_change(plan.plugin, plan.wants,
+        change.data,
+        state.own_relations, state.is_streamed, state.is_subscribed);
+      IF state.step OPERATOR(pg_catalog.=) 'begin' THEN
+        opening := change;
+        is_empty := true;
+      ELSIF state.step OPERATOR(pg_catalog.=) 'commit' AND is_empty THEN
+        is_empty := false;
+      ELSIF state.step OPERATOR(pg_catalog.<>) 'drop' THEN
+        IF is_empty THEN RETURN QUERY SELECT opening.lsn, opening.xid, opening.data; END IF;
+        is_empty := false;
+        lsn := change.lsn;
+        xid := change.xid;
+        data := change.data;
+        RETURN NEXT;
+      END IF;
+    END LOOP;
+  ELSE
+    RETURN QUERY SELECT * FROM pg_catalog.pg_logical_slot_peek_binary_changes_here(slot_name, upto_lsn, upto_nchanges, VARIADIC options);
+  END IF;
+END
+$function$;
+
+-- ==== ROW_DIGESTS: install
+CREATE OR REPLACE FUNCTION multimaster.compared_tables() RETURNS SETOF text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT c.oid::regclass::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+  WHERE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND c.relispopulated
+    AND (n.nspname !~ '^(pg_|multimaster$|information_schema$)' OR c.oid = 'pg_largeobject'::regclass)
+  ORDER BY 1
+$function$;
+
+-- The transaction may write catalog rows, and must be rolled back.
+CREATE OR REPLACE FUNCTION multimaster.digest_rows(name text, after text[], through text[], most int) RETURNS json
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET row_security = off SET constraint_exclusion = off
+SET max_parallel_workers_per_gather = 0 AS $function$
+DECLARE
+  relation regclass := to_regclass(name);
+  owner name;
+  key record;
+  columns text;
+BEGIN
+  IF relation IS NULL THEN RETURN NULL; END IF;
+  owner := multimaster.role_to_read(relation);
+  -- A constant of a built-in type runs no code of a user's.
+  SELECT string_agg(format('t.%I AS k%s, ', a.attname, u.n), '' ORDER BY u.n) AS columns,
+    string_agg('k' || u.n, ', ' ORDER BY u.n) AS names,
+    string_agg(format('k%s::text', u.n), ', ' ORDER BY u.n) AS texts,
+    array_agg(format_type(a.atttypid, a.atttypmod) ORDER BY u.n) AS types
+  INTO key FROM pg_index i, unnest(i.indkey[0:i.indnkeyatts - 1]) WITH ORDINALITY u (attnum, n), pg_attribute a
+  WHERE i.indrelid = relation AND (i.indisprimary OR i.indexrelid = 'pg_largeobject_loid_pn_index'::regclass)
+    AND a.attrelid = relation AND a.attnum = u.attnum
+  HAVING bool_and(a.atttypid < 16384 AND a.atttypid::regtype::text !~ '^reg');
+  columns := format('%s(%s)::text COLLATE "C" AS content, t.xmin::text AS version', key.columns,
+    'ROW(' || coalesce((
+    SELECT string_agg(concat_ws(', ', quote_ident(a.attname), CASE WHEN a.atttypid >= 16384 THEN (
+  WITH RECURSIVE part (oid, in_array) AS (
+    SELECT a.atttypid, false
+    UNION ALL SELECT CASE t.typtype WHEN 'd' THEN t.typbasetype ELSE t.typelem END, p.in_array OR t.typtype <> 'd'
+    FROM part p JOIN pg_type t USING (oid) WHERE t.typtype = 'd' OR t.typcategory = 'A' AND NOT p.in_array
+  )
+  SELECT CASE WHEN p.in_array THEN format('ARRAY(SELECT %s FROM unnest(%s) e)', format(f.form, 'e'), quote_ident(a.attname))
+    ELSE format(f.form, quote_ident(a.attname)) END
+  FROM part p JOIN pg_type t USING (oid) JOIN pg_proc o ON o.oid = t.typoutput, LATERAL (
+    SELECT replace(t.typsend::text, '%', '%%') || '(%s)' WHERE t.typsend <> 0
+    UNION ALL
+    SELECT replace(format('%s(%s(', b.typsend, k.castfunc::regproc), '%', '%%') || '%s))'
+    FROM pg_cast k JOIN pg_type b ON b.oid = k.casttarget JOIN pg_proc c ON c.oid = k.castfunc
+    WHERE k.castsource = t.oid AND t.typsend = 0 AND b.typsend <> 0 AND b.typcategory = 'U' AND c.probin IS NOT NULL
+      AND c.pronargs = 1
+  ) f (form)
+  WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ('{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out}')
+  ORDER BY f.form COLLATE "C" LIMIT 1) END), ', ' ORDER BY a.attname)
+    FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
+  ), '') || ')');
+  IF most IS NOT NULL AND key.names IS NOT NULL THEN
+    through := multimaster.ask_owner(owner, relation, columns,
+      format('SELECT ARRAY[%s] FROM (SELECT %s FROM source WHERE %s ORDER BY %2$s OFFSET %4$s LIMIT 1) last',
+        key.texts, key.names, multimaster.key_condition(key.names, key.types, '>', after), most - 1));
+  END IF;
+  RETURN json_build_object('through', through, 'buckets', multimaster.ask_owner(owner, relation, columns, format($query$
+    SELECT coalesce(json_object_agg(b.number, json_build_array(b.content, b.version)), '{}') FROM (
+      SELECT hashtextextended(r.content, 0) & 63, sum(hashtextextended(r.content, 1))::text,
+        sum(hashtextextended(r.version, 0))::text
+      FROM (SELECT content, version FROM source WHERE %s AND %s OFFSET 0) r GROUP BY 1
+    ) b (number, content, version)$query$,
+    multimaster.key_condition(key.names, key.types, '>', after),
+    multimaster.key_condition(key.names, key.types, '<=', through)))::json);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.key_condition(names text, types text[], operator text, bound text[]) RETURNS text
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT coalesce('(' || names || ') ' || operator || ' ('
+    || string_agg(format('%L::%s', b.value, b.type), ', ' ORDER BY b.n) || ')', 'true')
+  FROM unnest(bound, types) WITH ORDINALITY b (value, type, n) WHERE bound IS NOT NULL
+$function$;
+
+-- The same for the definitions of the database's objects. Each has a bucket under its name. Null while a job runs,
+-- which each node does at its own pace.
+CREATE OR REPLACE FUNCTION multimaster.digest_schema(after text[], through text[], most int) RETURNS json
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+BEGIN
+  IF EXISTS (SELECT FROM multimaster.job WHERE NOT ended) THEN RETURN NULL; END IF;
+  RETURN (
+    SELECT json_build_object('through', CASE WHEN most IS NULL THEN through WHEN count(*) = most
+      THEN ARRAY[max(o.label)] END,
+      'buckets', coalesce(json_object_agg(o.label,
+        json_build_array(md5(concat(multimaster.describe_object(o.kind, o.name),
+        CASE o.kind WHEN 'relation' THEN multimaster.describe_object('privileges on', o.name) END)), o.version)), '{}'))
+    FROM (
+      SELECT o.*, concat(o.kind, ' ', o.name) COLLATE "C" AS label FROM (
+        SELECT 'relation', c.oid::regclass::text, c.xmin::text FROM pg_class c
+          JOIN pg_namespace n ON n.oid = c.relnamespace
+        WHERE n.nspname !~ '^(pg_|multimaster$|information_schema$)' AND c.oid >= 16384 AND NOT EXISTS (
+      SELECT FROM pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid
+        AND (d.deptype = 'e' OR (pg_identify_object(d.refclassid, d.refobjid, 0)).schema ~ '^pg_temp')) AND NOT EXISTS (
+          SELECT FROM pg_index i JOIN pg_depend d ON d.classid = c.tableoid AND d.objid = i.indrelid
+            WHERE i.indexrelid = c.oid AND d.deptype = 'e')
+        UNION ALL
+        SELECT 'function', p.oid::regprocedure::text, p.xmin::text FROM pg_proc p
+          JOIN pg_namespace n ON n.oid = p.pronamespace
+        WHERE n.nspname !~ '^(pg_|multimaster$|information_schema$)' AND p.oid >= 16384 AND NOT EXISTS (
+      SELECT FROM pg_depend d WHERE d.classid = p.tableoid AND d.objid = p.oid
+        AND (d.deptype = 'e' OR (pg_identify_object(d.refclassid, d.refobjid, 0)).schema ~ '^pg_temp'))
+      ) o (kind, name, version)
+      WHERE coalesce(concat(o.kind, ' ', o.name) COLLATE "C" > after[1], true)
+        AND coalesce(concat(o.kind, ' ', o.name) COLLATE "C" <= through[1], true)
+      ORDER BY label LIMIT most
+    ) o);
 END
 $function$;
 
@@ -5815,7 +6894,7 @@ BEGIN
       USING ERRCODE = 'feature_not_supported', HINT = 'Use CREATE TEMPORARY VIEW.';
   END IF;
   RAISE NOTICE 'view "%" will be a temporary view', found_view.relname;
-  IF parse_ident((regexp_match(current_query(), '^\s*create\s+(?:or\s+replace\s+)?(?:recursive\s+)?view\s+(?:"(?:[^"]|"")*"|[^\s."(]+)\s*\.\s*((?:"(?:[^"]|"")*"|[^\s."(]+))', 'i'))[1]) = ARRAY[found_view.relname::text] THEN
+  IF parse_ident((regexp_match(current_query(), '^\s*create\s+(?:or\s+replace\s+)?(?:recursive\s+)?view\s+(?:"(?:[^"]|"")*"|[^\s."(),;]+)\s*\.\s*((?:"(?:[^"]|"")*"|[^\s."(),;]+))', 'i'))[1]) = ARRAY[found_view.relname::text] THEN
     RAISE EXCEPTION 'cannot create temporary relation in non-temporary schema' USING ERRCODE = 'invalid_table_definition';
   END IF;
   place := multimaster.enter_temporary_schema();
@@ -5833,22 +6912,29 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT set_config('multimaster.tag_of_filled', CASE WHEN is_new THEN 'SELECT ' || filled ELSE 'CREATE TABLE AS' END, true)
 $function$;
 
--- As the client, whose names and rights the text is read with.
-CREATE OR REPLACE FUNCTION multimaster.create_temporary_table(name text, if_not_exists text, at_commit text, before text, definition text) RETURNS void
+-- As the client, whose names and rights the text is read with. "definition" is "as_written" without ON COMMIT.
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_table(name text, if_not_exists text, at_commit text,
+  before text,
+  as_written text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
+  is_own_kind boolean;
   own text;
   is_new boolean := pg_catalog.to_regclass(pg_catalog.concat('pg_temp.', pg_catalog.quote_ident(name))) IS NULL;
   filled bigint;
 BEGIN
+  is_own_kind := NOT EXISTS (
+    SELECT FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema());
   -- It may be meant as a partition, which has to be of its parent's kind.
-  IF at_commit OPERATOR(pg_catalog.=) '' AND pg_catalog.current_setting('multimaster.own_temporary', true) OPERATOR(pg_catalog.=) 'on' THEN
-    IF multimaster.has_temporary_parent() THEN
-      EXECUTE pg_catalog.concat('CREATE TEMPORARY TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ', before, definition);
-      GET DIAGNOSTICS filled = ROW_COUNT;
-      PERFORM multimaster.note_filled(is_new, filled);
-      RETURN;
-    END IF;
+  IF NOT is_own_kind AND at_commit OPERATOR(pg_catalog.=) '' AND (pg_catalog.current_setting('multimaster.own_temporary', true) IS NOT NULL) THEN
+    is_own_kind := multimaster.has_temporary_parent();
+  END IF;
+  IF is_own_kind THEN
+    EXECUTE pg_catalog.concat('CREATE TEMPORARY TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ', before,
+      as_written);
+    GET DIAGNOSTICS filled = ROW_COUNT;
+    PERFORM multimaster.note_filled(is_new, filled);
+    RETURN;
   END IF;
   own := pg_catalog.concat(multimaster.enter_temporary_schema(), '.', pg_catalog.quote_ident(name));
   EXECUTE pg_catalog.concat('CREATE UNLOGGED TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, own, ' ', before, definition);
@@ -5856,9 +6942,7 @@ BEGIN
   PERFORM multimaster.note_filled(is_new, filled);
   PERFORM multimaster.refuse_mixed(own::pg_catalog.regclass);
   IF is_new AND at_commit OPERATOR(pg_catalog.<>) '' THEN
-    PERFORM pg_catalog.set_config('multimaster.' || at_commit || '_at_commit',
-      pg_catalog.concat(pg_catalog.current_setting('multimaster.' || at_commit || '_at_commit', true), ' ', own::pg_catalog.regclass::pg_catalog.oid),
-      at_commit OPERATOR(pg_catalog.=) 'drop');
+    PERFORM multimaster.set_on_commit(own::pg_catalog.regclass, at_commit);
   END IF;
   PERFORM multimaster.leave_temporary_schema();
 END
@@ -5866,11 +6950,15 @@ $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_sequence(name text, if_not_exists text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
-DECLARE
-  place text := multimaster.enter_temporary_schema();
 BEGIN
+  IF NOT EXISTS (
+    SELECT FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()) THEN
+    EXECUTE pg_catalog.concat('CREATE TEMPORARY SEQUENCE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ',
+      definition);
+    RETURN;
+  END IF;
   EXECUTE pg_catalog.concat('CREATE UNLOGGED SEQUENCE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END,
-    place, '.', pg_catalog.quote_ident(name), ' ', definition);
+    multimaster.enter_temporary_schema(), '.', pg_catalog.quote_ident(name), ' ', definition);
   PERFORM multimaster.leave_temporary_schema();
 END
 $function$;
@@ -5883,7 +6971,8 @@ DECLARE
   command text := CASE or_replace WHEN 'true' THEN 'CREATE OR REPLACE ' ELSE 'CREATE ' END;
   workshop text;
 BEGIN
-  IF multimaster.has_own_temporary() THEN
+  IF multimaster.has_own_temporary() OR NOT EXISTS (
+    SELECT FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()) THEN
     EXECUTE pg_catalog.concat(command, 'TEMPORARY ', kind, ' ', pg_catalog.quote_ident(name), ' ', definition);
     RETURN;
   END IF;
@@ -5951,58 +7040,33 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (SELECT FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid WHERE c.relnamespace = pg_my_temp_schema())
 $function$;
 
--- Whether the transaction concerns nobody but its session, by the locks that it has kept. PostgreSQL's own temporary tables, which functions make, count as well. What
--- was dropped was temporary if nobody was told of it, and telling takes a lock on a table too. The catalog may be seen as it was before: only what the backend itself
--- finds gone is gone.
-CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT current_setting('multimaster.has_temporary', true) IS NOT DISTINCT FROM 'on'
-    AND coalesce(current_setting('multimaster.notifies', true), '') = '' AND NOT EXISTS (
-      SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
-      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
-        AND pg_table_is_visible(l.relation) IS NOT NULL
-        AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\_toast\_temp\_%')
-    )
+-- Whether triggers may run at COMMIT: those of users, and those of the keys of temporary tables.
+CREATE OR REPLACE FUNCTION multimaster.has_pending_triggers() RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM pg_trigger t
+    WHERE t.tgrelid = ANY (ARRAY(SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid()
+      AND l.mode = 'RowExclusiveLock'))
+      AND t.tgdeferrable AND t.tgname <> 'multimaster_last_look'
+      AND (NOT t.tgisinternal OR (SELECT c.relnamespace FROM pg_class c
+        WHERE c.oid = t.tgrelid) = pg_my_temp_schema()));
+END
 $function$;
 
--- ON COMMIT DROP and DELETE ROWS.
-CREATE OR REPLACE FUNCTION multimaster.end_temporary_tables() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
-DECLARE
-  ended regclass;
-  emptied regclass[];
-  filled text;
-  disable text;
-  enable text;
-  reference record;
-BEGIN
-  FOR ended IN SELECT t FROM multimaster.temporary_tables('multimaster.drop_at_commit') t LOOP
-    -- It may have gone with one before.
-    IF pg_table_is_visible(ended) IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP TABLE %s CASCADE', ended)); END IF;
-  END LOOP;
-  emptied := ARRAY(SELECT multimaster.temporary_tables('multimaster.empty_at_commit'));
-  -- By the triggers of foreign keys, as pg_constraint has no index on what they refer to.
-  SELECT c.relname AS child, p.relname AS parent INTO reference
-  FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint AND k.confrelid = t.tgrelid
-    JOIN pg_class c ON c.oid = k.conrelid JOIN pg_class p ON p.oid = k.confrelid
-  WHERE t.tgrelid = ANY (emptied::oid[]) AND k.conrelid <> ALL (emptied::oid[]);
-  IF FOUND THEN
-    RAISE EXCEPTION 'unsupported ON COMMIT and foreign key combination' USING ERRCODE = 'feature_not_supported',
-      DETAIL = format('Table "%s" references "%s", but they do not have the same ON COMMIT setting.', reference.child, reference.parent);
-  END IF;
-  SELECT string_agg('ONLY ' || t::text, ', ') INTO filled FROM unnest(emptied) t WHERE pg_relation_size(t) > 0;
-  IF filled IS NULL THEN RETURN; END IF;
-  -- ON COMMIT fires no TRUNCATE trigger, and here one would run as a superuser.
-  SELECT string_agg(format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', t.tgrelid::regclass, t.tgname), '; '),
-    string_agg(format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', t.tgrelid::regclass,
-      CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, t.tgname), '; ')
-  INTO disable, enable FROM pg_trigger t WHERE t.tgrelid = ANY (emptied::oid[]) AND t.tgtype & 32 <> 0 AND t.tgenabled <> 'D';
-  IF disable IS NOT NULL THEN PERFORM multimaster.execute_quietly(disable); END IF;
-  -- CASCADE reaches only tables that are to be emptied too. Heirs have a clause of their own. PostgreSQL rebuilds the
-  -- indexes as the owner, whose functions must not run while triggers are off.
-  EXECUTE format('TRUNCATE %s CASCADE', filled);
-  IF enable IS NOT NULL THEN PERFORM multimaster.execute_quietly(enable); END IF;
-END
+-- Whether the transaction concerns nobody but its session, by the locks that it has kept. PostgreSQL's own temporary
+-- tables, which functions make, count as well. What was dropped was temporary if nobody was told of it, and telling
+-- takes a lock on a table too. The catalog may be seen as it was before: only what the backend itself finds gone is
+-- gone.
+CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT (pg_catalog.current_setting('multimaster.has_temporary', true) IS NOT NULL) AND (pg_catalog.pg_stat_get_xact_tuples_inserted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2613)) = 0 AND NOT EXISTS (
+    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (l.relation = 'pg_catalog.pg_transform'::regclass
+      OR l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
+        AND pg_table_is_visible(l.relation) IS NOT NULL
+        AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\_toast\_temp\_%'))
+  ) AND NOT multimaster.has_pending_triggers()
 $function$;
 
 -- For session/features/parallel-vacuum.ts. Workers are of use from the second index on.
@@ -6019,11 +7083,91 @@ BEGIN
 END
 $function$;
 
--- Those in a list that are there.
-CREATE OR REPLACE FUNCTION multimaster.temporary_tables(list text) RETURNS SETOF regclass
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT c.oid::regclass FROM regexp_split_to_table(trim(current_setting(list, true)), ' ') own (oid)
-  JOIN pg_class c ON c.oid = nullif(own.oid, '')::oid AND c.relnamespace = pg_my_temp_schema() AND c.relkind = 'r'
+-- ==== ON_COMMIT: install
+CREATE OR REPLACE FUNCTION multimaster.drop_at_commit() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  ended regclass;
+BEGIN
+  FOREACH ended IN ARRAY ARRAY(
+    SELECT c.oid::regclass FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+    WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'multimaster.drop_at_commit'::regproc
+      AND d.classid = 'pg_class'::regclass AND c.relnamespace = pg_my_temp_schema() ORDER BY c.oid) LOOP
+    -- It may have gone with one before.
+    CONTINUE WHEN pg_table_is_visible(ended) IS NULL;
+    PERFORM multimaster.execute_quietly(format('DROP TABLE %s CASCADE', ended));
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.empty_at_commit(emptied regclass[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  filled text;
+  disable text;
+  enable text;
+BEGIN
+  SELECT string_agg('ONLY ' || t::text, ', ') INTO filled FROM unnest(emptied) t WHERE pg_relation_size(t) > 0;
+  IF filled IS NULL THEN RETURN; END IF;
+  -- ON COMMIT fires no TRUNCATE trigger, and here one would run as a superuser.
+  SELECT string_agg(format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', t.tgrelid::regclass, t.tgname), '; '),
+    string_agg(format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', t.tgrelid::regclass,
+      CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, t.tgname), '; ')
+  INTO disable, enable FROM pg_trigger t WHERE t.tgrelid = ANY (emptied::oid[]) AND t.tgtype & 32 <> 0
+    AND t.tgenabled <> 'D';
+  IF disable IS NOT NULL THEN PERFORM multimaster.execute_quietly(disable); END IF;
+  -- CASCADE reaches only tables that are to be emptied too. Heirs have a clause of their own. PostgreSQL rebuilds the
+  -- indexes as the owner, whose functions must not run while triggers are off.
+  EXECUTE format('TRUNCATE %s CASCADE', filled);
+  IF enable IS NOT NULL THEN PERFORM multimaster.execute_quietly(enable); END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.set_on_commit(relation regclass, action text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
+  SELECT c.tableoid, c.oid, 0, 'pg_proc'::regclass,
+    CASE action WHEN 'drop' THEN 'multimaster.drop_at_commit' ELSE 'multimaster.empty_at_commit' END::regproc, 0, 'a'
+  FROM pg_class c WHERE c.oid = relation AND c.relnamespace = pg_my_temp_schema() AND c.relkind = 'r';
+  PERFORM multimaster.explain_locks('{pg_depend}');
+END
+$function$;
+
+-- Deferred triggers come first. If some may be pending, this only checks the clauses and returns false: the session
+-- then calls it again after the commit.
+CREATE OR REPLACE FUNCTION multimaster.apply_on_commit(triggers_have_run boolean) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
+DECLARE
+  dropped regclass[] := ARRAY(
+    SELECT c.oid::regclass FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+    WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'multimaster.drop_at_commit'::regproc
+      AND d.classid = 'pg_class'::regclass AND c.relnamespace = pg_my_temp_schema() ORDER BY c.oid);
+  emptied regclass[] := ARRAY(
+    SELECT c.oid::regclass FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+    WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'multimaster.empty_at_commit'::regproc
+      AND d.classid = 'pg_class'::regclass AND c.relnamespace = pg_my_temp_schema() ORDER BY c.oid);
+  reference record;
+BEGIN
+  IF cardinality(dropped || emptied) = 0 THEN RETURN true; END IF;
+  -- By the triggers of foreign keys, as pg_constraint has no index on what they refer to.
+  SELECT c.relname AS child, p.relname AS parent INTO reference
+  FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint AND k.confrelid = t.tgrelid
+    JOIN pg_class c ON c.oid = k.conrelid JOIN pg_class p ON p.oid = k.confrelid
+  WHERE t.tgrelid = ANY (emptied::oid[]) AND k.conrelid <> ALL ((dropped || emptied)::oid[]);
+  IF FOUND THEN
+    RAISE feature_not_supported USING MESSAGE = 'unsupported ON COMMIT and foreign key combination',
+      DETAIL = format('Table "%s" references "%s", but they do not have the same ON COMMIT setting.',
+        reference.child, reference.parent);
+  END IF;
+  IF NOT triggers_have_run AND multimaster.has_pending_triggers() THEN RETURN false; END IF;
+  PERFORM multimaster.drop_at_commit();
+  PERFORM multimaster.empty_at_commit(ARRAY(
+    SELECT c.oid::regclass FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+    WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'multimaster.empty_at_commit'::regproc
+      AND d.classid = 'pg_class'::regclass AND c.relnamespace = pg_my_temp_schema() ORDER BY c.oid));
+  RETURN true;
+END
 $function$;
 
 -- ==== TEMPORARY_FUNCTIONS: install
@@ -6396,7 +7540,9 @@ GRANT SELECT ON multimaster.settings TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.ask_proxy(int, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.serve_proxy(int, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.close_gate() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.keep_default_mode(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.set_gate(int, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.claim_locks(int) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.procedures_named(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.copy_procedure(oid, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.drop_copied_procedures() TO PUBLIC;
@@ -6408,15 +7554,24 @@ GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, text) TO PUBLIC;
 
 -- ==== USER_EVENT_TRIGGERS: grants
+GRANT EXECUTE ON FUNCTION multimaster.event_trigger_for(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers(bigint) TO PUBLIC;
 
 -- ==== TWO_PHASE: grants
-GRANT EXECUTE ON FUNCTION multimaster.ready_to_park(text, integer, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.parking_obstacle(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_parking(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.ready_to_park(text, integer) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.unclaimed_sequences() TO PUBLIC;
 
 -- ==== LAST_LOOK: grants
 -- Any session may call this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.look_last(boolean) TO PUBLIC;
+
+-- ==== EARLY_TRIGGERS: grants
+GRANT EXECUTE ON FUNCTION multimaster.deferrable_constraints() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.fire_deferred() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.defers_locks(name[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.fire_locking_triggers(name[]) TO PUBLIC;
 
 -- ==== OWN_ACCESS: grants
 -- Every session calls this at COMMIT.
@@ -6430,6 +7585,9 @@ GRANT EXECUTE ON FUNCTION multimaster.refuse_long_rows(bigint, bigint) TO PUBLIC
 -- Every session calls this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.refuse_locked_types() TO PUBLIC;
 
+-- ==== SCHEMA_DIGEST: grants
+GRANT EXECUTE ON FUNCTION multimaster.tell_digest() TO PUBLIC;
+
 -- ==== UNSEEN_CHANGES: grants
 -- Every session calls these at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.shared_rows() TO PUBLIC;
@@ -6438,6 +7596,7 @@ GRANT EXECUTE ON FUNCTION multimaster.unseen_change(bigint) TO PUBLIC;
 
 -- ==== HELD: grants
 GRANT EXECUTE ON FUNCTION multimaster.held_mark(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.expect_own_kind() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.ready_to_hold() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.hold(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.take_origin(text, pg_lsn, float8, text) TO PUBLIC;
@@ -6457,6 +7616,10 @@ GRANT EXECUTE ON FUNCTION multimaster.move_all(text, text, text, text[], boolean
 -- ==== JOBS: grants
 GRANT EXECUTE ON PROCEDURE multimaster.await_job(text, boolean) TO PUBLIC;
 
+-- ==== CHANGE_STREAMS: grants
+GRANT EXECUTE ON FUNCTION multimaster.plan_stream(name, text[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.filter_change(name, text[], bytea, bytea[], boolean, boolean) TO PUBLIC;
+
 -- ==== TEMPORARY_TABLES: grants
 GRANT EXECUTE ON FUNCTION multimaster.open_temporary_schema() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.enter_temporary_schema() TO PUBLIC;
@@ -6464,7 +7627,7 @@ GRANT EXECUTE ON FUNCTION multimaster.leave_temporary_schema() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.has_other_kind(regclass[]) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.note_filled(boolean, bigint) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.vacuums_without_workers(regclass) TO PUBLIC;
-GRANT EXECUTE ON FUNCTION multimaster.create_temporary_table(text, text, text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_table(text, text, text, text, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.create_temporary_sequence(text, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.create_temporary_view(text, text, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.has_own_temporary() TO PUBLIC;
@@ -6472,8 +7635,12 @@ GRANT EXECUTE ON FUNCTION multimaster.has_temporary_parent() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.open_view_workshop(text, boolean) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.close_view_workshop(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.refuse_mixed(oid) TO PUBLIC;
-GRANT EXECUTE ON FUNCTION multimaster.end_temporary_tables() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_pending_triggers() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
+
+-- ==== ON_COMMIT: grants
+GRANT EXECUTE ON FUNCTION multimaster.set_on_commit(regclass, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.apply_on_commit(boolean) TO PUBLIC;
 
 -- ==== TEMPORARY_FUNCTIONS: grants
 GRANT EXECUTE ON FUNCTION multimaster.create_temporary_function(text, text) TO PUBLIC;

@@ -59,8 +59,8 @@ export interface SequenceClaims {
   readonly lost: string | undefined;
   /** The OIDs of those that need new values. */
   readonly due: readonly number[];
-  /** Those that another transaction must claim, because this one's snapshot may be too old. */
-  readonly apart: readonly { readonly apart: number; readonly sequence: string }[];
+  /** Those that another transaction must claim, because this one's snapshot may be too old. `set`: by setval(). */
+  readonly apart: readonly { readonly apart: number; readonly sequence: string; readonly set: boolean }[];
 }
 
 type Finding =

@@ -5,6 +5,7 @@ import { isWitness } from '../config/schema.ts';
 import { takeBackup } from './backup/base.ts';
 import { makePoint } from './backup/point.ts';
 import type { Print } from './progress.ts';
+import { configOption } from './config-option.ts';
 
 interface Options {
   readonly config: string;
@@ -17,7 +18,7 @@ interface Options {
 export function backupCommand(print: Print = console.log): Command {
   return new Command('backup')
     .description('take a base backup from this node, or create a restore point (see docs/how-to/backup.md)')
-    .requiredOption('--config <file>', 'configuration file')
+    .addOption(configOption())
     .option('--to <directory>', 'new or empty directory for the base backup')
     .option('--point <name>', 'create a restore point, and wait until it is archived', pointName)
     .option('--dry-run', 'show what would be done, but change nothing')

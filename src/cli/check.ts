@@ -6,15 +6,17 @@ import { isWitness, type Config } from '../config/schema.ts';
 import { findDatabases, pickDatabases } from '../replication/databases/known-databases.ts';
 import { connectToCheck } from './check/client.ts';
 import { checkDatabase } from './check/database.ts';
+import { checkWorkers } from './check/extensions.ts';
 import { connectionCure } from './check/connection.ts';
-import { checkMachine } from './check/machine.ts';
+import { checkMachine, checkPorts } from './check/machine.ts';
 import { checkPeerTls } from './check/peer-tls.ts';
 import { checkReferee } from './check/referee.ts';
-import { failed, ok } from './check/result.ts';
+import { failed, ok, warning } from './check/result.ts';
 import type { CheckResult } from './check/result.ts';
 import { checkServer } from './check/server.ts';
 import { adviseOnAccess } from '../proxy/doorkeeper.ts';
 import { PgError } from '../runtime/errors.ts';
+import { configOption } from './config-option.ts';
 
 export type { CheckResult } from './check/result.ts';
 
@@ -22,7 +24,7 @@ export type { CheckResult } from './check/result.ts';
 export function checkCommand(print: (line: string) => void = console.log): Command {
   return new Command('check')
     .description('check the configuration and the PostgreSQL server, and print a fix for each problem')
-    .requiredOption('--config <file>', 'configuration file')
+    .addOption(configOption())
     .option('--json', 'print JSON')
     .action(async (options: { config: string; json?: true }) => {
       let results: CheckResult[];
@@ -31,6 +33,7 @@ export function checkCommand(print: (line: string) => void = console.log): Comma
         results = [
           ok('configuration', options.config),
           ...(await checkMachine(config)),
+          ...(await checkPorts(config)),
           ...(await checkPeerTls(config)),
           ...(await checkReferee(config)),
           ...(isWitness(config) ? [ok('PostgreSQL', 'none: a witness needs no server')] : await checkPostgres(config)),
@@ -46,7 +49,7 @@ export function checkCommand(print: (line: string) => void = console.log): Comma
 }
 
 /** Everything about the PostgreSQL server: its settings, what the proxy may do there, and the coordinated databases. */
-export async function checkPostgres(config: Config): Promise<CheckResult[]> {
+export async function checkPostgres(config: Config, spareDatabases = 0): Promise<CheckResult[]> {
   const { host, port, user, database } = config.postgres;
   let client: pg.Client;
   try {
@@ -59,13 +62,24 @@ export async function checkPostgres(config: Config): Promise<CheckResult[]> {
     const named = namedDatabases(config).filter((name) => !found.former.has(name));
     const others = pickDatabases(found, config.databases).filter(({ key }) => !named.includes(key));
     const results = [ok('connection', `${user} at ${host}, port ${port}`)];
-    results.push(...(await checkServer(client, config, others.length)), ...(await checkAccess(config)));
+    results.push(
+      ...(await checkServer(client, config, others.length + spareDatabases)),
+      ...(await checkAccess(config)),
+    );
+    results.push(...(await checkWorkers(client, config)), ...(await checkClientTls(client, config)));
     for (const name of [...named, ...others.map((one) => one.name)])
       results.push(...(await checkDatabase(client, config, name)));
     return results;
   } finally {
     await client.end();
   }
+}
+
+/** With libpq's default sslmode, clients would lose their encryption without a word. */
+async function checkClientTls(client: pg.Client, { listen }: Config): Promise<CheckResult[]> {
+  if (listen.tls !== undefined || (await client.query<{ ssl: string }>('SHOW ssl')).rows[0].ssl !== 'on') return [];
+  const cure = 'Set listen.tls.cert_file and listen.tls.key_file; those of PostgreSQL will do.';
+  return [warning('listen.tls', 'PostgreSQL offers TLS, but clients of the proxy are unencrypted', cure)];
 }
 
 /** Whether clients are judged as PostgreSQL would judge them. */

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { Command } from 'commander';
 import { addressesOf, ownAddress } from './init/addresses.ts';
-import { configText } from './init/config-text.ts';
+import type { WrittenConfig } from './init/config-text.ts';
 import {
   absolute,
   addMachineOptions,
@@ -10,7 +10,16 @@ import {
   postgresOf,
   type MachineOptions,
 } from './init/options.ts';
-import { prepareServer, writeConfig } from './init/write.ts';
+import { PLANNED_NODES, prepareServer, writeConfig } from './init/write.ts';
+import { commandText } from '../runtime/command-text.ts';
+import { IdentityFile } from '../cluster/identity/identity.ts';
+import { isChosen } from '../config/databases.ts';
+import { convertObjects } from './init/convert.ts';
+import { fitToServer } from './init/fit.ts';
+import { joinLine } from './join/token.ts';
+import { startProxy } from './join/watch.ts';
+import type { Print } from './progress.ts';
+import { requireRoot } from './service.ts';
 
 interface Options extends MachineOptions {
   readonly cluster: string;
@@ -24,24 +33,35 @@ export function initCommand(print: (line: string) => void = console.log): Comman
     .description('make an existing PostgreSQL server the first node of a new cluster')
     .option('--cluster <name>', 'name of the cluster', 'app')
     .option('--database <name...>', 'databases to replicate (default: all)')
-    .option('--nodes <number>', 'planned number of nodes, to size the limits of PostgreSQL', '3');
-  return addMachineOptions(command).action(async (options: Options) => {
-    const { config: file, nodes, dryRun = false, alterSystem = false } = options;
-    const config = await writeConfig({ file, dryRun, print }, () => firstConfig(options));
-    const needsRestart = await prepareServer(config, Number(nodes), { alter: alterSystem, dryRun, print });
-    const admin = config.nodes.find(({ id }) => id === config.node)?.peer.host ?? config.admin.host;
-    const steps = [
-      ...(needsRestart
-        ? [alterSystem ? 'restart PostgreSQL' : 'apply the settings above, and restart PostgreSQL']
-        : []),
-      `check that no problem remains: pgmm check --config ${file}`,
-      `start the proxy: systemctl enable --now pgmm, or pgmm run --config ${file}`,
-      `let applications connect to port ${config.listen.port} instead of PostgreSQL's`,
-      `on each further machine, one after the other: pgmm join --member http://${admin}:${config.admin.port} --secret-file FILE --config ${file}`,
-    ];
-    print('\nNext:');
-    steps.forEach((step, index) => print(`${index + 1}. ${step}`));
-  });
+    .option('--nodes <number>', 'planned number of nodes, to size the limits of PostgreSQL', String(PLANNED_NODES));
+  return addMachineOptions(command).action((options: Options) => init(options, print));
+}
+
+async function init(options: Options, print: Print): Promise<void> {
+  const { config: file, nodes, dryRun = false, start = false } = options;
+  const alter = start || options.alterSystem === true;
+  if (start) requireRoot();
+  const config = await writeConfig({ file, dryRun, print }, () => firstConfig(options));
+  const omitted = (await ownDatabases(config.postgres)).filter((name) => !isChosen(name, config.databases));
+  const isNew = config.nodes.length === 1 && new IdentityFile(config.dataDir).current === undefined;
+  if (isNew)
+    print(`databases: ${config.databases.join(', ')}${omitted.length > 0 ? `; not ${omitted.join(', ')}` : ''}`);
+  if (isNew && start && !dryRun) await convertObjects(config, print);
+  const needsRestart = await prepareServer(config, Number(nodes), { alter, start, dryRun, print });
+  if (start && !dryRun) await startProxy(config, print);
+  const byHand = [
+    ...(needsRestart ? [alter ? 'restart PostgreSQL' : 'apply the settings above, and restart PostgreSQL'] : []),
+    `check that no problem remains: ${commandText('check', file)}`,
+    `start the proxy: systemctl enable --now pgmm, or ${commandText('run', file)}`,
+    'follow the advice of that check on unlogged tables and NOTIFY, if it has any',
+  ];
+  const steps = [
+    ...(start ? [] : byHand),
+    `let applications connect to port ${config.listen.port} instead of PostgreSQL's`,
+    `on each further machine, one after the other, within 24 hours:\n     ${dryRun ? 'pgmm join …' : joinLine(config)}`,
+  ];
+  print('\nNext:');
+  steps.forEach((step, index) => print(`${index + 1}. ${step}`));
 }
 
 async function firstConfig(options: Options): Promise<string> {
@@ -49,7 +69,7 @@ async function firstConfig(options: Options): Promise<string> {
   const own = addressesOf(host, options.port);
   const postgres = postgresOf(options);
   const { user, port } = postgres;
-  return configText({
+  const written: WrittenConfig = {
     node: 1,
     cluster: options.cluster,
     secret: randomBytes(32).toString('hex'),
@@ -60,6 +80,7 @@ async function firstConfig(options: Options): Promise<string> {
     passwordFile: absolute(options.postgresPasswordFile),
     peerTls: peerTlsOf(options, 'require'),
     admin: { access: 'token', join: 'automatic' },
+    guard: 'on',
     nodes: [
       {
         id: 1,
@@ -69,5 +90,6 @@ async function firstConfig(options: Options): Promise<string> {
         certificate_name: options.certificateName,
       },
     ],
-  });
+  };
+  return await fitToServer(written, postgres);
 }

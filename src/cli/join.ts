@@ -8,13 +8,21 @@ import type { Config } from '../config/schema.ts';
 import { inDatabase } from '../proxy/operations/own-connection.ts';
 import { isUntouched } from '../replication/postgres-identity.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
+import { confirmDroppedSlots, dropSlotsOption } from './drop-slots.ts';
 import { nodeEntry } from './init/config-text.ts';
-import { addMachineOptions } from './init/options.ts';
-import { prepareServer, writeConfig } from './init/write.ts';
-import { entryInFile, joiningConfig, type JoinOptions } from './join/config.ts';
+import { addMachineOptions, postgresOf } from './init/options.ts';
+import { PLANNED_NODES, prepareServer, writeConfig } from './init/write.ts';
+import { askMember, entryInFile, joiningConfig, type JoinOptions } from './join/config.ts';
 import { introduce, Overtaken } from './join/members.ts';
-import { watchCopy } from './join/watch.ts';
+import { startProxy, watchCopy } from './join/watch.ts';
 import type { Print } from './progress.ts';
+import { commandText } from '../runtime/command-text.ts';
+import { loadConfig } from '../config/load.ts';
+import { fitToServer } from './init/fit.ts';
+import { alignServer } from './join/server.ts';
+import { retireNode } from './join/superseded.ts';
+import { forceOption, refuseToAbandonQuorum } from './quorum.ts';
+import { requireRoot } from './service.ts';
 
 /** `pgmm join`: a machine with an empty PostgreSQL becomes a further node. Called again, it shows how far that is. */
 export function joinCommand(print: Print = console.log): Command {
@@ -28,28 +36,61 @@ export function joinCommand(print: Print = console.log): Command {
 export function replaceCommand(print: Print = console.log): Command {
   const command = new Command('replace')
     .description('rebuild a node on an empty PostgreSQL server, which can be newer or on another machine')
-    .option('--node <number>', 'id of the node, if the configuration file does not exist yet');
+    .option('--node <number>', 'id of the node, if the configuration file does not exist yet')
+    .addOption(forceOption());
   return withOptions(command).action((options: JoinOptions) => enter(options, true, print));
 }
 
 function withOptions(command: Command): Command {
   command
     .option('--member <url>', 'admin address of a running node, such as http://10.0.0.1:6434')
-    .option('--secret-file <file>', 'file with the value of cluster.secret');
+    .option('--token <token>', 'join token, as "pgmm init" and "pgmm token --join" print it')
+    .option('--secret-file <file>', 'file with the value of cluster.secret, instead of --token')
+    .addOption(dropSlotsOption());
   return addMachineOptions(command);
 }
 
 async function enter(options: JoinOptions, replaces: boolean, print: Print): Promise<void> {
-  const { config: file, node, dryRun = false, alterSystem = false } = options;
+  const { config: file, node, dryRun = false, start = false } = options;
+  const alterSystem = start || options.alterSystem === true;
+  if (start) requireRoot();
+  const hasCredentials = options.member !== undefined && (options.token ?? options.secretFile) !== undefined;
+  const former = existsSync(file) ? loadConfig(file) : undefined;
+  // A join that has written its file continues without that member.
+  const welcome =
+    former === undefined || hasCredentials
+      ? await askMember(options).catch((error: unknown) => {
+          if (former === undefined) throw error;
+          print(`continuing with ${file}: ${(error as Error).message}`);
+          return undefined;
+        })
+      : undefined;
+  if (former !== undefined && welcome !== undefined && former.cluster.name !== welcome.invitation.cluster) {
+    const { cluster, supersedes = [] } = welcome.invitation;
+    if (replaces || !supersedes.includes(former.cluster.name))
+      throw new Error(`${file} belongs to cluster "${former.cluster.name}", not to "${cluster}"`);
+    if (dryRun) {
+      print(`node ${former.node} would leave its former cluster, and join "${cluster}" with a copy`);
+      return;
+    }
+    await retireNode(former, options, print);
+  }
   const isFirstCall = !existsSync(file);
-  const config = await writeConfig({ file, dryRun, print }, () => joiningConfig(options, replaces));
+  const config = await writeConfig({ file, dryRun, print }, async () => {
+    const written = joiningConfig(options, welcome!, replaces);
+    const permission = { alters: alterSystem && !dryRun, editsRules: start && !dryRun, print };
+    await alignServer(postgresOf(options), welcome!, permission);
+    return await fitToServer(written, postgresOf(options));
+  });
+  if (welcome?.invitation.offersTls === true && config.listen.tls === undefined)
+    print(`warning: the cluster offers TLS to clients, but this node does not: set listen.tls in ${file}`);
   if (node !== undefined && Number(node) !== config.node)
     throw new Error(`${file} belongs to node ${config.node}, not to node ${node}`);
   if (config.nodes.length === 1) throw new Error(`${file} names no other node whose data could be copied`);
-  // A third node follows a second one, and should not cost it another restart of PostgreSQL.
-  const planned = Math.max(config.nodes.length, replaces ? 0 : 3);
+  const planned = Math.max(config.nodes.length, PLANNED_NODES);
   const needsRestart = await prepareServer(config, planned, {
     alter: alterSystem,
+    start,
     dryRun,
     awaitsCopy: true,
     print,
@@ -58,6 +99,9 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   const isNewNode = (new IdentityFile(dataDir).current?.postgres ?? null) === null;
   const needsCopy = replaces ? await inDatabase(config, postgres.database, isUntouched) : isNewNode;
   if (replaces && !needsCopy) print('this PostgreSQL contains data of a cluster, which only "pgmm reclone" replaces');
+  if (replaces && needsCopy) await refuseToAbandonQuorum(config, options);
+  if (needsCopy && !isCopying(config)) await confirmDroppedSlots(config, options, print);
+  if (replaces && needsCopy && isFirstCall) print("replication slots on the node's former server are not carried over");
   if (dryRun) {
     const others = config.nodes.filter(({ id }) => id !== config.node).map(({ id }) => id);
     if (isNewNode)
@@ -68,7 +112,7 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   if (needsCopy) askForCopy(config);
   let untold: string[] = [];
   try {
-    if (isNewNode) untold = await tellOthers(config, replaces, print);
+    if (isNewNode) untold = await tellOthers(config, file, replaces, print);
   } catch (error) {
     throw error instanceof Overtaken ? giveWay(error, config, file, isFirstCall) : error;
   }
@@ -78,11 +122,12 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
     for (const step of untold) print(`unless it is already done, ${step}`);
     return watchCopy(config, print);
   }
+  if (start && untold.length === 0) return startProxy(config, print);
   const steps = [
     ...(needsRestart ? [restart] : []),
     ...untold,
-    `here: start the proxy (systemctl enable --now pgmm, or pgmm run --config ${file}), which copies the data`,
-    `show the progress: pgmm ${replaces ? 'replace' : 'join'} --config ${file}`,
+    `here: start the proxy (systemctl enable --now pgmm, or ${commandText('run', file)}), which copies the data`,
+    `show the progress: ${commandText(replaces ? 'replace' : 'join', file)}`,
   ];
   for (const line of ['', 'Next:', ...steps.map((step, index) => `${index + 1}. ${step}`)]) print(line);
 }
@@ -97,20 +142,22 @@ function giveWay(cause: Overtaken, { dataDir }: Config, file: string, isFirstCal
 }
 
 /** The proxy fetches the data when it has been let in. A copy that is under way is not asked for again. */
-function askForCopy({ dataDir }: Config): void {
-  mkdirSync(dataDir, { recursive: true, mode: 0o700 });
-  if (![REQUEST_FILE, LOGICAL_COPY_NOTE].some((name) => existsSync(join(dataDir, name))))
-    writeFileSync(join(dataDir, REQUEST_FILE), '');
+function askForCopy(config: Config): void {
+  mkdirSync(config.dataDir, { recursive: true, mode: 0o700 });
+  if (!isCopying(config)) writeFileSync(join(config.dataDir, REQUEST_FILE), '');
 }
 
+const isCopying = ({ dataDir }: Config): boolean =>
+  [REQUEST_FILE, LOGICAL_COPY_NOTE].some((name) => existsSync(join(dataDir, name)));
+
 /** Answers the step that is left to the operator, if any. Nobody else may change the entry of an existing node. */
-async function tellOthers(config: Config, replaces: boolean, print: Print): Promise<string[]> {
+async function tellOthers(config: Config, file: string, replaces: boolean, print: Print): Promise<string[]> {
   const { node, nodes, admin } = config;
   const entry = entryInFile(nodes.find(({ id }) => id === node)!);
   const others =
     replaces || admin.join === 'manual'
       ? nodes.map(({ id }) => id).filter((id) => id !== node)
       : await introduce(config, entry, print);
-  const command = `pgmm nodes add ${replaces ? '--replace ' : ''}--config FILE '${nodeEntry(entry)}'`;
+  const command = `${commandText(replaces ? 'nodes add --replace' : 'nodes add', file)} '${nodeEntry(entry)}'`;
   return others.length === 0 ? [] : [`on node ${others.join(', then on node ')}:\n     ${command}`];
 }

@@ -1,15 +1,21 @@
 import { Command } from 'commander';
 import { loadConfig } from '../config/load.ts';
 import { leave, type LeaveOptions } from '../proxy/operations/leave.ts';
+import { configOption } from './config-option.ts';
+import { forceOption, refuseToAbandonQuorum, type ForceOptions } from './quorum.ts';
 
 /** `pgmm leave` */
 export function leaveCommand(print: (line: string) => void = console.log): Command {
   return new Command('leave')
     .description('make this node an ordinary PostgreSQL server, keeping its data; stop the proxy first')
-    .requiredOption('--config <file>', 'configuration file')
+    .addOption(configOption())
     .option('--removed', 'roll back prepared transactions, after "pgmm nodes remove" on the other nodes')
     .option('--dry-run', 'show what would be done, but change nothing')
-    .action(async ({ config, ...options }: LeaveOptions & { config: string }) => {
-      for (const line of await leave(loadConfig(config), options)) print(line);
+    .addOption(forceOption())
+    .action(async ({ config: file, ...options }: LeaveOptions & ForceOptions & { config: string }) => {
+      const config = loadConfig(file);
+      // The last of two nodes needs no other vote after "nodes remove".
+      if (options.removed !== true || config.nodes.length > 2) await refuseToAbandonQuorum(config, options);
+      for (const line of await leave(config, options)) print(line);
     });
 }

@@ -10,8 +10,10 @@ import { removeDurably, replaceDurably } from '../runtime/durable-file.ts';
 import { poll } from './dev/poll.ts';
 import { timeLeft } from './progress.ts';
 import { askOwnStatus, askUnlessSilent } from './status/ask.ts';
+import { configOption } from './config-option.ts';
+import { forceOption, refuseToBreakQuorum, type ForceOptions } from './quorum.ts';
 
-interface Options {
+interface Options extends ForceOptions {
   readonly config: string;
   readonly dryRun?: true;
   readonly wait: boolean;
@@ -29,13 +31,16 @@ export function maintenanceCommand(print: (line: string) => void = console.log):
   return new Command('maintenance')
     .description('drain the clients of this node while it keeps replicating, or admit them again')
     .addArgument(new Argument('<switch>', 'start or end maintenance').choices(['on', 'off']))
-    .requiredOption('--config <file>', 'configuration file')
+    .addOption(configOption())
     .option('--dry-run', 'show what would be done, but change nothing')
     .option('--no-wait', 'do not wait for clients to leave, or for the node to accept writes')
-    .action(async (wanted: 'on' | 'off', { config: file, dryRun, wait }: Options) => {
+    .addOption(forceOption())
+    .action(async (wanted: 'on' | 'off', options: Options) => {
+      const { config: file, dryRun, wait } = options;
       const config = loadConfig(file);
       if (isWitness(config)) throw new Error(`node ${config.node} is a witness: it has no clients`);
       const running = await runningNode(config);
+      if (wanted === 'on') await refuseToBreakQuorum(config, options);
       await (wanted === 'on' ? begin : end)(config, { running, dryRun: dryRun === true, wait, print });
     });
 }
@@ -118,7 +123,12 @@ async function untilAlone(config: Config, begun: ClusterStatus, print: (line: st
   };
   // However long a transaction takes: who has waited enough ends the command, and maintenance goes on.
   while (!(await probe())) await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY));
-  print(`no client is left on node ${begun.node}: its PostgreSQL, its proxy and its machine may be stopped`);
+  // Another node may have failed meanwhile, or --force was given.
+  const verdict = await refuseToBreakQuorum(config, {}).then(
+    () => 'its PostgreSQL, its proxy and its machine may be stopped',
+    () => 'but the other nodes are not a quorum, so all writes stop while it is down',
+  );
+  print(`no client is left on node ${begun.node}: ${verdict}`);
 }
 
 /** After a restart the node catches up first: clients that came back before would have their writes refused. */
@@ -142,7 +152,9 @@ function whyUnfit(status: ClusterStatus | undefined): string {
 
 /** Who takes clients meanwhile. */
 function whatOthersDo({ nodes, node }: ClusterStatus): string[] {
-  const others = nodes.filter(({ id, state, reachable }) => id !== node && state === 'member' && reachable);
+  const others = nodes
+    .filter(({ id, state, reachable }) => id !== node && state === 'member' && reachable)
+    .filter(({ report }) => (report?.maintenance ?? null) === null);
   if (others.length === 0) return ['warning: no other member is reachable, so clients cannot connect anywhere'];
-  return [`node ${others.map(({ id }) => id).join(', ')} can accept the clients, unless also in maintenance`];
+  return [`node ${others.map(({ id }) => id).join(', ')} can accept the clients`];
 }

@@ -11,6 +11,7 @@ import { rewriteConfig, withNode } from '../proxy/operations/config-file.ts';
 import { FatalProbeError, poll } from './dev/poll.ts';
 import type { Print } from './progress.ts';
 import { askToReload } from './reload.ts';
+import { configOption } from './config-option.ts';
 
 interface Options {
   readonly config: string;
@@ -44,7 +45,7 @@ export function nodesCommand(print: Print = console.log): Command {
   for (const command of [add, remove])
     nodes.addCommand(
       command
-        .requiredOption('--config <file>', 'configuration file to change')
+        .addOption(configOption('configuration file to change'))
         .option('--wait <seconds>', 'how long to wait for the other nodes', wholeNumber, 15)
         .option('--dry-run', 'show what would be done, but change nothing'),
     );

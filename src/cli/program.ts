@@ -1,32 +1,53 @@
+import { resolve } from 'node:path';
 import { Command } from 'commander';
+import { useConfigFile } from '../runtime/command-text.ts';
+import { VERSION } from '../runtime/version.ts';
 
-/** Each command with the function that loads it, in the order of the help. */
-const COMMANDS = new Map<string, () => Promise<Command>>([
-  ['init', async () => (await import('./init.ts')).initCommand()],
-  ['join', async () => (await import('./join.ts')).joinCommand()],
-  ['replace', async () => (await import('./join.ts')).replaceCommand()],
-  ['nodes', async () => (await import('./nodes.ts')).nodesCommand()],
-  ['run', async () => (await import('./run.ts')).runCommand()],
-  ['check', async () => (await import('./check.ts')).checkCommand()],
-  ['reload', async () => (await import('./reload.ts')).reloadCommand()],
-  ['maintenance', async () => (await import('./maintenance.ts')).maintenanceCommand()],
-  ['status', async () => (await import('./status.ts')).statusCommand()],
-  ['token', async () => (await import('./token.ts')).tokenCommand()],
-  ['adopt', async () => (await import('./adopt.ts')).adoptCommand()],
-  ['reclone', async () => (await import('./reclone.ts')).recloneCommand()],
-  ['verify', async () => (await import('./verify.ts')).verifyCommand()],
-  ['backup', async () => (await import('./backup.ts')).backupCommand()],
-  ['restore', async () => (await import('./restore.ts')).restoreCommand()],
-  ['leave', async () => (await import('./leave.ts')).leaveCommand()],
-  ['dev', async () => (await import('./dev.ts')).devCommand()],
-]);
+type Loaders = Readonly<Record<string, () => Promise<Command>>>;
+
+/** The groups of the help. Each has its commands, with the functions that load them. */
+const GROUPS: Readonly<Record<string, Loaders>> = {
+  'Setting up:': {
+    init: async () => (await import('./init.ts')).initCommand(),
+    join: async () => (await import('./join.ts')).joinCommand(),
+    check: async () => (await import('./check.ts')).checkCommand(),
+    import: async () => (await import('./import.ts')).importCommand(),
+    token: async () => (await import('./token.ts')).tokenCommand(),
+  },
+  'Operating:': {
+    run: async () => (await import('./run.ts')).runCommand(),
+    status: async () => (await import('./status.ts')).statusCommand(),
+    reload: async () => (await import('./reload.ts')).reloadCommand(),
+    maintenance: async () => (await import('./maintenance.ts')).maintenanceCommand(),
+    verify: async () => (await import('./verify.ts')).verifyCommand(),
+    backup: async () => (await import('./backup.ts')).backupCommand(),
+  },
+  'Changing nodes:': {
+    nodes: async () => (await import('./nodes.ts')).nodesCommand(),
+    replace: async () => (await import('./join.ts')).replaceCommand(),
+    leave: async () => (await import('./leave.ts')).leaveCommand(),
+  },
+  'Recovering:': {
+    reclone: async () => (await import('./reclone.ts')).recloneCommand(),
+    adopt: async () => (await import('./adopt.ts')).adoptCommand(),
+    'force-quorum': async () => (await import('./force-quorum.ts')).forceQuorumCommand(),
+    restore: async () => (await import('./restore.ts')).restoreCommand(),
+  },
+  'Trying out:': { dev: async () => (await import('./dev.ts')).devCommand() },
+};
 
 /** The program `pgmm`. If `name` is a command, only that one is loaded, as loading all of them takes a second. */
 export async function loadProgram(name = ''): Promise<Command> {
   const program = new Command('pgmm')
     .description('make ordinary PostgreSQL servers one database that is writable on every node')
-    .version('0.1.0');
-  const named = COMMANDS.get(name);
-  for (const load of named === undefined ? COMMANDS.values() : [named]) program.addCommand(await load());
+    .version(VERSION)
+    .hook('preAction', (_, command) => {
+      const { config } = command.opts<{ config?: string }>();
+      if (config !== undefined) useConfigFile(resolve(config));
+    });
+  const isCommand = Object.values(GROUPS).some((commands) => Object.hasOwn(commands, name));
+  for (const [group, commands] of Object.entries(GROUPS))
+    for (const [one, load] of Object.entries(commands))
+      if (!isCommand || one === name) program.addCommand((await load()).helpGroup(group));
   return program;
 }

@@ -1,7 +1,18 @@
+import { createInterface } from 'node:readline/promises';
+
 /** Milliseconds between two lines about one piece of work. */
 const TELL_EVERY = 2000;
 
 export type Print = (line: string) => void;
+
+/** The operator's answer; undefined without a terminal. */
+export async function ask(question: string): Promise<string | undefined> {
+  if (!process.stdin.isTTY) return undefined;
+  const terminal = createInterface({ input: process.stdin, output: process.stdout });
+  const answer = await terminal.question(question);
+  terminal.close();
+  return answer.trim();
+}
 
 export const megabytes = (bytes: number): string => (bytes / 1e6).toFixed(0);
 

@@ -5,9 +5,12 @@ import { REQUEST_FILE } from '../reclone/recloner.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness } from '../config/schema.ts';
 import { otherNodes } from '../proxy/parts.ts';
+import { confirmDroppedSlots, dropSlotsOption, type SlotOptions } from './drop-slots.ts';
 import { watchCopy } from './join/watch.ts';
+import { configOption } from './config-option.ts';
+import { forceOption, refuseToBreakQuorum, type ForceOptions } from './quorum.ts';
 
-interface Options {
+interface Options extends SlotOptions, ForceOptions {
   readonly config: string;
   readonly from?: string;
   readonly wait?: true;
@@ -18,11 +21,14 @@ interface Options {
 export function recloneCommand(print: (line: string) => void = console.log): Command {
   return new Command('reclone')
     .description("replace this node's data with a copy of another node's (see docs/how-to/reclone.md)")
-    .requiredOption('--config <file>', 'configuration file')
+    .addOption(configOption())
     .option('--from <node>', 'id of the node to copy (default: any member)')
     .option('--wait', 'show progress until the node is a member again')
     .option('--dry-run', 'show what would be done, but change nothing')
-    .action(async ({ config: file, from, wait, dryRun }: Options) => {
+    .addOption(dropSlotsOption())
+    .addOption(forceOption())
+    .action(async (options: Options) => {
+      const { config: file, from, wait, dryRun } = options;
       const config = loadConfig(file);
       const { dataDir, node, reclone } = config;
       if (isWitness(config)) throw new Error(`node ${node} is a witness: it has no data to replace`);
@@ -31,6 +37,8 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       const others = otherNodes(config).map(String);
       if (from !== undefined && !others.includes(from))
         throw new Error(`--from: expected another node with data (${others.join(', ')}), got ${from}`);
+      await refuseToBreakQuorum(config, options);
+      await confirmDroppedSlots(config, options, print);
       if (dryRun) {
         const old = `${reclone.keepOld ? 'keep' : 'delete'} its own (reclone.keep_old)`;
         return print(`node ${node} would copy the data of node ${from ?? others.join(' or ')}, and ${old}`);

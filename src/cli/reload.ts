@@ -6,6 +6,7 @@ import { loadConfig } from '../config/load.ts';
 import { RELOAD_ANSWER, RELOAD_REQUEST, type ReloadAnswer, type ReloadRequest } from '../proxy/operations/reload.ts';
 import { lockHolder } from '../runtime/directory-lock.ts';
 import { poll } from './dev/poll.ts';
+import { configOption } from './config-option.ts';
 
 /** Milliseconds that the proxy may take: it reads a file. */
 const PATIENCE = 10_000;
@@ -14,7 +15,7 @@ const PATIENCE = 10_000;
 export function reloadCommand(print: (line: string) => void = console.log): Command {
   return new Command('reload')
     .description('reload the configuration, and list the changes that require a restart')
-    .requiredOption('--config <file>', 'configuration file')
+    .addOption(configOption())
     .option('--dry-run', 'show what would be done, but change nothing')
     .action(async ({ config: file, dryRun = false }: { config: string; dryRun?: boolean }) => {
       // What is wrong with the file is said here, before the proxy is asked.

@@ -14,11 +14,16 @@ import { beginAnew } from './restore/new-cluster.ts';
 import { familyOf, putLogAside, RestoreNote } from './restore/note.ts';
 import { examineServer, recover, stageBackup, type Restoration, type ServerControl } from './restore/recovery.ts';
 import { restoreWitness, type WitnessOptions } from './restore/witness.ts';
+import { configOption } from './config-option.ts';
+import { commandText } from '../runtime/command-text.ts';
+import { findDebianServer } from './debian-server.ts';
+import { refuseToLoseCommits } from './restore/newer-data.ts';
 
 interface Options extends Partial<ServerControl>, WitnessOptions {
   readonly from?: string;
   readonly wal?: string;
   readonly list?: true;
+  readonly force?: true;
   readonly toIndex?: number;
   readonly toPoint?: string;
   readonly toTime?: Date;
@@ -28,7 +33,7 @@ interface Options extends Partial<ServerControl>, WitnessOptions {
 export function restoreCommand(print: Print = console.log): Command {
   return new Command('restore')
     .description('restore the cluster to a log entry; stop all proxies, then run it on each node')
-    .requiredOption('--config <file>', 'configuration file, which gets a new cluster.name')
+    .addOption(configOption('configuration file, which gets a new cluster.name'))
     .option('--from <directory>', 'base backup written by "pgmm backup --to"')
     .option('--wal <directory>', 'WAL archive of the node that was backed up')
     .option('--list', 'only list restore points and schema statements with their log entries')
@@ -39,15 +44,19 @@ export function restoreCommand(print: Print = console.log): Command {
     .addOption(
       new Option('--to-time <time>', 'restore up to this time').argParser(time).conflicts(['toIndex', 'toPoint']),
     )
-    .option('--data-directory <directory>', "PostgreSQL's data directory (default: reclone.data_directory)")
-    .option('--stop <command>', 'command that stops PostgreSQL (default: reclone.stop)')
-    .option('--start <command>', 'command that starts PostgreSQL (default: reclone.start)')
+    .option(
+      '--data-directory <directory>',
+      "PostgreSQL's data directory (default: reclone.data_directory, or as on Debian)",
+    )
+    .option('--stop <command>', 'command that stops PostgreSQL (default: reclone.stop, or as on Debian)')
+    .option('--start <command>', 'command that starts PostgreSQL (default: reclone.start, or as on Debian)')
     .addOption(
       new Option(
         '--witness-of <cluster>',
         'name of the restored cluster, on a witness, which needs no backup',
       ).conflicts('list'),
     )
+    .option('--force', 'without a target, replace data that is newer than the end of the archive')
     .option('--dry-run', 'show what would be done, but change nothing')
     .action(async (options: Options) => {
       const config = loadConfig(options.config);
@@ -63,7 +72,7 @@ export function restoreCommand(print: Print = console.log): Command {
       const wal = new ArchivedWal(directory, backup.systemIdentifier, archive);
       const events = (): Iterable<WalEvent> => walEvents(wal, backup.cluster, config.cluster.secret);
       if (options.list) return listEvents(backup, events(), print);
-      const server = serverControl(config, options);
+      const server = await serverControl(config, options);
       const plan = planRecovery(events(), backup.entries, wantedIndex(options, backup.takenAt, events()));
       await restore(config, { directory, archive, backup, server, plan, start: wal.start }, options, print);
     });
@@ -80,6 +89,8 @@ async function restore(config: Config, restoration: Restoration, options: Option
   }
   const renamed = editedConfig(options.config, (document) => document.setIn(['cluster', 'name'], note.cluster));
   await examineServer(config, restoration);
+  if (options.force !== true && (options.toIndex ?? options.toPoint ?? options.toTime) === undefined)
+    await refuseToLoseCommits(config, restoration);
   if (options.dryRun) {
     print(`would move ${server.dataDirectory} aside, and restore node ${node} ${outcome}`);
     return;
@@ -98,7 +109,7 @@ async function restore(config: Config, restoration: Restoration, options: Option
   print(`node ${node} is restored ${outcome}`);
   print('Next: restore each other node in the same way, start all proxies, and take a new backup');
   for (const { id } of config.nodes.filter(({ witness }) => witness))
-    print(`on witness ${id}: pgmm restore --config FILE --witness-of ${note.cluster}`);
+    print(`on witness ${id}: ${commandText(`restore --witness-of ${note.cluster}`)}`);
 }
 
 function wantedIndex(options: Options, takenAt: string, events: Iterable<WalEvent>): number | undefined {
@@ -109,8 +120,14 @@ function wantedIndex(options: Options, takenAt: string, events: Iterable<WalEven
   return indexAtTime(events, toTime);
 }
 
-function serverControl({ reclone }: Config, options: Options): ServerControl {
-  const { dataDirectory = reclone.dataDirectory, stop = reclone.stop, start = reclone.start } = options;
+async function serverControl({ reclone, postgres }: Config, options: Options): Promise<ServerControl> {
+  const debian = await findDebianServer(postgres.port);
+  const control = (action: string): string | undefined => debian && `pg_ctlcluster ${debian.names.join(' ')} ${action}`;
+  const {
+    dataDirectory = reclone.dataDirectory ?? debian?.dataDirectory,
+    stop = reclone.stop ?? control('stop'),
+    start = reclone.start ?? control('start'),
+  } = options;
   if (dataDirectory === undefined || stop === undefined || start === undefined)
     throw new Error(`specify --data-directory, --stop and --start, or set them under reclone in ${options.config}`);
   return { dataDirectory: resolve(dataDirectory), stop, start };

@@ -14,6 +14,11 @@ import { Reloader } from '../proxy/operations/reload.ts';
 import { Witness } from '../proxy/witness.ts';
 import { checkKeepalive } from './check/machine.ts';
 import { refuseUnfinishedRestore } from './restore/note.ts';
+import { configOption } from './config-option.ts';
+import { refuseUnfinishedDecision } from './force-quorum/note.ts';
+import { VERSION } from '../runtime/version.ts';
+import { commandText } from '../runtime/command-text.ts';
+import { readServerSetup } from '../proxy/operations/server-setup.ts';
 
 /**
  * Milliseconds that a stop takes at the most. Whoever supervises a proxy kills it when it takes long, `pgmm dev` after
@@ -28,7 +33,7 @@ export const STOP_LIMIT = 9000;
 export function runCommand(): Command {
   return new Command('run')
     .description('run a proxy or a witness')
-    .requiredOption('--config <file>', 'configuration file')
+    .addOption(configOption())
     .action(async (options: { config: string }) => {
       let config;
       try {
@@ -85,11 +90,14 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       objection: (node, leaves) =>
         proxy === undefined ? 'the proxy has not started yet' : proxy.objection(node, leaves),
     });
-    const invitations = new Invitations(config, (entry) => reloader.addNode(entry));
+    const readSetup = isWitness(config) ? undefined : () => readServerSetup(config);
+    const invitations = new Invitations(config, (entry) => reloader.addNode(entry), readSetup);
     process.on('SIGHUP', () => void reloader.onSignal());
     process.once('exit', lockDirectory(config.dataDir, { reloads: true }));
     process.on('SIGTERM', stop).on('SIGINT', stop);
     refuseUnfinishedRestore(config.dataDir);
+    refuseUnfinishedDecision(config.dataDir);
+    log.info(startLine(config));
     if (!isWitness(config)) await examineAccess(config, log);
     for (;;) {
       await installCopy(config, log).catch((error: unknown) => {
@@ -101,12 +109,21 @@ async function run(config: Config, file: string, log: Logger): Promise<void> {
       await proxy.start();
       const reason = await end;
       if (life.isOver) return;
-      log.warn(`stopping, to start again: ${reason}`);
+      log.info(`stopping, to start again: ${reason}`);
       await proxy.stop();
       proxy = undefined;
     }
   } catch (error) {
-    log.fatal({ err: error }, `could not start the proxy: ${(error as Error).message}`);
+    const { code, message } = error as NodeJS.ErrnoException;
+    if (code === 'EADDRINUSE') log.fatal(`could not start the proxy: ${message}; "${commandText('check')}" says more`);
+    else log.fatal({ err: error }, `could not start the proxy: ${message}`);
     process.exit(1);
   }
+}
+
+function startLine(config: Config): string {
+  const { node, cluster, listen, peerListen, admin } = config;
+  const clients = isWitness(config) ? '' : `clients on port ${listen.port}, `;
+  const ports = `${clients}peers on port ${peerListen.port}, status on port ${admin.port}`;
+  return `starting pgmm ${VERSION} as node ${node} of cluster "${cluster.name}": ${ports}`;
 }

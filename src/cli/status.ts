@@ -5,6 +5,7 @@ import type { ClusterStatus } from '../admin/status.ts';
 import { loadConfig } from '../config/load.ts';
 import { adminAddress, askStatus } from './status/ask.ts';
 import { formatStatus } from './status/format.ts';
+import { DEFAULT_CONFIG_FILE } from '../runtime/command-text.ts';
 
 interface Options {
   readonly config?: string;
@@ -19,7 +20,7 @@ export function statusCommand(print: (line: string) => void = console.log): Comm
   return new Command('status')
     .description('show the state, members, lag and in-doubt transactions of running nodes')
     .argument('[url...]', 'admin addresses such as http://10.0.0.1:6434, instead of --config or --dir')
-    .option('--config <file>', 'query the node of this configuration file')
+    .option('--config <file>', `query the node of this configuration file (default: ${DEFAULT_CONFIG_FILE})`)
     .option('--dir <dir>', 'query all nodes of this playground')
     .option('--json', 'print one JSON object per node')
     .action(async (urls: string[], options: Options) => {
@@ -33,9 +34,9 @@ export function statusCommand(print: (line: string) => void = console.log): Comm
 }
 
 function addresses(urls: readonly string[], { config, dir }: Options): string[] {
-  if ([urls.length > 0, config !== undefined, dir !== undefined].filter(Boolean).length !== 1)
+  if ([urls.length > 0, config !== undefined, dir !== undefined].filter(Boolean).length > 1)
     throw new InvalidArgumentError('Specify one of --config, --dir, or addresses.');
-  if (config !== undefined) return [adminAddress(loadConfig(config))];
+  if (urls.length === 0 && dir === undefined) return [adminAddress(loadConfig(config ?? DEFAULT_CONFIG_FILE))];
   if (dir === undefined) return [...urls];
   const { nodes, witnesses } = JSON.parse(readFileSync(join(dir, 'cluster.json'), 'utf8')) as Record<
     'nodes' | 'witnesses',

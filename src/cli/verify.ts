@@ -12,6 +12,7 @@ import { checkState } from './verify/state.ts';
 import { compareTables } from './verify/tables.ts';
 import { targetsOfConfig, targetsOfPlayground, targetsOfUris } from './verify/targets.ts';
 import type { Targets } from './verify/targets.ts';
+import { DEFAULT_CONFIG_FILE } from '../runtime/command-text.ts';
 
 export type { Difference, VerifyReport } from './verify/report.ts';
 export { targetsOfConfig, targetsOfPlayground, targetsOfUris } from './verify/targets.ts';
@@ -48,7 +49,7 @@ export function verifyCommand(print: (line: string) => void = console.log): Comm
   return new Command('verify')
     .description('compare data and schema of all nodes, connecting directly to their PostgreSQL servers')
     .argument('[uri...]', 'PostgreSQL servers (not proxies), instead of --config or --dir')
-    .option('--config <file>', 'compare the nodes of this configuration file; each needs a postgres address')
+    .option('--config <file>', `compare the nodes of this configuration file (default: ${DEFAULT_CONFIG_FILE})`)
     .option('--dir <dir>', 'compare the nodes of this playground')
     .addOption(
       new Option('--wait <duration>', 'how long to wait for the nodes to converge')
@@ -76,8 +77,8 @@ export function verifyCommand(print: (line: string) => void = console.log): Comm
 
 function chooseTargets(uris: readonly string[], { config, dir }: CommandOptions, command: Command): Targets {
   const ways = [uris.length > 0, config !== undefined, dir !== undefined].filter(Boolean).length;
-  if (ways !== 1) command.error('error: specify one of --config, --dir, or two or more URIs');
-  if (config !== undefined) return targetsOfConfig(config);
+  if (ways > 1) command.error('error: specify one of --config, --dir, or two or more URIs');
+  if (config !== undefined || ways === 0) return targetsOfConfig(config ?? DEFAULT_CONFIG_FILE);
   if (dir !== undefined) return targetsOfPlayground(dir);
   if (uris.length < 2) command.error('error: at least two servers are required');
   return targetsOfUris(uris);

@@ -57,6 +57,8 @@ export type PeerMessage =
   | { readonly t: 'committed'; readonly index: LogIndex }
   | LeaseMessage
   | HandoverMessage
+  | ComparisonMessage
+  | NodeReport
   | StandingMessage
   /** To the leader: this voter has a new memory, and asks that its voice may count. */
   | { readonly t: 'let-in'; readonly memory: string }
@@ -112,6 +114,35 @@ export type HandoverMessage =
   /** Give the sender the rest of your block of this sequence. */
   | { readonly t: 'want-block'; readonly id: number; readonly database: string; readonly sequence: string }
   | { readonly t: 'block-answer'; readonly id: number; readonly isDone: boolean };
+
+/** See node-reports.ts. Sent from protocol version 9 on. */
+export interface NodeReport {
+  readonly t: 'report';
+  readonly version: string;
+  readonly startedAt: string;
+  readonly maintenance: string | null;
+  readonly clients: readonly (readonly [address: string, sessions: number])[];
+  /** Bytes. */
+  readonly retainedWal: number;
+  readonly profile: readonly (readonly [name: string, value: string])[];
+}
+
+/** See comparison/peer-digests.ts. Sent from protocol version 9 on. */
+export type ComparisonMessage =
+  | {
+      readonly t: 'want-digests';
+      readonly id: number;
+      readonly database: string;
+      readonly table: string | null;
+      readonly after: readonly string[] | null;
+      readonly through: readonly string[] | null;
+    }
+  | {
+      readonly t: 'digests';
+      readonly id: number;
+      readonly buckets: readonly (readonly [bucket: string, digest: string])[] | null;
+      readonly error?: string;
+    };
 
 /** Which kind of copy a node wants, and for what. Earlier versions say nothing of it and want a physical one. */
 export interface CopyRequest {

@@ -20,8 +20,10 @@ import {
   nodeNames,
   SECURITY_LEVEL,
   type Beat,
+  type ComparisonMessage,
   type HandoverMessage,
   type BulkMessage,
+  type NodeReport,
   type PeerMessage,
 } from './messages.ts';
 import type { Donor } from './donor.ts';
@@ -62,6 +64,8 @@ export interface ClusterNodeOptions {
   readonly data?: LocalData;
   readonly commits?: ClientCommits;
   readonly onHandover?: ((from: NodeId, message: HandoverMessage) => void) | undefined;
+  readonly onComparison?: ((from: NodeId, message: ComparisonMessage) => void) | undefined;
+  readonly onReport?: ((from: NodeId, report: NodeReport) => void) | undefined;
 }
 
 /** Hooks for metrics. */
@@ -214,6 +218,7 @@ export class ClusterNode implements LocalNode {
         if (effect.after !== undefined) this.#alarm = setTimeout(() => this.step({ type: 'wake' }), effect.after);
         return;
       case 'members-changed': {
+        if (this.core.logState.index <= this.#options.lastIndex) return;
         const members = [...this.core.logState.members].map(([node, epoch]) => ({ node, epoch }));
         log.info({ index: this.core.logState.index, members, state: this.core.state }, 'membership changed');
         return;
@@ -235,7 +240,7 @@ export class ClusterNode implements LocalNode {
   vote(memory: Memory): void {
     this.step({ type: 'voting', memory });
     const { voiceless } = this.core;
-    if (voiceless !== undefined) this.#options.log.warn(`this node's vote does not count yet: ${voiceless}`);
+    if (voiceless !== undefined) this.#options.log.info(`this node's vote does not count yet: ${voiceless}`);
   }
 
   async #count(founders: Founders | null): Promise<void> {
@@ -288,6 +293,11 @@ export class ClusterNode implements LocalNode {
       case 'want-block':
       case 'block-answer':
         return this.#options.onHandover?.(from, message);
+      case 'want-digests':
+      case 'digests':
+        return this.#options.onComparison?.(from, message);
+      case 'report':
+        return this.#options.onReport?.(from, message);
       case 'beat':
         this.clock.receive(message.clock);
         this.#heard.set(from, message);
@@ -361,6 +371,9 @@ export class ClusterNode implements LocalNode {
       if (command?.type === 'unlock' && command.node !== this.#options.settings.self)
         this.#options.commits?.advisoryLocks?.onReleasedElsewhere();
       if (command?.type === 'admit' || command?.type === 'exclude') this.#options.observer.membership(command);
+      // A restart reads the log again.
+      if (command?.type === 'exclude' && entry.index > this.#options.lastIndex)
+        this.#options.log.warn({ index: entry.index }, `node ${command.node} was excluded: ${command.reason}`);
     }
     this.#options.outcomes.onApplied();
   }

@@ -37,8 +37,10 @@ export const DEFAULTS = {
   reads: { level: 'local', wait_timeout: '10s', outside_cluster: 'serve' },
   /** As on one server. Who never calls such a function pays nothing. */
   advisory_locks: 'cluster',
-  /** On puts a trigger on every table; writes past the proxy are counted and logged without it. */
+  /** As in the first release, whose files do not name it. The commands that write a new file turn it on. */
   guard: 'off',
+  /** One percent of one processor reads about a hundred million rows a day. */
+  comparison: { share: 1, interval: '30min' },
   /**
    * Sessions: the replay of concurrent transactions shares fsyncs, and beyond eight little is gained. Statements: one
    * per table and kind of change, on every session. Waiting: most replays take less than 2 ms unless something blocks

@@ -8,6 +8,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   cluster: 'Must be the same on all nodes. One of `secret` and `secret_file` is required.',
   'cluster.name': 'Part of the names of prepared transactions and replication slots, so it cannot be changed later.',
+  'cluster.supersedes': 'Former names of the cluster, whose nodes are fenced. `pgmm force-quorum` sets it.',
   'cluster.secret': 'Authenticates the nodes to each other. Anyone who knows it can write to every node.',
   'cluster.secret_file': 'Contains the secret. A final line break is ignored.',
 
@@ -45,6 +46,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
   'postgres.password_file': 'Contains the password.',
   'postgres.database': 'The database to connect to for work on shared objects, such as roles.',
   'postgres.ssl': "TLS for the proxy's own connections. `require` does not verify the certificate.",
+  'postgres.session_host': 'Where client sessions connect instead of `postgres.host`, whose socket may require `peer`.',
   'postgres.session_ssl': 'TLS for client sessions, which is off if not set.',
   'postgres.ssl_ca_file': "The authority for `verify-full`, instead of the system's authorities.",
 
@@ -71,8 +73,8 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
 
   'heartbeat.interval': 'How soon a node reports a change. An idle node sends eight heartbeats per `timeout`.',
   'heartbeat.timeout':
-    'How long a node can be silent before it is excluded. A lower value shortens the pause after a crash, but also ' +
-    'excludes nodes that only stalled. At least three times `interval`, and the same on all nodes.',
+    'How long a node can be silent before it is excluded. A lower value shortens the pause after a machine fails, ' +
+    'but also excludes nodes that only stalled. At least three times `interval`, and the same on all nodes.',
 
   'election.timeout':
     'How long a node waits for a leader before it starts an election, randomized up to twice this value. At least ' +
@@ -104,8 +106,13 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'the same on all nodes. See docs/reference/advisory-locks.md.',
 
   guard:
-    "With `on`, this node's server refuses writes of ordinary roles that bypass the proxy. With `off`, they succeed " +
-    'on this node alone and are logged. See docs/how-to/guard.md.',
+    "With `on`, which `pgmm init` writes, this node's server refuses writes of ordinary roles and background workers " +
+    'that bypass the proxy. With `off`, they succeed on this node alone and are logged. See docs/how-to/guard.md.',
+
+  'comparison.share':
+    'Percentage of the time in which this node compares its data with that of the other members, which read as much ' +
+    'for it. 0 turns the comparison off. See docs/how-to/monitoring.md.',
+  'comparison.interval': 'Pause before each pass over all databases.',
 
   'apply.sessions': "Connections per database that replay other nodes' transactions. See docs/how-to/tuning.md.",
   'apply.statement_cache': 'Prepared statements kept on each of these connections.',

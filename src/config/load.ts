@@ -154,7 +154,7 @@ function finish(
     if (isGarbled(password)) complain({ path, message: 'expected a file in UTF-8' });
     return password;
   };
-  const { secret, secret_file: secretFile } = config.cluster;
+  const { secret, secret_file: secretFile, supersedes } = config.cluster;
   const { password_file: passwordFile, ...postgres } = config.postgres;
   const clusterSecret = secretFile === undefined ? secret : read(['cluster', 'secret_file'], secretFile);
   if (secretFile !== undefined && clusterSecret !== undefined && clusterSecret !== '' && clusterSecret.length < 16) {
@@ -181,7 +181,7 @@ function finish(
     ...(referee !== undefined && { referee }),
     databases: homeFirst(config.databases, config.postgres.database) ?? config.databases,
     data_dir: at(config.data_dir),
-    cluster: { name: config.cluster.name, secret: clusterSecret ?? '' },
+    cluster: { name: config.cluster.name, secret: clusterSecret ?? '', ...(supersedes && { supersedes }) },
     listen: {
       ...config.listen,
       ...(sockets !== undefined && { socket_directory: at(sockets) }),

@@ -74,7 +74,7 @@ function checkReferee({ referee, nodes }: FileConfig): Complaint[] {
  * A physical copy can only be put in place by whoever can stop PostgreSQL and start it again. A logical one needs none
  * of it.
  */
-function checkReclone({ reclone, databases, postgres }: FileConfig): Complaint[] {
+function checkReclone({ reclone }: FileConfig): Complaint[] {
   const needed = ['data_directory', 'stop', 'start'] as const;
   const given = needed.filter((name) => reclone[name] !== undefined);
   const isPhysical = reclone.method === 'physical' && reclone.mode === 'automatic';
@@ -82,14 +82,7 @@ function checkReclone({ reclone, databases, postgres }: FileConfig): Complaint[]
     return needed
       .filter((name) => reclone[name] === undefined)
       .map((name) => ({ path: ['reclone', name], message: `is required: a physical copy needs ${needed.join(', ')}` }));
-  if (
-    reclone.method !== 'logical' ||
-    ['postgres', 'template1', postgres.database].some((name) => !databases.includes(name))
-  )
-    return [];
-  const message =
-    'expected another method, or a database that is not listed under "databases": a logical copy connects to it';
-  return [{ path: ['reclone', 'method'], message }];
+  return [];
 }
 
 function checkSecrets({ cluster, postgres }: FileConfig): Complaint[] {
@@ -161,9 +154,11 @@ function checkSpool({ spool }: FileConfig): Complaint[] {
   ];
 }
 
-function checkSessionSsl({ postgres: { host, session_ssl: mode = 'disable' } }: FileConfig): Complaint[] {
-  if (mode === 'disable' || !host.startsWith('/')) return [];
-  const message = 'expected disable: postgres.host is a Unix-domain socket, on which PostgreSQL offers no TLS';
+function checkSessionSsl({ postgres }: FileConfig): Complaint[] {
+  const setting = postgres.session_host === undefined ? 'host' : 'session_host';
+  const host = postgres.session_host ?? postgres.host;
+  if ((postgres.session_ssl ?? 'disable') === 'disable' || !host.startsWith('/')) return [];
+  const message = `expected disable: postgres.${setting} is a Unix-domain socket, on which PostgreSQL offers no TLS`;
   return [{ path: ['postgres', 'session_ssl'], message }];
 }
 

@@ -34,8 +34,12 @@ const listenAt = (at: { host: string; port: number }) => ({
   port: port().default(at.port),
 });
 
+const clusterName = () =>
+  text('up to 32 lower-case letters, digits, _ and -, beginning with a letter', /^[a-z][a-z0-9_-]{0,31}$/);
+
 const cluster = group({
-  name: text('up to 32 lower-case letters, digits, _ and -, beginning with a letter', /^[a-z][a-z0-9_-]{0,31}$/),
+  name: clusterName(),
+  supersedes: list(clusterName(), 'a list of cluster names').optional(),
   secret: secret('at least 16 characters', /^.{16,}$/s).optional(),
   secret_file: file().optional(),
 });
@@ -58,6 +62,7 @@ const postgres = group({
   password_file: file().optional(),
   database: text('the name of a database').default(DEFAULTS.postgres.database),
   ssl: sslMode().default(DEFAULTS.postgres.ssl),
+  session_host: choice(['127.0.0.1', '::1']).optional(),
   session_ssl: sslMode().optional(),
   ssl_ca_file: file().optional(),
 });
@@ -177,6 +182,10 @@ export const configSchema = group({
   }).prefault({}),
   advisory_locks: choice(['cluster', 'local']).default(DEFAULTS.advisory_locks),
   guard: choice(['off', 'on']).default(DEFAULTS.guard),
+  comparison: group({
+    share: integer(0, 100).default(DEFAULTS.comparison.share),
+    interval: duration('100ms', '168h').prefault(DEFAULTS.comparison.interval),
+  }).prefault({}),
   apply: group({
     sessions: integer(1, 256).default(DEFAULTS.apply.sessions),
     statement_cache: integer(0, 100_000).default(DEFAULTS.apply.statement_cache),
@@ -235,7 +244,7 @@ type CamelConfig = Camel<FileConfig>;
  * been read, so `secret` is always there and `secretFile` and `passwordFile` are gone.
  */
 export type Config = Omit<CamelConfig, 'cluster' | 'postgres' | 'referee'> & {
-  readonly cluster: { readonly name: string; readonly secret: string };
+  readonly cluster: { readonly name: string; readonly secret: string; readonly supersedes?: readonly string[] };
   readonly postgres: Omit<CamelConfig['postgres'], 'passwordFile'>;
   readonly referee?: RefereeConfig | undefined;
 };

@@ -166,6 +166,11 @@ export class RaftNode {
     this.#step({ type: 'campaign' });
   }
 
+  /** The process of another voter has ended: if it was the leader, the election does not wait for a timeout. */
+  stopped(voter: NodeId): void {
+    this.#step({ type: 'stopped', voter });
+  }
+
   /** To be called when it is durable that this voter's memory counts. */
   counts(): void {
     this.#step({ type: 'counts' });

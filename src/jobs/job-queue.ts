@@ -184,9 +184,10 @@ export class JobQueue {
   }
 
   async #finish(job: Job, work: Work): Promise<void> {
-    const { members, self, log } = this.#options;
+    const { members, self, log, server, database } = this.#options;
     try {
       const result = await work.done;
+      if (job.command.job.shared === undefined) await server.schemaChanged(database);
       if (result === undefined) return;
       const { failure } = result;
       if (failure !== undefined && !members().has(self)) {

@@ -30,6 +30,8 @@ export interface ServerObjects {
   renamed(name: string, newName: string): Promise<void>;
   /** Where a tablespace of this name goes on this node, if the configuration says so. */
   locationOf(tablespace: string): string | undefined;
+  /** Makes replays and sessions notice a job's change to the database that the log calls `key`. */
+  schemaChanged(key: string): Promise<void>;
   /** Clients that ask for these wait, until this is called without them. */
   hold(names: readonly string[]): void;
   /**

@@ -39,8 +39,11 @@ export interface Sequences {
    * answered.
    */
   carry(gid: Gid, claims: string): string;
-  /** Claims what this node has handed out of a sequence, in a transaction of its own. False if it cannot. */
-  claim(database: string, relation: number): Promise<boolean>;
+  /**
+   * Claims what this node has handed out of a sequence, in a transaction of its own. Returns false if it cannot.
+   * `wasSet` is true if setval() has moved the sequence.
+   */
+  claim(database: string, relation: number, wasSet: boolean): Promise<boolean>;
   /** Gets new values for a sequence, by its object id. Never rejects. */
   extend(database: string, relation: number): Promise<boolean>;
   /**

@@ -20,6 +20,8 @@ export const DDL_PREFIX = 'pgmm:ddl';
 export const END_PREFIX = 'pgmm:end';
 /** Lists the names that PostgreSQL chose for the objects of a schema statement; see catalog/sql/names.ts. */
 export const NAMES_PREFIX = 'pgmm:names';
+/** Carries a digest of each object whose definition the transaction has changed; see catalog/sql/schema-digest.ts. */
+export const DIGEST_PREFIX = 'pgmm:digest';
 /** Names the relation whose rows follow in a transfer table; see catalog/sql/rows.ts. */
 export const ROWS_PREFIX = 'pgmm:rows';
 
@@ -41,3 +43,13 @@ export const CHECKED_PREFIX = 'pgmm:checked';
 export const UNCHECKED_PREFIX = 'pgmm:unchecked';
 /** The origin may have skipped the foreign key checks for any row of the transaction. */
 export const MAY_SKIP_PREFIX = 'pgmm:may-skip';
+
+/** A subscription has written the rows from here to the next message with UNCHECKED_PREFIX. */
+export const SUBSCRIBED_PREFIX = 'pgmm:subscribed';
+
+/** For an output plugin that can leave out messages only by their whole prefix. */
+export const ALL_PREFIXES: readonly string[] = [
+  ...[GID_PREFIX, GROUP_PREFIX, HELD_PREFIX, FLUSH_PREFIX, DDL_PREFIX, END_PREFIX, NAMES_PREFIX, DIGEST_PREFIX],
+  ...[ROWS_PREFIX, SESSION_PREFIX, GENERATED_PREFIX, SEQUENCES_PREFIX, NOTIFY_PREFIX],
+  ...[CHECKED_PREFIX, UNCHECKED_PREFIX, MAY_SKIP_PREFIX, SUBSCRIBED_PREFIX],
+];

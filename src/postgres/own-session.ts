@@ -92,12 +92,15 @@ const pinIfKnown = ([name, value]: [string, string]): string =>
 /**
  * Only a superuser may choose the language of messages. Which process holds an origin or a slot is reported only in a
  * message, so that must not be translated. Every value of synchronous_commit is safe except `off`, which only the
- * connection itself may choose.
+ * connection itself may choose. pg_stat_statements would keep an entry for each COMMIT PREPARED. A connection that
+ * has left search_path out of its startup packet gets it here, so every name says where it is from.
  */
 const LATER_SETTINGS = `
-SELECT ${Object.entries(NEWER_PINNED_SETTINGS).map(pinIfKnown).join(', ')},
+SELECT pg_catalog.set_config('search_path', '${OWN_SEARCH_PATH}', false),
+  ${Object.entries(NEWER_PINNED_SETTINGS).map(pinIfKnown).join(', ')},
   CASE WHEN pg_catalog.current_setting('is_superuser')::pg_catalog.bool
-    THEN pg_catalog.set_config('lc_messages', 'C', false) END,
+    THEN pg_catalog.concat(pg_catalog.set_config('lc_messages', 'C', false),
+      ${pinIfKnown(['pg_stat_statements.track_utility', 'off'])}) END,
   CASE WHEN pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'off' THEN (
     SELECT pg_catalog.set_config(s.name, 'local', false) FROM pg_catalog.pg_settings s
     WHERE s.name OPERATOR(pg_catalog.=) 'synchronous_commit' AND s.source OPERATOR(pg_catalog.<>) 'client') END`;

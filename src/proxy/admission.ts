@@ -12,6 +12,7 @@ import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
 import { isUntouched, markPostgres, readPostgresIdentity } from '../replication/postgres-identity.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
+import { AwaitsCopy } from '../replication/databases/connector.ts';
 
 export interface AdmissionParts {
   readonly identity: NodeIdentity;
@@ -42,6 +43,12 @@ export class ServerAdmission implements ServerCheck {
    */
   get refusal(): PgError | undefined {
     const { node, dataDir } = this.#config;
+    if (this.#parts.logRefusal?.code === 'superseded')
+      return new PgError('57P03', 'the database system is not accepting connections', {
+        severity: 'FATAL',
+        detail: `Node ${node} is fenced: the cluster has continued without it.`,
+        hint: 'Connect to another node.',
+      });
     if (this.#isAdopted || !existsSync(join(dataDir, REQUEST_FILE))) return undefined;
     return new PgError('57P03', 'the database system is not yet accepting connections', {
       severity: 'FATAL',
@@ -74,10 +81,7 @@ export class ServerAdmission implements ServerCheck {
    * without a leader it could not take a copy of another node's data, which may be what it needs.
    */
   async unlessMissing<T>(read: () => Promise<T>): Promise<T> {
-    if (await this.#awaitsCopy())
-      throw new Error(
-        "this PostgreSQL has never been part of the cluster, and will receive a copy of another node's data",
-      );
+    if (await this.#awaitsCopy()) throw new AwaitsCopy();
     try {
       return await read();
     } catch (error) {

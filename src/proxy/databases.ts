@@ -23,6 +23,7 @@ import { dropUnusedOrigins, dropUnusedSlots, removeUnusedNotes } from '../replic
 import { isDiskFull, PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { FoundSubscription } from '../subscriptions/subscriptions.ts';
+import { readProfile, type NamedValues } from '../postgres/server-profile.ts';
 
 /** Parts of the proxy that are connected to databases, by key. */
 interface Tenant {
@@ -209,6 +210,10 @@ export class Databases implements ServerObjects {
     }
   }
 
+  async schemaChanged(key: string): Promise<void> {
+    await this.#options.replica().database(key)?.schemaChanged();
+  }
+
   ownWritesIn(name: string): number {
     const key = this.keyOf(name);
     return this.#ownWrites.filter((one) => one === key).length;
@@ -316,6 +321,10 @@ export class Databases implements ServerObjects {
     } finally {
       this.#isLooking = false;
     }
+  }
+
+  profile(): Promise<NamedValues> {
+    return this.#ask(readProfile);
   }
 
   /** Of the databases that are in use. */

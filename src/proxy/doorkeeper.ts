@@ -17,6 +17,7 @@ export function createDoorkeeper(config: Config, log: Logger): HbaDoorkeeper {
     log,
     ownRules: () => config.access,
     encryptsSessions: encryptsSessions(config),
+    sessionHost: config.postgres.sessionHost,
     changed: () => {
       examineAccess(config, log).catch((error: unknown) => {
         log.error(`pg_hba.conf has changed: ${(error as Error).message}`);

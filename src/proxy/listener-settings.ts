@@ -18,7 +18,7 @@ export function readTls({ listen: { tls } }: Pick<Config, 'listen'>): ListenerTl
 
 /** How clients' sessions reach PostgreSQL. */
 export function sessionServer({ postgres }: Pick<Config, 'postgres'>, log: Logger): ListenerOptions['server'] {
-  const { host, port, sessionSsl, sslCaFile: path } = postgres;
+  const { sessionHost: host = postgres.host, port, sessionSsl, sslCaFile: path } = postgres;
   if (!encryptsSessions({ postgres })) return { host, port };
   const verifies = sessionSsl === 'verify-full';
   const ca = verifies && path !== undefined ? { setting: 'postgres.ssl_ca_file', path } : undefined;

@@ -21,7 +21,10 @@ import type { Logger } from '../runtime/log.ts';
 import type { Databases } from './databases.ts';
 import { dataNodes, decisionLog, nodeSettings } from './parts.ts';
 
-export interface NodeParts extends Pick<ClusterNodeOptions, 'keepVoice' | 'mayLetIn' | 'countedVoters' | 'onHandover'> {
+export interface NodeParts extends Pick<
+  ClusterNodeOptions,
+  'keepVoice' | 'mayLetIn' | 'countedVoters' | 'onHandover' | 'onComparison' | 'onReport'
+> {
   /** The last entry of the log on this node's own disk. */
   readonly lastIndex: LogIndex;
   readonly raft: RaftNode;
@@ -53,6 +56,8 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
     mayLetIn: parts.mayLetIn,
     countedVoters: parts.countedVoters,
     onHandover: parts.onHandover,
+    onComparison: parts.onComparison,
+    onReport: parts.onReport,
     lastIndex: parts.lastIndex,
     heartbeatInterval: config.heartbeat.interval,
     keepVoice: parts.keepVoice,

@@ -6,7 +6,7 @@ import { NodeList } from '../cluster/node-list.ts';
 import { PeerLinks } from '../cluster/links/peer-links.ts';
 import type { PeerLogs } from '../cluster/identity/peer-logs.ts';
 import { decodeCommand, decodeSnapshot } from '../commit/log-codec.ts';
-import type { Config, NodeConfig } from '../config/schema.ts';
+import { isWitness, type Config, type NodeConfig } from '../config/schema.ts';
 import { certificateName, peerTlsFiles } from '../config/tls.ts';
 import type { Snapshot } from '../consensus/core/entries.ts';
 import { DEFAULT_LIMITS, type Restored } from '../consensus/core/types.ts';
@@ -113,6 +113,7 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
   return new PeerLinks({
     self: config.node,
     cluster: cluster.name,
+    supersedes: cluster.supersedes,
     secret: cluster.secret,
     listen: peerListen,
     peers: new Map(nodes.map(({ id, peer }) => [id, peer])),
@@ -130,8 +131,17 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     },
     onBulk: (from, message) => node().onBulk(from, message),
     onUp: (peer) => node().onLinkUp(peer),
+    onStopped: (peer) => {
+      raft().stopped(peer);
+      node().step({ type: 'peer-stopped', peer });
+    },
     onDown: (peer) => {
-      log.warn({ peer }, 'peer link down');
+      // A node that joins restarts with its copy.
+      const { members } = node().core.logState;
+      log[members.has(peer) && (members.has(config.node) || isWitness(config)) ? 'warn' : 'info'](
+        { peer },
+        'peer link down',
+      );
       node().onLinkDown(peer);
     },
   });

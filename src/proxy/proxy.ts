@@ -44,6 +44,7 @@ import type { Subscriptions } from '../subscriptions/subscriptions.ts';
 import { WorkerPool } from '../workers/pool.ts';
 import type { Referee } from '../consensus/referee/referee.ts';
 import { createClientListener } from './client-listener.ts';
+import { createComparison, type ComparisonParts } from './comparison-parts.ts';
 import { createDoorkeeper } from './doorkeeper.ts';
 import { readTls } from './listener-settings.ts';
 import {
@@ -104,6 +105,7 @@ export class Proxy {
   readonly #events: EventLog;
   readonly #sequences: SequenceKeeper;
   readonly #order: SequenceOrder;
+  readonly #comparing: ComparisonParts;
   readonly #identity: NodeIdentity;
   readonly #peerLogs: PeerLogs;
   readonly #memory: Memory;
@@ -216,6 +218,8 @@ export class Proxy {
       mayLetIn: (id) => this.#nodes.mayLetIn(id),
       countedVoters: () => this.#nodes.voters,
       onHandover: (from, message) => void this.#order.handovers.onMessage(from, message),
+      onComparison: (from, message) => void this.#comparing.digests.onMessage(from, message),
+      onReport: (from, report) => this.#status.reports.receive(from, report),
     });
     this.#services.add(reporter);
     this.#node = node;
@@ -255,6 +259,7 @@ export class Proxy {
       editionChanged: () => this.#workers?.changed(),
     });
     this.#subscriptions = createSubscriptions(config, { ...jobParts, jobs: this.#jobs, sequences: this.#sequences });
+    this.#comparing = createComparison(config, { ...jobParts, links: this.#links, replica: this.#replica });
     this.#doorkeeper = createDoorkeeper(config, log);
     this.#maintenance = new Maintenance({ config, log, listener: () => this.#listener });
     this.#listener = this.#createListener(log, registry, failed);
@@ -276,7 +281,9 @@ export class Proxy {
       recloner: this.#recloner,
       bypasses: this.#bypasses,
       jobs: this.#jobs,
+      comparison: this.#comparing.comparison,
       events: this.#events,
+      databases: this.#databases,
       conflicts,
       log,
     });
@@ -322,6 +329,8 @@ export class Proxy {
       this.#maintenance.look();
       if (this.#maintenance.since !== null) this.#node.step({ type: 'lease-yield' });
       this.#nodes.look();
+      // The peers learn of maintenance no later than the command that waits for it in this node's status.
+      this.#status.reports.publish();
     });
     services.every(1000, () => void this.#noteIdentity());
     services.every(10_000, () => this.#compact());
@@ -330,6 +339,7 @@ export class Proxy {
     services.add(this.#recloner);
     services.add(this.#sequences);
     services.add(this.#order);
+    services.add(this.#comparing.comparison);
     services.add(this.#subscriptions);
     services.every(1000, () => this.#subscriptions.look());
     // Before all that waits for PostgreSQL, which may not answer: until it has left, the others wait for this node.

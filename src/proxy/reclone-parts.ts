@@ -6,6 +6,7 @@ import { donorsAmong } from '../reclone/donors.ts';
 import type { TargetServer } from '../reclone/logical-copy/target-server.ts';
 import { LogicalTarget } from '../reclone/logical-target.ts';
 import { PhysicalTarget } from '../reclone/physical-target.ts';
+import { foreignSlots } from '../reclone/foreign-slots.ts';
 import { Recloner } from '../reclone/recloner.ts';
 import { placeTablespaces, type OwnPlaces } from '../reclone/tablespace-places.ts';
 import type { BypassRecord } from '../cluster/bypass-record.ts';
@@ -91,7 +92,7 @@ function serverOptions({ postgres, keepalive }: Config): TargetServer['server'] 
 /**
  * pg_dump connects as the proxy does. Secrets are in the environment rather than in arguments, which everybody sees.
  */
-function libpqEnvironment({ postgres }: Config): LibpqEnvironment {
+export function libpqEnvironment({ postgres }: Pick<Config, 'postgres'>): LibpqEnvironment {
   return {
     PGHOST: postgres.host,
     PGPORT: String(postgres.port),
@@ -123,7 +124,7 @@ async function presentTablespaces(config: Config): Promise<OwnPlaces['present']>
   }
 }
 
-/** Where this node's PostgreSQL stands for a logical copy. Throws where there is no database to make it from. */
+/** Where this node's PostgreSQL stands for a logical copy. */
 export function createLogicalTarget(config: Config): LogicalTarget {
   const { postgres, node, cluster, sequences, dataDir } = config;
   const maintenance = maintenanceDatabase(config.databases, postgres.database);
@@ -143,14 +144,8 @@ function createTargets(config: Config): { targets: CopyTarget[]; unusable: strin
     targets.push(
       new PhysicalTarget(new DataDirectory(dataDirectory), namedDatabases(config), (donors) => place(config, donors)),
     );
-  let unusable = 'reclone.data_directory, stop and start are not set';
-  if (method === 'physical') return { targets, unusable };
-  try {
-    targets.push(createLogicalTarget(config));
-  } catch (error) {
-    unusable += `, and ${(error as Error).message}`;
-  }
-  return { targets, unusable };
+  if (method !== 'physical') targets.push(createLogicalTarget(config));
+  return { targets, unusable: 'reclone.data_directory, stop and start are not set' };
 }
 
 export function createRecloner(config: Config, parts: RecloneParts): Recloner {
@@ -174,6 +169,7 @@ export function createRecloner(config: Config, parts: RecloneParts): Recloner {
     hopeless: () => catchUp.hopeless,
     isMember: () => node.core.state === 'member',
     worthKeeping: () => worthKeeping(parts),
+    slots: () => foreignSlots(config),
     donors: () =>
       donorsAmong(otherNodes(config), {
         leader: raft.status.leader,

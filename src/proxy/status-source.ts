@@ -11,6 +11,7 @@ import type { ClusterNode } from '../cluster/node.ts';
 import { NO_LEADER } from '../commit/core/reports.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
+import type { Comparison } from '../comparison/comparison.ts';
 import type { Config } from '../config/schema.ts';
 import { shownSettings } from '../config/shown-settings.ts';
 import type { RaftNode } from '../consensus/raft-node.ts';
@@ -22,7 +23,13 @@ import type { TransactionSpool } from '../replication/decode/spool.ts';
 
 import type { Listener } from '../session/frontend/listener.ts';
 import type { Maintenance } from './operations/maintenance.ts';
-import { dataNodes, witnessesOf } from './parts.ts';
+import { dataNodes, otherNodes, witnessesOf } from './parts.ts';
+import { VERSION } from '../runtime/version.ts';
+import { NodeReports } from '../cluster/node-reports.ts';
+import { REPORTS_SINCE } from '../commit/core/protocol-version.ts';
+import { findDrift, versionIn } from '../postgres/server-profile.ts';
+import type { NodeId } from '../runtime/ids.ts';
+import type { Databases } from './databases.ts';
 
 interface Parts {
   readonly config: Config;
@@ -40,7 +47,9 @@ interface Parts {
   readonly recloner: Recloner;
   readonly bypasses: BypassRecord;
   readonly jobs: JobCenter;
+  readonly comparison: Comparison;
   readonly events: EventLog;
+  readonly databases: Pick<Databases, 'profile'>;
   readonly conflicts: ConflictLog;
   readonly log: Logger;
 }
@@ -48,13 +57,13 @@ interface Parts {
 /** Milliseconds between two lines of the log about a node that catches up. */
 const REPORT_EVERY = 5000;
 
-const VERSION = '0.1.0';
-
 /** Of advisory locks in the status. */
 const SHOWN_LOCKS = 200;
+const SHOWN_ADDRESSES = 50;
 
 /** What this node knows of itself and the others, for `/status` and for the gauges. */
 export class NodeStatusSource implements StatusSource {
+  readonly reports: NodeReports;
   readonly #parts: Parts;
   readonly #startedAt = new Date().toISOString();
   readonly #progress = new CatchUpProgress();
@@ -68,6 +77,21 @@ export class NodeStatusSource implements StatusSource {
 
   constructor(parts: Parts) {
     this.#parts = parts;
+    const { config, node, links, replica, listener, maintenance, databases, log } = parts;
+    this.reports = new NodeReports({
+      describe: () => ({
+        version: VERSION,
+        startedAt: this.#startedAt,
+        maintenance: maintenance.since,
+        clients: listener.addresses.slice(0, SHOWN_ADDRESSES),
+        retainedWal: Math.max(0, ...replica.retainedWal.values()),
+      }),
+      readProfile: () => (replica.isUp ? databases.profile() : undefined),
+      peers: () =>
+        otherNodes(config).filter((id) => links.isUp(id) && (node.heardOf(id)?.version ?? 0) >= REPORTS_SINCE),
+      send: (to, report) => links.send(to, report),
+      log,
+    });
     parts.metrics.peerMessages = parts.links.traffic.messages;
     parts.metrics.refresh = () => this.#setGauges();
   }
@@ -111,7 +135,7 @@ export class NodeStatusSource implements StatusSource {
       term,
       leader,
       log: { last: lastIndex, committed: commitIndex },
-      nodes: dataNodes(config).map((other) => this.#node(other)),
+      nodes: dataNodes(config).map((other) => ({ ...this.#node(other), report: this.#report(other.id) })),
       witnesses: witnessesOf(config, (id) => this.#parts.links.isUp(id)),
       links: this.#parts.links.protections,
       referee: this.#parts.referee?.status ?? null,
@@ -125,10 +149,11 @@ export class NodeStatusSource implements StatusSource {
       advisoryLocks: node.core.logState.locks.list(SHOWN_LOCKS),
       postgres: {
         state: replica.isUp ? 'up' : 'down',
-        version: null,
+        version: versionIn(this.reports.own.profile),
         address: `${config.postgres.host}:${config.postgres.port}`,
       },
       bypasses: this.#parts.bypasses.current,
+      comparison: this.#parts.comparison.status,
       catchUp: this.#progress.progress ?? null,
       reclone: this.#parts.recloner.status,
       clients: listener.sessions,
@@ -144,6 +169,26 @@ export class NodeStatusSource implements StatusSource {
     const nodes = dataNodes(config).map((other) => ({ ...this.#node(other), leads: other.id === leader }));
     const lease = commits.lease.status;
     return { nodes, lease, conflicts: conflicts.list, events: events.list, settings: shownSettings(config) };
+  }
+
+  lags(): readonly Pick<NodeStatus, 'id' | 'lag'>[] {
+    return dataNodes(this.#parts.config).map((other) => ({ id: other.id, lag: this.#node(other).lag }));
+  }
+
+  #report(id: NodeId): NodeStatus['report'] {
+    const { own } = this.reports;
+    const report = id === this.#parts.config.node ? own : this.reports.of(id);
+    if (report === undefined) return undefined;
+    const { version, startedAt, maintenance, clients, retainedWal, profile } = report;
+    return {
+      version,
+      startedAt,
+      maintenance,
+      retainedWal,
+      postgresVersion: versionIn(profile),
+      clients: clients.map(([address, sessions]) => ({ address, sessions })),
+      drift: findDrift(own.profile, profile),
+    };
   }
 
   #node({ id, client }: Config['nodes'][number]): NodeStatus {
@@ -230,6 +275,7 @@ export class NodeStatusSource implements StatusSource {
     metrics.recloneBytes.set(this.#parts.recloner.status?.bytes ?? 0);
     metrics.catchUpRemaining.set(progress?.remaining ?? 0);
     metrics.catchUpSeconds.set(progress?.secondsLeft ?? 0);
+    metrics.setComparison(this.#parts.comparison.status);
     this.#countTraffic();
     for (const { id } of dataNodes(config)) {
       metrics.setMember(id, node.core.logState.members.has(id));

@@ -35,8 +35,8 @@ import {
 } from './parts.ts';
 import { Services } from './services.ts';
 import type { Supervisor } from './supervisor.ts';
+import { VERSION } from '../runtime/version.ts';
 
-const VERSION = '0.1.0';
 const IS_WITNESS = 'this node is a witness: it votes, and holds no data';
 /** Entries of the log that gather before they are compacted: nobody here reads them again. */
 const COMPACT_EVERY = 1000;
@@ -74,6 +74,8 @@ export class Witness {
     const identity = new IdentityFile(config.dataDir);
     if (identity.current !== undefined) refuseForeignLog(identity.current, config.cluster.name, config.node);
     const lost = judgeLog(identity.current, lastIndexOf(restored), isNew);
+    if (lost?.code === 'superseded')
+      throw new Error('this witness is fenced, because the cluster has continued without it: set it up again');
     if (lost !== undefined)
       log.error(`${lost.reason}: this witness starts with a new decision log, and does not vote until it is admitted`);
     const known = lost === undefined ? identity.current : undefined;

@@ -6,6 +6,7 @@ import { periodically } from '../runtime/periodic.ts';
 import type { Hopeless } from '../cluster/catch-up/catch-up-troubles.ts';
 import { UnlikeDonor, type CloneClient } from './clone-client.ts';
 import { chooseCopy, type Choice, type CopyMethod, type CopyReceiver, type CopyTarget } from './copy-target.ts';
+import { describeSlots } from './foreign-slots.ts';
 
 /**
  * Written by `pgmm reclone` into `data_dir`: empty, or with the id of the only node that may be the donor. It stays
@@ -59,6 +60,8 @@ export interface RecloneOptions {
   readonly donors: () => readonly Donor[];
   /** Why this node's data must not be thrown away before somebody has said so; undefined when nothing would be lost. */
   readonly worthKeeping: () => string | undefined;
+  /** See foreign-slots.ts. Only an operator may drop them. */
+  readonly slots?: () => Promise<readonly string[] | Error>;
   readonly isMember: () => boolean;
   /** A copy is complete: the proxy is to stop, so that it can be put in place. */
   readonly complete: () => void;
@@ -210,7 +213,8 @@ export class Recloner {
       this.#hold(
         donors.length === 0
           ? `${reason}, but no member of the cluster is reachable`
-          : `${reason}, but writes bypassed the proxy of node ${bypassed}, and a copy would contain them: ${BY_HAND}`,
+          : `${reason}, but writes may have bypassed the proxy of node ${bypassed}, and a copy would contain them: ` +
+              BY_HAND,
       );
       return undefined;
     }
@@ -223,7 +227,7 @@ export class Recloner {
       this.#unlike.clear();
       this.#notBefore = performance.now() + RETRY_DELAY;
     } else if (usable.some(({ node, bypassed }) => node === choice.donor && bypassed))
-      this.#options.log.warn(`the copy will contain the writes that bypassed the proxy of node ${choice.donor}`);
+      this.#options.log.warn(`the copy will contain any writes that bypassed the proxy of node ${choice.donor}`);
     return choice;
   }
 
@@ -236,11 +240,20 @@ export class Recloner {
   async #copy(target: CopyTarget, donor: NodeId, need: Need): Promise<void> {
     const { log, complete } = this.#options;
     const { method } = target;
-    log.warn({ donor, method }, `${need.reason}: taking a ${method} copy of the data of node ${donor}`);
+    const slots = need.asked ? undefined : await this.#options.slots?.();
+    if (slots !== undefined && !(slots instanceof Error) && slots.length > 0) {
+      this.#notBefore = performance.now() + RETRY_DELAY;
+      this.#hold(`${need.reason}, but a copy would drop ${describeSlots(slots)}: ${BY_HAND}`);
+      return;
+    }
+    log[need.asked ? 'info' : 'warn'](
+      { donor, method },
+      `${need.reason}: taking a ${method} copy of the data of node ${donor}`,
+    );
     try {
       this.#standsAt = this.#options.donors().find(({ node }) => node === donor)?.committed;
       const bytes = await this.#receive(target, donor, need);
-      log.warn({ donor, bytes }, `the copy of node ${donor} is complete`);
+      log.info({ donor, bytes }, `the copy of node ${donor} is complete`);
       this.#status = { ...this.#status!, state: 'complete' };
       complete();
     } catch (error) {

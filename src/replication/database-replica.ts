@@ -455,6 +455,11 @@ export class DatabaseReplica {
     return this.#schema.safety;
   }
 
+  /** A job has changed the schema. */
+  schemaChanged(): Promise<void> {
+    return this.#schema.changed();
+  }
+
   get history(): DatabaseHistory {
     return this.#history;
   }

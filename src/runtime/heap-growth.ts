@@ -5,5 +5,5 @@ import { setFlagsFromString } from 'node:v8';
  * them. A large transaction is all buffers: a proxy would spend more than half of its time collecting.
  */
 export function letHeapGrow(): void {
-  setFlagsFromString('--heap-growing-percent=200');
+  setFlagsFromString('--heap-growing-percent=100');
 }

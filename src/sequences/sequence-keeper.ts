@@ -72,8 +72,8 @@ export class SequenceKeeper implements Sequences {
   }
 
   /** Not shared with a claim in progress, which may have read the sequence before the caller took its values. */
-  async claim(database: string, relation: number): Promise<boolean> {
-    const sql = `multimaster.claim_apart(${relation}::pg_catalog.oid, ${NODES})`;
+  async claim(database: string, relation: number, wasSet: boolean): Promise<boolean> {
+    const sql = `multimaster.claim_apart(${relation}::pg_catalog.oid, ${wasSet}, ${NODES})`;
     const claims = await this.writer.write(database, { sql, values: [this.nodes] });
     for (const due of claims?.due ?? []) void this.extend(database, due);
     return claims !== undefined && claims.lost === undefined;

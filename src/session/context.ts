@@ -188,6 +188,12 @@ export class Context implements ContextParts {
     return (this.reads.usesLease ?? this.commits.lease.isDefault) && this.commits.lease.isAvailable;
   }
 
+  /** True if any query may take advisory locks through an object whose name the classifier does not know. */
+  get doubtsLocks(): boolean {
+    const { definesLocks, hasViews } = this.backend.temporary;
+    return definesLocks || this.transaction.definesLocks || (hasViews && this.classifier.hidesAdvisoryLocks);
+  }
+
   /** True if the classifier may not know all unsafe names, so that even a read needs a transaction that can write. */
   get doubtsReads(): boolean {
     return this.classifier.changingSince !== undefined || this.backend.temporary.hasViews;

@@ -20,8 +20,12 @@ export class Transaction {
   mustBeHeld = false;
   /** It has taken an advisory lock both for itself and for the session. */
   mixesLocks = false;
+  /** It has created or changed an object that may take advisory locks. */
+  definesLocks = false;
   /** It holds LISTEN or UNLISTEN; see session/features/listening.ts. */
   listens = false;
+  /** The statement that has fired deferred triggers before the probe. */
+  earlyTriggers: InjectedSegment | undefined;
   /** The statement that has carried out the ON COMMIT clauses of temporary tables. */
   onCommit: InjectedSegment | undefined;
   /** Position in the WAL before its first statement. */

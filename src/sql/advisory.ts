@@ -7,7 +7,8 @@ import type { Node, RawStatement } from './parser.ts';
 const SETTING_HINT =
   'If locks that are valid on only one node suffice, set advisory_locks to local in the configuration of the nodes.';
 
-const refused = (reason: string, hint: string): StatementKind => unsupported(reason, `${hint} ${SETTING_HINT}`);
+const refused = (reason: string, hint: string): ReturnType<typeof unsupported> =>
+  unsupported(reason, `${hint} ${SETTING_HINT}`);
 
 const PREPARED = refused(
   'PREPARE and cursors cannot take advisory locks in a coordinated database',
@@ -15,7 +16,7 @@ const PREPARED = refused(
 );
 
 /** What is gone when the statement ends, nobody can claim for it any more. */
-const RELEASED = refused(
+export const RELEASED = refused(
   'a statement cannot take an advisory lock for the session and release it in a coordinated database',
   'Use pg_advisory_xact_lock(), or take and release the lock in separate statements.',
 );
@@ -110,8 +111,9 @@ export function classifyLocks(
     return undefined;
   const used = new Set(name === 'DoStmt' ? wordsOf(textOfBlock(node)) : namesIn(node, hidden));
   const hides = [...used].filter((one) => hidden.functions.has(one));
-  if (hides.some((one) => hidden.releasing.has(one))) return RELEASED;
   const byOid = hides.some((one) => hidden.byOid.has(one));
+  if (hides.some((one) => hidden.releasing.has(one)))
+    return name === 'CallStmt' ? { type: 'locking', byOid, releases: true } : RELEASED;
   if (name === 'DoStmt') {
     const body = textOfBlock(node);
     if (releasesWhatItTakes(body)) return RELEASED;
@@ -138,6 +140,10 @@ const textOfBlock = (node: Node): string =>
 
 /** Whether a text, such as that of a function, names one of the functions. */
 export const mentionsLocks = (source: string): boolean => /pg_(?:try_)?advisory_/i.test(source);
+
+/** Whether a definition names one of those, or one of the `functions` that call them. */
+export const reachesLocks = (source: string, functions: ReadonlySet<string>): boolean =>
+  mentionsLocks(source) || (functions.size > 0 && [...wordsOf(source)].some((word) => functions.has(word)));
 
 /** Whether a text may take a lock for the session and let go of it again. */
 export const releasesWhatItTakes = (source: string): boolean =>

@@ -10,7 +10,7 @@ import { isSafe } from './encodings.ts';
 import { examine } from './lexer.ts';
 import type { Verdict } from './lexer.ts';
 import { hashNames } from './names.ts';
-import type { NameHashes, SafetyNames, SessionDependence } from './names.ts';
+import type { DefersTriggers, NameHashes, SafetyNames, SessionDependence } from './names.ts';
 import { HashedReach } from './reach.ts';
 import type { Words } from './reach.ts';
 import { UnsafeSince } from './unsafe-since.ts';
@@ -108,6 +108,16 @@ export class Classifier {
     return changingSince !== undefined || hiddenAdvisory?.fires === true;
   }
 
+  /** The functions that take advisory locks, directly or through others. */
+  get lockingFunctions(): ReadonlySet<string> {
+    return (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN).functions;
+  }
+
+  /** The functions that take an advisory lock for the session and release it. */
+  get releasingFunctions(): ReadonlySet<string> {
+    return (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN).releasing;
+  }
+
   /** Those may have keys that are made of object ids. */
   get hidesLocksByOid(): boolean {
     return (this.#safety().hiddenAdvisory?.byOid.size ?? 0) > 0;
@@ -200,7 +210,7 @@ export class Classifier {
   }
 
   /** Whether triggers of users may run within COMMIT; `unknown` as above. */
-  get defersTriggers(): boolean | 'unknown' {
+  get defersTriggers(): DefersTriggers | 'unknown' {
     const { defersTriggers = false, changingSince } = this.#safety();
     return changingSince === undefined ? defersTriggers : 'unknown';
   }

@@ -5,9 +5,20 @@ import { DDL_RULES, fillTable, TEMPORARY } from './ddl.ts';
 import { withEnabledSubscriptions } from './enabled-subscriptions.ts';
 import type { StatementKind } from './kinds.ts';
 import { clusterJob, reindexJob, vacuumJob } from './jobs.ts';
-import { asJob, COPY_IN, LOCAL, MAYBE, OF_SESSION, READ, TRUNCATE, WRITE, mayCall, unsupported } from './kinds.ts';
+import {
+  asJob,
+  COPY_IN,
+  LOCAL,
+  LOCAL_COMMIT,
+  MAYBE,
+  OF_SESSION,
+  READ,
+  TRUNCATE,
+  WRITE,
+  mayCall,
+  unsupported,
+} from './kinds.ts';
 import { listenLater, unlistenLater } from './listening.ts';
-import { LARGE_OBJECT_FUNCTIONS } from './names.ts';
 import { notify, withoutNotify } from './notify.ts';
 import type { Charset } from './grammar.ts';
 import { child, descendants, firstEntry, flag, list, parseBytes, text } from './parser.ts';
@@ -79,7 +90,7 @@ const RULES: Readonly<Partial<Record<string, Rule>>> = {
   CheckPointStmt: LOCAL,
   VacuumStmt: (node) => {
     const job = vacuumJob(node);
-    return job === undefined ? LOCAL : asJob(job);
+    return job === undefined ? LOCAL_COMMIT : asJob(job);
   },
   ClusterStmt: (node) => asJob(clusterJob(node)),
   ReindexStmt: (node) => asJob(reindexJob(node)),
@@ -178,20 +189,10 @@ const namesLocks = (node: Node): boolean => descendants(node, 'LockingClause').n
 /** CURSOR_OPT_HOLD in parsenodes.h. */
 const HOLD = 0x20;
 
-/**
- * The query of a cursor WITH HOLD runs at COMMIT, in read-only mode, which does not keep PostgreSQL 15 from changing
- * large objects.
- */
+const HOLDS_CURSOR: StatementKind = { type: 'local', forgets: { what: 'nothing' }, holdsCursor: true };
+
 function declareCursor(node: Node): StatementKind {
-  if (((node['options'] as number | undefined) ?? 0) & HOLD) {
-    for (const call of descendants(node, 'FuncCall')) {
-      const name = text(child(list(call, 'funcname').at(-1) ?? {}, 'String'), 'sval');
-      if (LARGE_OBJECT_FUNCTIONS.includes(name))
-        return unsupported(`${name}() is not supported in a cursor WITH HOLD`, 'Call it in a separate statement.');
-    }
-    return { type: 'local', forgets: { what: 'nothing' }, holdsCursor: true };
-  }
-  return LOCAL;
+  return ((node['options'] as number | undefined) ?? 0) & HOLD ? HOLDS_CURSOR : LOCAL;
 }
 
 const COPY_OUT: StatementKind = { type: 'read', runsQuery: true };

@@ -36,12 +36,21 @@ function readRelations({ name, node }: RawStatement): string[] | undefined {
     }
     case 'ViewStmt':
     case 'CreateTableAsStmt':
-      return [...descendants(node['query'], 'RangeVar')].map(ofRelation);
+      return queried(node['query']);
     case 'SelectStmt':
-      return intoClause(node) === undefined ? [] : [...descendants(node, 'RangeVar')].map(ofRelation);
+      return intoClause(node) === undefined ? [] : queried(node);
     default:
       return undefined;
   }
+}
+
+/** A WITH query hides a relation of its name. */
+function queried(query: unknown): string[] {
+  const hidden = [...descendants(query, 'CommonTableExpr')].map((one) => text(one, 'ctename'));
+  const inner = [...descendants(query, 'CommonTableExpr')].flatMap((one) => [...descendants(one, 'RangeVar')]);
+  const isHidden = (one: Node): boolean =>
+    text(one, 'schemaname') === '' && hidden.includes(text(one, 'relname')) && !inner.includes(one);
+  return [...descendants(query, 'RangeVar')].filter((one) => !isHidden(one)).map(ofRelation);
 }
 
 function changedRelations({ name, node }: RawStatement): string[] {

@@ -10,11 +10,12 @@ import {
 } from './databases.ts';
 import { alterEventTrigger } from './event-triggers.ts';
 import { createIndexJob, detachJob, dropIndexJob } from './jobs.ts';
-import { asJob, DDL, LOCAL, TRUNCATE, unsupported, WRITE } from './kinds.ts';
+import { asJob, DDL, LOCAL_COMMIT, TRUNCATE, unsupported, WRITE } from './kinds.ts';
 import { dropOfOwn } from './own-objects.ts';
 import { child, descendants, firstEntry, flag, list, text } from './parser.ts';
 import type { Node } from './parser.ts';
 import { alterSubscription, createSubscription, dropSubscription } from './subscriptions.ts';
+import { callsTemporary } from './temporary-tables.ts';
 
 /** Marks what temporary-tables.ts makes. As a refusal it is left under EXPLAIN, of which no event trigger hears. */
 export const TEMPORARY = unsupported(
@@ -132,7 +133,7 @@ export const DDL_RULES: Readonly<Partial<Record<string, Rule>>> = {
   /** To what each machine has. */
   AlterDatabaseRefreshCollStmt: DDL,
   /** Each server has a configuration of its own, as it has a machine of its own. */
-  AlterSystemStmt: LOCAL,
+  AlterSystemStmt: LOCAL_COMMIT,
   CreateEventTrigStmt: (node) => (text(node, 'eventname') === 'login' ? LOGIN_TRIGGER : DDL),
   AlterEventTrigStmt: alterEventTrigger,
   CreatePublicationStmt: DDL,
@@ -209,14 +210,14 @@ function createFromQuery(node: Node): StatementKind {
 }
 
 /**
- * CREATE TABLE … AS and SELECT … INTO: the rows travel as rows; see without-rows.ts. The other nodes have neither the
- * client's parameters nor its prepared statements: what is made with those is not announced, so the event triggers
- * describe it to them.
+ * CREATE TABLE … AS and SELECT … INTO: the rows travel as rows; see without-rows.ts. The other nodes lack the
+ * client's parameters, prepared statements and temporary functions: what is made with those is not announced, so the
+ * event triggers describe it to them.
  */
 export function fillTable(into: Node, query: Node): StatementKind {
   if (isTemporary(child(into, 'rel'))) return TEMPORARY;
   const isOfClient = 'ExecuteStmt' in query || descendants(query, 'ParamRef').next().done !== true;
-  return isOfClient ? UNANNOUNCED : DDL;
+  return isOfClient || callsTemporary(query) ? UNANNOUNCED : DDL;
 }
 
 function alterTable(node: Node): StatementKind {

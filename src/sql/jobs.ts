@@ -100,6 +100,10 @@ export interface JobStatement {
   readonly prelude?: string;
 }
 
+/** True if PostgreSQL always runs the statement in several transactions, unless it names a temporary table. */
+export const commitsOnItsWay = ({ action, tag, sweep }: JobStatement): boolean =>
+  ['create-index', 'reindex', 'detach-partition'].includes(action) || tag === 'VACUUM' || sweep !== undefined;
+
 const qualified = (relation: Node): string =>
   [text(relation, 'schemaname'), text(relation, 'relname')].filter(Boolean).map(quote).join('.');
 

@@ -91,9 +91,15 @@ export type StatementKind =
   | { readonly type: 'lock'; readonly locks: LockStatement }
   /**
    * May take such locks of its own accord, which shows when it has run. `byOid`: their keys may be made of the object
-   * ids of tables.
+   * ids of tables. `releases`: a CALL that may also release them, which only a procedure that commits may do.
    */
-  | { readonly type: 'locking'; readonly byOid: boolean; readonly mayCommit?: true; readonly instead?: Instead }
+  | {
+      readonly type: 'locking';
+      readonly byOid: boolean;
+      readonly releases?: true;
+      readonly mayCommit?: true;
+      readonly instead?: Instead;
+    }
   /** Replayed on the other nodes as a statement. */
   | { readonly type: 'ddl'; readonly instead?: Instead }
   /** Takes no transaction: every node runs it for itself, and the client waits for all. */
@@ -106,6 +112,8 @@ export type StatementKind =
    */
   | {
       readonly type: 'local';
+      /** PostgreSQL commits after it, even in a pipeline. */
+      readonly commits?: true;
       readonly forgets: Forgets;
       readonly sets?: 'other' | 'reads' | 'checks';
       readonly holdsCursor?: true;
@@ -151,6 +159,7 @@ export const COPY_IN: StatementKind = { type: 'write', certain: true, copyIn: tr
 export const DDL: StatementKind = { type: 'ddl' };
 export const asJob = (job: JobStatement): StatementKind => ({ type: 'job', job });
 export const LOCAL: StatementKind = { type: 'local', forgets: { what: 'nothing' } };
+export const LOCAL_COMMIT: StatementKind = { type: 'local', forgets: { what: 'nothing' }, commits: true };
 
 export function unsupported(reason: string, hint: string): Extract<StatementKind, { type: 'unsupported' }> {
   return { type: 'unsupported', reason, hint };
@@ -246,6 +255,6 @@ export function needsTransaction(kind: StatementKind): boolean {
     kind.type === 'set-read-only' ||
     // Outside a transaction it would tell that those of reads are read-only.
     (kind.type === 'show-read-only' && kind.name === 'transaction_read_only') ||
-    (kind.type === 'local' && kind.sets !== undefined)
+    (kind.type === 'local' && (kind.sets !== undefined || kind.holdsCursor === true))
   );
 }

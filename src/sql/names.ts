@@ -12,6 +12,9 @@ export interface SessionDependence {
   readonly ofUser: boolean;
 }
 
+/** Whether some trigger of a user's can be put off until COMMIT, and whether such a one may create temporary tables. */
+export type DefersTriggers = boolean | 'makes temporary';
+
 /** What the catalog knows of this database that a statement's text does not show. Names as the catalog stores them. */
 export interface SafetyNames {
   /** Functions that may change something, or whose effects are not known. */
@@ -28,8 +31,7 @@ export interface SafetyNames {
   readonly hidesLocks: boolean;
   /** Undefined where CHECK constraints, generated columns, indexes and domains are the same for every session. */
   readonly dependsOnSession?: SessionDependence | undefined;
-  /** Some trigger of a user's can be put off until COMMIT. */
-  readonly defersTriggers?: boolean;
+  readonly defersTriggers?: DefersTriggers;
   /** Undefined until the schema has been still for a moment, and where no statement is confined. */
   readonly reach?: Reach | undefined;
   /**
@@ -43,7 +45,7 @@ export interface SafetyNames {
 export const NOTHING_KNOWN: SafetyNames = { volatileNames: new Set(), taintedRelations: new Set(), hidesLocks: false };
 
 /** They change large objects. PostgreSQL 15 lets them do so in read-only mode. */
-export const LARGE_OBJECT_FUNCTIONS: readonly string[] = [
+const LARGE_OBJECT_FUNCTIONS: readonly string[] = [
   ...['lo_create', 'lo_creat', 'lo_unlink', 'lo_put', 'lo_from_bytea', 'lo_import', 'lowrite', 'lo_truncate'],
   'lo_truncate64',
 ];

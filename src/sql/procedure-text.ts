@@ -1,4 +1,5 @@
 import { plainLiteral } from '../runtime/sql-text.ts';
+import { wordsOf } from './advisory.ts';
 import { GrammarFailure } from './grammar.ts';
 import { BEFORE_STATEMENT, bodyIn, withNotifyCalls } from './notify.ts';
 import { parse, scan } from './parser.ts';
@@ -16,9 +17,11 @@ const MAX_LENGTH = 256 * 1024;
 /** By a quick look at its words. */
 export const mayEndTransactions = (source: string): boolean => /commit|rollback|call/i.test(source);
 
-/** A statement that may end a transaction, by its place in the text, without its semicolon. */
+/** A statement that must come to a gate, or may lead to one, by its place in the text, without its semicolon. */
 type Step = { readonly start: number; readonly end: number } & (
   | { readonly type: 'end' }
+  /** PERFORM pg_advisory_unlock(…): the proxy must claim the lock before it is gone. */
+  | { readonly type: 'unlock' }
   | { readonly type: 'call'; readonly name: string; readonly nameEnd: number }
   /** Without a body where it is in another language. */
   | { readonly type: 'do'; readonly body: ProcedureText | undefined }
@@ -57,6 +60,13 @@ export class ProcedureText {
     return this.#tokens.length > 0 && !/\bclose\s+all\b/i.test(this.#text);
   }
 
+  /** The words of the text, apart from the calls that release an advisory lock at a gate. */
+  get ungatedWords(): string[] {
+    const gated = this.#steps.filter(({ type }) => type === 'unlock');
+    const others = this.#tokens.filter(({ start }) => !gated.some((step) => start >= step.start && start < step.end));
+    return others.flatMap((token) => [...wordsOf(token.text)]);
+  }
+
   /** The procedures that it calls, by their names as they are written. */
   get calls(): string[] {
     return this.#steps.flatMap((step) =>
@@ -91,6 +101,8 @@ export class ProcedureText {
     switch (step.type) {
       case 'end':
         return `${this.#text.slice(step.start, step.end)}; ${setGate(gating, true)}`;
+      case 'unlock':
+        return `IF multimaster.claim_locks(${gating.mailbox}) THEN END IF; ${this.#text.slice(step.start, step.end)}`;
       case 'do':
         return step.body === undefined ? undefined : `DO ${plainLiteral(step.body.gatedBody(gating))}`;
       case 'call': {
@@ -110,6 +122,8 @@ export class ProcedureText {
       while (this.#word(this.#semicolon(last) + 1) === 'set') last = this.#semicolon(last) + 1;
       return { type: 'end', ...this.#place(at, last) };
     }
+    if (word === 'perform' && this.#word(at + (next === 'pg_catalog' ? 3 : 1)).startsWith('pg_advisory_unlock'))
+      return { type: 'unlock', ...this.#place(at) };
     if (word === 'do' && next !== 'nothing') {
       const place = this.#place(at);
       return { type: 'do', ...place, body: bodyOf(this.#text.slice(place.start, place.end)) };

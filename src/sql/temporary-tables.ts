@@ -2,7 +2,7 @@ import { plainLiteral, quote } from '../runtime/sql-text.ts';
 import { OF_SESSION, TAG_NOTICE, WRITE } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 import { child, descendants, firstEntry, flag, list, parse, text, tokens } from './parser.ts';
-import type { Node } from './parser.ts';
+import type { Node, RawStatement } from './parser.ts';
 import { charactersOf, nameEnd, Source } from './source.ts';
 import { intoClause } from './without-rows.ts';
 
@@ -98,6 +98,8 @@ function asHeir(made: StatementKind, node: Node, rest: Source): StatementKind {
 /** Words of the client's, and the characters before them. */
 interface Own {
   readonly words: string;
+  /** The same with ON COMMIT. */
+  readonly asWritten?: string;
   readonly before: number;
 }
 
@@ -112,12 +114,19 @@ const named = (relation: Node, source: Source): { relation: Node; rest: Source }
 /** What stands behind the name but ON COMMIT, which only PostgreSQL's own temporary tables can have. */
 function withoutClause(rest: Source, clause = '', at = 0): Own {
   const words = clause === '' || clause === 'ONCOMMIT_NOOP' ? 0 : clause === 'ONCOMMIT_DROP' ? 3 : 4;
-  return { words: rest.without(at, at + words), before: rest.before(0) };
+  return { words: rest.without(at, at + words), asWritten: rest.between(0), before: rest.before(0) };
 }
 
 function table(relation: Node, ifNotExists: boolean, own: Own, clause: string, tag: string, as = ''): StatementKind {
   const atCommit = AT_COMMIT[clause] ?? '';
-  return make('table', relation, [String(ifNotExists), atCommit, as], own, tag, atCommit !== '');
+  return make(
+    'table',
+    relation,
+    [String(ifNotExists), atCommit, as, own.asWritten ?? own.words],
+    own,
+    tag,
+    atCommit !== '',
+  );
 }
 
 function make(
@@ -160,3 +169,21 @@ export function namesTemporarySchema(node: Node): boolean {
   if (text(child(node, 'typevar'), 'schemaname') === 'pg_temp') return true;
   return [...made, ...changed].some((names) => names.length > 1 && names[0] === 'pg_temp');
 }
+
+/** Whether an expression in a tree calls a function in schema pg_temp. No other node can evaluate it. */
+export const callsTemporary = (tree: unknown): boolean =>
+  [...descendants(tree, 'FuncCall')].some((call) => stringsOf(list(call, 'funcname')).at(-2) === 'pg_temp');
+
+/** Whether a statement creates a relation in the first schema of the search path. */
+export function createsInPath({ name, node }: RawStatement): boolean {
+  const into = name === 'SelectStmt' ? intoClause(node) : child(node, 'into');
+  const key = CREATED[name];
+  const made = key === undefined ? child(into ?? {}, 'rel') : child(node, key);
+  return text(made, 'relname') !== '' && text(made, 'schemaname') === '';
+}
+
+const CREATED: Readonly<Partial<Record<string, string>>> = {
+  CreateStmt: 'relation',
+  ViewStmt: 'view',
+  CreateSeqStmt: 'sequence',
+};

@@ -107,7 +107,7 @@ export class ApplyRun {
         this.#commitLsn = undefined;
         return readLsn(message, 10);
       case Message.relation:
-        this.#onRelation(readRelation(message));
+        await this.#onRelation(readRelation(message));
         break;
       case Message.insert:
       case Message.update:
@@ -126,10 +126,28 @@ export class ApplyRun {
     return undefined;
   }
 
-  #onRelation(relation: Relation): void {
+  async #onRelation(relation: Relation): Promise<void> {
     const part = this.#options.definition.tables[tableName(relation)];
+    if (part === undefined) await this.#checkSkipped(relation);
     const since = part === undefined ? undefined : this.#positionOf(part ?? ALL);
     this.#relations.set(relation.id, { relation, since });
+  }
+
+  /** PostgreSQL skips the changes of a table that was not subscribed to, but stops if there is no such table. */
+  async #checkSkipped(relation: Relation): Promise<void> {
+    await this.#rows.settle();
+    const exists = `SELECT WHERE pg_catalog.to_regclass(${plainLiteral(tableName(relation))}) IS NOT NULL`;
+    if ((await this.#options.session.connection.query(exists)).length === 0) {
+      const name = `${relation.schema}.${relation.name}`;
+      throw new PgError('55000', `logical replication target relation "${name}" does not exist`);
+    }
+    await this.#checkDefinition();
+  }
+
+  async #checkDefinition(): Promise<void> {
+    const { definition, session } = this.#options;
+    if (!isDeepStrictEqual(await session.definition(definition.name), definition))
+      throw new PgError('40001', 'the subscription has been changed');
   }
 
   /**
@@ -156,8 +174,7 @@ export class ApplyRun {
   async #commit(part: string, position: Lsn): Promise<void> {
     const { definition, session, log } = this.#options;
     await this.#rows.settle();
-    if (!isDeepStrictEqual(await session.definition(definition.name), definition))
-      throw new PgError('40001', 'the subscription has been changed');
+    await this.#checkDefinition();
     const values = [definition.key ?? '', part, formatLsn(this.#positionOf(part)), formatLsn(position)];
     await session.commit(`SELECT multimaster.advance_subscription(${values.map(plainLiteral).join(', ')})`);
     this.#progress.set(part, position);

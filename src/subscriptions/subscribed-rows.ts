@@ -3,7 +3,7 @@ import { BulkChanges } from '../replication/apply/bulk/bulk-changes.ts';
 import { StatementPipeline } from '../replication/apply/pipeline.ts';
 import type { TableSink } from '../replication/apply/role-batch.ts';
 import { RolePipeline } from '../replication/apply/role-pipeline.ts';
-import { TableStatements } from '../replication/apply/statements.ts';
+import { tableName, TableStatements } from '../replication/apply/statements.ts';
 import { needsOwner } from '../replication/apply/table-access.ts';
 import { loadTableInfo } from '../replication/apply/table-info.ts';
 import { truncate } from '../replication/apply/truncate.ts';
@@ -11,9 +11,17 @@ import type { Relation } from '../replication/pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../replication/pgoutput/tuples.ts';
 import type { ServerConnection } from '../postgres/connection.ts';
 import { PgError } from '../runtime/errors.ts';
-import { quote } from '../runtime/sql-text.ts';
+import { plainLiteral, quote } from '../runtime/sql-text.ts';
 
 const STATEMENT_CACHE = 200;
+
+/** The columns of a table's replica identity index, or else of its primary key. */
+const keySql = (table: string): string => `
+SELECT a.attname FROM (
+  SELECT * FROM pg_catalog.pg_index
+  WHERE indrelid = ${plainLiteral(table)}::pg_catalog.regclass AND indimmediate AND (indisreplident OR indisprimary)
+  ORDER BY indisreplident DESC LIMIT 1
+) i JOIN pg_catalog.pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1])`;
 
 /** Writes a publisher's changes to the tables of the same names. */
 export class SubscribedRows {
@@ -23,6 +31,7 @@ export class SubscribedRows {
   readonly #pipeline: RolePipeline;
   readonly #inserts: BulkChanges;
   readonly #tables = new WeakMap<Relation, TableStatements>();
+  readonly #keyed = new WeakSet<Relation>();
   #lookups = 0;
 
   constructor(connection: ServerConnection) {
@@ -100,9 +109,24 @@ export class SubscribedRows {
       relation,
       relation.columns.map(({ name }) => name),
     );
-    const table = new TableStatements(relation, { ...info, foreignKeys: [] }, String(++this.#lookups));
+    const table = new TableStatements(
+      await this.#withLocalKey(relation),
+      { ...info, foreignKeys: [] },
+      String(++this.#lookups),
+    );
     this.#tables.set(relation, table);
     return table;
+  }
+
+  /** As PostgreSQL's apply worker does, finds rows by the subscriber's key if the publisher sends all its columns. */
+  async #withLocalKey(relation: Relation): Promise<Relation> {
+    const key = (await this.#connection.query(keySql(tableName(relation)))).map(([name]) => name);
+    const isSent = (name: string | null): boolean => relation.columns.some((one) => one.key && one.name === name);
+    if (key.length === 0 || !key.every(isSent)) return relation;
+    const columns = relation.columns.map((column) => ({ ...column, key: key.includes(column.name) }));
+    const keyed = { ...relation, columns };
+    this.#keyed.add(keyed);
+    return keyed;
   }
 
   #sinkFor({ info }: TableStatements): TableSink {
@@ -110,7 +134,8 @@ export class SubscribedRows {
   }
 
   #send(table: TableStatements, change: RowChange): void {
-    this.#sinkFor(table).prepared(table.build(change, true), (rows) => {
+    const oldIsKey = change.oldIsKey || this.#keyed.has(table.relation);
+    this.#sinkFor(table).prepared(table.build({ ...change, oldIsKey }, true), (rows) => {
       if (rows === 0) this.missing += 1;
     });
   }

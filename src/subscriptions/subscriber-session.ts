@@ -1,5 +1,5 @@
 import type { ServerObjects } from '../jobs/server-objects.ts';
-import { GID_PREFIX, SEQUENCES_PREFIX, UNCHECKED_PREFIX } from '../postgres/message-prefixes.ts';
+import { GID_PREFIX, SEQUENCES_PREFIX, SUBSCRIBED_PREFIX, UNCHECKED_PREFIX } from '../postgres/message-prefixes.ts';
 import { prepareAndCommit } from '../postgres/own-commit.ts';
 import { APPLY_SETTINGS } from '../replication/apply/apply-session.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
@@ -99,7 +99,7 @@ export class SubscriberSession implements ConflictVictim {
   /** What was one statement at the publisher comes row by row: keys may be there twice in between. */
   async begin(): Promise<void> {
     this.#end.signal.throwIfAborted();
-    await this.connection.query('BEGIN; SET CONSTRAINTS ALL DEFERRED');
+    await this.connection.query(`BEGIN; SET CONSTRAINTS ALL DEFERRED; ${emit(SUBSCRIBED_PREFIX, '')}`);
   }
 
   /** Commits what was written, with `statement` at its end, which every node runs for itself. */

@@ -3,26 +3,38 @@ import { lengthAt } from './codes.ts';
 
 const HEADER = 5;
 
+/** Whether a message passes, and what is sent before it or in its place. */
+export type Verdict = boolean | { readonly before: Buffer; readonly passes: boolean };
+
 /**
- * Passes on the messages of one direction for which `passes` says so. That is shown the first `headBytes` of each, or
- * all of a shorter one; the rest is never kept, however long it is.
+ * Passes on the messages of one direction as `judge` says. That is shown the first `headBytes` of each, or all of a
+ * shorter one; the rest is never kept, however long it is. If it throws, the stream ends with that error.
  */
 export class MessageFilter extends Transform {
-  readonly #headBytes: number;
-  readonly #passes: (head: Buffer) => boolean;
+  readonly #headBytes: () => number;
+  readonly #judge: (head: Buffer) => Verdict;
   /** The beginning of a message that is not judged yet. */
   #head: Buffer = Buffer.alloc(0);
   /** Bytes to come of one that is. */
   #left = 0;
   #isPassed = true;
 
-  constructor(headBytes: number, passes: (head: Buffer) => boolean) {
+  constructor(headBytes: () => number, judge: (head: Buffer) => Verdict) {
     super();
     this.#headBytes = headBytes;
-    this.#passes = passes;
+    this.#judge = judge;
   }
 
   override _transform(chunk: Buffer, _encoding: string, done: (error?: Error) => void): void {
+    try {
+      this.#take(chunk);
+    } catch (error) {
+      return done(error as Error);
+    }
+    done();
+  }
+
+  #take(chunk: Buffer): void {
     const bytes = this.#head.length === 0 ? chunk : Buffer.concat([this.#head, chunk]);
     let [from, at] = [0, 0];
     for (;;) {
@@ -33,14 +45,18 @@ export class MessageFilter extends Transform {
       if (!this.#isPassed) from = at;
       if (bytes.length - at < HEADER) break;
       const length = 1 + lengthAt(bytes, at + 1);
-      if (length < HEADER) return done(new Error('a message has an invalid length'));
-      const end = at + Math.min(length, this.#headBytes);
+      if (length < HEADER) throw new Error('a message has an invalid length');
+      const end = at + Math.min(length, this.#headBytes());
       if (end > bytes.length) break;
-      this.#isPassed = this.#passes(bytes.subarray(at, end));
+      const verdict = this.#judge(bytes.subarray(at, end));
+      if (typeof verdict !== 'boolean') {
+        this.push(Buffer.concat([bytes.subarray(from, at), verdict.before]));
+        from = at;
+      }
+      this.#isPassed = typeof verdict === 'boolean' ? verdict : verdict.passes;
       this.#left = length;
     }
     if (at > from) this.push(bytes.subarray(from, at));
     this.#head = bytes.subarray(at);
-    done();
   }
 }

@@ -55,11 +55,19 @@ function carry(value: object): CarriedError | undefined {
 const restore = (value: object): PgError | undefined =>
   'carriedError' in value ? new PgError(...(value as CarriedError).carriedError) : undefined;
 
-/** A copy of arrays and plain objects, in which `replace` has replaced what it has an answer for. */
+/** Replaces what `replace` has an answer for. Only arrays and plain objects that contain such a value are copied. */
 function mapDeep(value: unknown, replace: (value: object) => object | undefined): unknown {
   if (typeof value !== 'object' || value === null) return value;
-  if (Array.isArray(value)) return value.map((element) => mapDeep(element, replace));
-  const replaced = replace(value);
-  if (replaced !== undefined || Object.getPrototypeOf(value) !== Object.prototype) return replaced ?? value;
-  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, mapDeep(field, replace)]));
+  const isArray = Array.isArray(value);
+  if (!isArray) {
+    const replaced = replace(value);
+    if (replaced !== undefined || Object.getPrototypeOf(value) !== Object.prototype) return replaced ?? value;
+  }
+  const fields = value as Record<string | number, unknown>;
+  let copy: typeof fields | undefined;
+  for (const key of isArray ? value.keys() : Object.keys(value)) {
+    const mapped = mapDeep(fields[key], replace);
+    if (!Object.is(mapped, fields[key])) (copy ??= Object.assign(isArray ? [] : {}, fields))[key] = mapped;
+  }
+  return copy ?? value;
 }

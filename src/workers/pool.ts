@@ -69,6 +69,10 @@ export class WorkerPool implements Listener {
     this.#state = new ServedState(options.ports, settings, () => this.changed());
   }
 
+  get addresses(): CountedPlaces['addresses'] {
+    return this.#places.addresses;
+  }
+
   get sessions(): number {
     return this.#places.sessions;
   }

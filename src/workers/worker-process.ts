@@ -1,6 +1,7 @@
 import { fork } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import type { Socket } from 'node:net';
+import { DirectSocket } from '../runtime/direct-socket.ts';
 import type { Logger } from '../runtime/log.ts';
 import { DESCRIPTORS } from './calls.ts';
 import type { LifeCalls, Report, StateCalls, ToWorker } from './calls.ts';
@@ -51,15 +52,16 @@ export class WorkerProcess {
     // There are none where the process could not be started.
     const pipes = (this.#child.stdio as readonly unknown[] | undefined) ?? [];
     const [calls, events] = [DESCRIPTORS.calls, DESCRIPTORS.events].map((at) => pipes[at] as Socket | undefined);
+    const [directCalls, directEvents] = [calls, events].map((pipe) => pipe && new DirectSocket(pipe));
     this.channel = new Channel({
-      send: (frame) => events?.write(frame),
-      answer: (frame) => calls?.write(frame),
+      send: (frame) => directEvents?.write(frame, 0, frame.length),
+      answer: (frame) => directCalls?.write(frame, 0, frame.length),
       failed: (error) => {
         log.error({ err: error, pid: this.pid }, 'could not execute a call of a worker');
         this.kill();
       },
     });
-    calls?.on('data', (chunk: Buffer) => this.channel.receive(chunk));
+    directCalls?.give((chunk) => this.channel.receive(chunk));
     for (const pipe of [calls, events]) pipe?.on('error', () => this.kill());
     this.clients = new ServedClients(this.channel, ports, options);
     this.#commits = new ServedCommits(this.channel, ports, state);

@@ -1,4 +1,5 @@
 import { describeRequest, type Program } from './program.ts';
+import { isListed } from './refusals.ts';
 import { run, type Observation, type Target } from './target.ts';
 
 export interface Difference {
@@ -10,7 +11,7 @@ export interface Difference {
 const same = (a: readonly string[], b: readonly string[]): boolean => JSON.stringify(a) === JSON.stringify(b);
 const only = (a: readonly string[], b: readonly string[]): string => a.filter((line) => !b.includes(line)).join('; ');
 
-/** Runs a program on both targets, and returns the first difference. */
+/** Runs a program on both targets, and returns the first difference that the manual does not allow. */
 export async function compare([plain, cluster]: readonly Target[], program: Program): Promise<Difference | undefined> {
   const [expected, seen] = await Promise.all([run(plain, program), run(cluster, program)]);
   const [first, ...others] = seen.contents;
@@ -20,10 +21,13 @@ export async function compare([plain, cluster]: readonly Target[], program: Prog
   const at = seen.answers.findIndex(({ lines }, i) => !same(lines, expected.answers[i].lines));
   if (at < 0) return compareEffects(expected, seen);
   const [wanted, { lines, errors }] = [expected.answers[at], seen.answers[at]];
+  const request = program.flatMap(({ requests }) => requests)[at];
+  // After a refusal the two have different data.
+  if (errors.some((error) => isListed(request, error, wanted.errors.at(0)))) return undefined;
   return {
     kind: `answer ${wanted.errors.at(0)?.slice(0, 5) ?? 'ok'} became ${errors.at(0)?.slice(0, 5) ?? 'ok'}`,
     lines: [
-      describeRequest(program.flatMap(({ requests }) => requests)[at]),
+      describeRequest(request),
       `one server: ${[...wanted.lines, ...wanted.errors].join(', ')}`,
       `cluster: ${[...lines, ...errors].join(', ')}`,
     ],

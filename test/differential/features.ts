@@ -9,6 +9,7 @@ export interface Action {
 }
 
 const log = (what: string): string => `INSERT INTO log (what) SELECT ${what}`;
+const TEMPORARY_X = 'CREATE TEMP TABLE IF NOT EXISTS x (i int)';
 const LOG_X = log(`'x ' || count(*) FROM x`);
 
 const of = (feature: string, ...all: Action['statements'][]): Action[] =>
@@ -33,7 +34,7 @@ export const ACTIONS: readonly Action[] = [
   ),
   ...of(
     'temporary tables',
-    (n) => ['CREATE TEMP TABLE IF NOT EXISTS x (i int)', `INSERT INTO x VALUES (${n})`, LOG_X],
+    (n) => [TEMPORARY_X, `INSERT INTO x VALUES (${n})`, LOG_X],
     (n) => ['CREATE TEMP TABLE IF NOT EXISTS x (i int) ON COMMIT DELETE ROWS', `INSERT INTO x VALUES (${n})`],
     (n) => ['CREATE TEMP TABLE IF NOT EXISTS x (i int) ON COMMIT DROP', `INSERT INTO x VALUES (${n})`],
     (n) => [`INSERT INTO x VALUES (${n})`, LOG_X],
@@ -45,6 +46,22 @@ export const ACTIONS: readonly Action[] = [
     (n) => [`CREATE TABLE y${n} AS SELECT k, v FROM t`, `CREATE INDEX ON y${n} (v)`],
     (n) => [`ALTER TABLE x ADD c${n} int DEFAULT ${n}`],
     () => ['TRUNCATE log'],
+  ),
+  ...of(
+    'temporary names',
+    () => [TEMPORARY_X, 'GRANT SELECT ON x TO PUBLIC'],
+    (n) => [TEMPORARY_X, `CREATE TABLE y${n} (LIKE x INCLUDING ALL)`],
+    (n) => [TEMPORARY_X, `CREATE TABLE y${n} AS TABLE x`],
+    (n) => [TEMPORARY_X, `CREATE TABLE y${n} (r x)`],
+    (n) => [TEMPORARY_X, `CREATE VIEW w${n} AS TABLE x`, log(`count(*) FROM w${n}`)],
+    (n) => [TEMPORARY_X, `CREATE INDEX i${n} ON x (i)`, 'DROP TABLE x'],
+  ),
+  ...topLevel(
+    of(
+      'jobs',
+      (n) => [`CREATE INDEX CONCURRENTLY j${n} ON t (v)`],
+      (n) => [`CREATE INDEX CONCURRENTLY j${n} ON x (i)`],
+    ),
   ),
   ...of(
     'deferred keys',

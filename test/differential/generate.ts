@@ -29,7 +29,8 @@ export function generate(seed: number, without: readonly string[] = []): Program
     const statements = action.statements(n);
     if (action.isTopLevel === true || rng.chance(0.4)) return { calls: statements };
     const body = statements.map((sql) => `${sql.replace(/^SELECT/, 'PERFORM')};`).join(' ');
-    const handled = `BEGIN ${body} EXCEPTION WHEN others THEN NULL; END;`;
+    // A refusal must reach the client, to be told from a defect.
+    const handled = `BEGIN ${body} EXCEPTION WHEN feature_not_supported THEN RAISE; WHEN others THEN NULL; END;`;
     return rng.pick(callers).make(n, `BEGIN ${rng.chance(0.4) ? handled : body}`);
   }
 

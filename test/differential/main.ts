@@ -2,40 +2,40 @@
 import { parseArgs } from 'node:util';
 import { startCluster } from '../support/cluster.ts';
 import { startPostgres } from '../support/postgres.ts';
-import { compare } from './compare.ts';
-import { generate } from './generate.ts';
-import { describeProgram, type Program } from './program.ts';
-import { shrink } from './shrink.ts';
+import { search } from './search.ts';
 import { prepareTargets } from './target.ts';
 
 const { values } = parseArgs({
   options: {
     seed: { type: 'string', default: '1' },
     programs: { type: 'string', default: '100' },
+    /** In place of a number of programs. */
+    minutes: { type: 'string' },
     without: { type: 'string', multiple: true, default: [] },
-    /** How many findings of each kind are shrunk and printed. */
     shown: { type: 'string', default: '3' },
+    workers: { type: 'string', default: '0' },
+    /** The dist/main.js of another build. */
+    main: { type: 'string' },
   },
 });
 
-const [plain, cluster] = await Promise.all([startPostgres(), startCluster({ asSuperuser: true, relays: false })]);
+const settings = { session: { workers: Number(values.workers) } };
+const [plain, cluster] = await Promise.all([
+  startPostgres({ settings: { fsync: 'off' } }),
+  startCluster({ asSuperuser: true, relays: false, settings, main: values.main }),
+]);
 try {
   const targets = await prepareTargets(plain, await cluster.ready());
-  const check = (program: Program) => compare(targets, program);
-  const seeds = new Map<string, number[]>();
-  for (let seed = Number(values.seed); seed < Number(values.seed) + Number(values.programs); seed++) {
-    const program = generate(seed, values.without);
-    const difference = await check(program);
-    if (difference === undefined) continue;
-    const known = [...(seeds.get(difference.kind) ?? []), seed];
-    seeds.set(difference.kind, known);
-    if (known.length > Number(values.shown)) continue;
-    const least = await shrink({ program, difference }, check);
-    const lines = [...describeProgram(least.program), ...least.difference.lines.map((line) => `=> ${line}`)];
-    console.log([`seed ${seed}: ${difference.kind}`, ...lines].join('\n  '));
-  }
+  const end = performance.now() + 60_000 * Number(values.minutes);
+  const { programs, seeds } = await search(targets, {
+    firstSeed: Number(values.seed),
+    continues: (done) => (values.minutes === undefined ? done < Number(values.programs) : performance.now() < end),
+    without: values.without,
+    shown: Number(values.shown),
+    report: console.log,
+  });
   for (const [kind, all] of seeds) console.log(`${kind}: seeds ${all.join(', ')}`);
-  console.log(`${[...seeds.values()].flat().length} of ${values.programs} programs differ`);
+  console.log(`${[...seeds.values()].flat().length} of ${programs} programs differ`);
   process.exitCode = seeds.size === 0 ? 0 : 1;
 } finally {
   await Promise.all([plain.stop(), cluster.stop()]);

@@ -67,7 +67,9 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     const [one, two] = all;
     await expect(one.pgmm('backup', '--to', archive)).rejects.toThrow('is not empty');
     await expect(two.pgmm('backup', '--point', 'p')).rejects.toThrow('archive_mode is off on node 2');
-    await expect(restore(one)).rejects.toThrow('is in use by process');
+    await one.values('INSERT INTO t DEFAULT VALUES');
+    await expect(restore(one)).rejects.toThrow('use --force to discard the newer commits');
+    await expect(restore(one, '--force')).rejects.toThrow('is in use by process');
     await Promise.all(all.map((machine) => machine.stopProxy()));
     await expect(restore(one, '--data-directory', two.postgresData)).rejects.toThrow('has its data in');
 
@@ -80,7 +82,7 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     const file = join(backup, 'data/global/pg_filenode.map');
     const whole = readFileSync(file);
     writeFileSync(file, Buffer.alloc(whole.length));
-    await expect(restore(one)).rejects.toThrow('global/pg_filenode.map is damaged');
+    await expect(restore(one, '--force')).rejects.toThrow('global/pg_filenode.map is damaged');
     writeFileSync(file, whole);
     expect(await one.values('SELECT id FROM t', DIRECT)).toContain(later[0]);
   });

@@ -92,8 +92,9 @@ describe('what a node reports of its commits', () => {
 
   it('names the node that a slow commit waited for until it was excluded', async () => {
     const gid = await write('d');
-    await cluster.dev('kill', '2', 'proxy');
+    await cluster.dev('pause', '2', 'proxy');
     await client.query('COMMIT');
+    await cluster.dev('resume', '2', 'proxy');
     expect(await logged('slow commit', gid)).toMatchObject({ phase: 'vote', nodes: [2] });
   });
 });

@@ -70,8 +70,19 @@ describe.runIf(has('mount namespaces (root)'))('a disk that is full', () => {
   });
 
   it('under PostgreSQL and the log takes its node out, which says why, and returns when there is room', async () => {
-    const free = fill(disks[1]);
-    expect(await c.refusal(1, insert(100))).toMatchObject({ code: '53100', detail: 'It happened on node 3.' });
+    // If a write of the decoder meets the full disk first, the node leaves before it can refuse anything.
+    const { free, refusal } = await waitFor(
+      'a write reaches the node before it leaves',
+      async () => {
+        if (!(await isReady(c.cluster, 3))) return undefined;
+        const free = fill(disks[1]);
+        const refusal = await c.refusal(1, insert(100));
+        if (refusal === undefined) free();
+        return refusal && { free, refusal };
+      },
+      PATIENCE,
+    );
+    expect(refusal).toMatchObject({ code: '53100', detail: 'It happened on node 3.' });
     await waitFor('the others go on', async () => (await c.refusal(1, insert(100))) === undefined, PATIENCE);
     const url = new URL('/readyz', c.cluster.node(3).metrics);
     await waitFor('it says why', async () => /no space left/i.test(await (await fetch(url)).text()), PATIENCE);

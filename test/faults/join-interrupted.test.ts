@@ -139,9 +139,13 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     await limitCopies([third, leader], '1MB');
     await donor.stopProxy('SIGKILL');
     await waitFor('the copy fails', () => four.log.includes('could not copy the data'));
-    await load.advance(5);
-    await startAll([donor]);
-    await waitFor('the next copy is under way', async () => (await askStatus(four.admin)).reclone?.state === 'copying');
+    // On a busy machine, the next copy can be complete before the first donor is back.
+    await Promise.all([
+      waitFor('the next copy is under way', async () => (await askStatus(four.admin)).reclone?.state === 'copying', {
+        describe: () => four.log.slice(-3000),
+      }),
+      load.advance(5).then(() => startAll([donor])),
+    ]);
     await limitCopies([third], '100MB');
     const own = new Inserters([leader, leader, leader]);
     await own.advance(5);
@@ -159,7 +163,7 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     const id = loadConfig(dead.config).node;
     const load = new Inserters(members);
     const told = await enter(spare, ['replace', '--node', String(id)], members[0]);
-    const [, entry] = /nodes add --replace --config FILE '(.+)'/.exec(told)!;
+    const [, entry] = /nodes add --replace --config \S+ '(.+)'/.exec(told)!;
     for (const member of members) await member.pgmm('nodes', 'add', '--replace', entry);
     const postmaster = Number.parseInt(readFileSync(join(spare.postgresData, 'postmaster.pid'), 'utf8'));
     writeFileSync(join(spare.directory('faults'), String(id)), `copy.noted ${postmaster}`);

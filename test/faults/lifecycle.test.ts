@@ -36,7 +36,7 @@ describe.skipIf(installedBin === undefined)('a cluster that requires peer_tls, w
   /** Does what the command says, which has to name these others. */
   async function enter(machine: Machine, others: readonly Machine[], ...words: string[]): Promise<void> {
     const told = await machine.pgmm(...words, ...member, ...machine.options, ...(await certificate(machine)));
-    const [, command, entry] = /pgmm (nodes add.*) --config FILE '(.+)'/.exec(told) ?? [];
+    const [, command, entry] = /pgmm (nodes add.*) --config \S+ '(.+)'/.exec(told) ?? [];
     expect(told.includes('nodes add')).toBe(others.length > 0);
     for (const other of others) expect(await other.pgmm(...command.split(' '), entry)).not.toContain('restart');
     await startAll([machine]);

@@ -37,7 +37,7 @@ it('votes without its database, says what is missing, and goes on when it is the
   const knowsLeader = async () => (await status(1)).leader !== null;
   await waitFor('nodes without their database elect a leader', () => knowsLeader().catch(() => false), PATIENCE);
   await waitFor('the status says what to do', async () =>
-    (await status(1)).reasons.join().includes('create it, or copy'),
+    (await status(1)).reasons.join().includes("copy another node's data"),
   );
   expect(cluster.log(1, 'proxy')).toContain('database \\"app\\" exists in the cluster, but not on this server');
   for (const node of NODES) {

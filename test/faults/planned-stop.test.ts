@@ -69,6 +69,16 @@ describe('a proxy that is stopped on purpose', () => {
     await write(stopped);
   });
 
+  it.each(['follower', 'leader'])('is not waited for when it is killed instead, as a %s', async (role) => {
+    const lead = await leader();
+    const killed = role === 'leader' ? lead : (lead % 3) + 1;
+    await cluster.dev('kill', String(killed), 'proxy');
+    for (const node of [1, 2, 3]) if (node !== killed) await write(node);
+    expect(cluster.log((killed % 3) + 1, 'proxy')).toContain(`node ${killed} was excluded: its proxy has stopped`);
+    await back(killed);
+    await write(killed);
+  });
+
   it('leaves and ends without waiting for a PostgreSQL that does not answer', { timeout: 300_000 }, async () => {
     const lead = await leader();
     const [stopped] = [1, 2, 3].filter((node) => node !== lead);

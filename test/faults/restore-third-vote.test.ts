@@ -25,7 +25,7 @@ describe.runIf(has('redis-server'))('two nodes that are restored', () => {
     await one.pgmm('backup', '--to', backup);
     await two.values('DROP TABLE t');
     await Promise.all(nodes.map((machine) => machine.stopProxy()));
-    return (await Promise.all(nodes.map((machine) => machine.pgmm('restore', '--from', backup))))[0];
+    return (await Promise.all(nodes.map((machine) => machine.pgmm('restore', '--from', backup, '--force'))))[0];
   }
 
   /** One node alone commits only where the third vote counts. */

@@ -14,10 +14,6 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
   beforeAll(async () => {
     cluster = await (await startCluster({ relays: false })).ready();
     await on(cluster.node(1).uri, 'CREATE TABLE t (id serial PRIMARY KEY, filler text)');
-    for (const node of [1, 2]) {
-      await direct(node, `ALTER SYSTEM SET max_slot_wal_keep_size = '48MB'`);
-      await direct(node, 'SELECT pg_reload_conf()');
-    }
   });
   afterAll(() => cluster.stop());
 
@@ -38,7 +34,21 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
       `INSERT INTO t (filler) SELECT repeat(md5(i::text), 30) FROM generate_series(1, ${rows}) i`,
     );
   const back = (node: number) => waitFor(`node ${node} is back`, () => isReady(cluster, node), PATIENCE);
-  const hasBegunAnew = (node: number) => cluster.log(node, 'proxy').includes('re-creating slot');
+  const copies = () => cluster.log(3, 'proxy').split('continues with a copy').length;
+
+  async function startAndExpectCopy(): Promise<void> {
+    const before = copies();
+    await cluster.dev('start', '3', 'both');
+    await waitFor('node 3 puts a copy in place', () => copies() > before, {
+      ...PATIENCE,
+      describe: () =>
+        cluster
+          .log(3, 'proxy')
+          .match(/"level":50.*/g)
+          ?.at(-1),
+    });
+    await back(3);
+  }
 
   async function expectSame(): Promise<void> {
     for (const node of [1, 2, 3]) await write(node, 3);
@@ -46,30 +56,42 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
     expect(report.differences).toEqual([]);
   }
 
-  async function loseSlots(nodes: readonly number[]): Promise<void> {
-    await waitFor(
-      'the slots are lost, and begin anew',
-      async () => {
-        if (nodes.every(hasBegunAnew)) return true;
-        await write(1, 5000);
-        for (const node of nodes) await direct(node, 'CHECKPOINT');
-        return false;
-      },
-      PATIENCE,
+  async function limitSlots(node: number, size: string): Promise<void> {
+    await direct(node, `ALTER SYSTEM SET max_slot_wal_keep_size = '${size}'`);
+    await direct(node, 'SELECT pg_reload_conf()');
+    await expect.poll(() => direct(node, 'SHOW max_slot_wal_keep_size')).toEqual([{ max_slot_wal_keep_size: size }]);
+  }
+
+  async function retainedMegabytes(node: number, slot: 'history' | 'live'): Promise<number> {
+    const [{ bytes }] = await direct(
+      node,
+      `SELECT pg_current_wal_lsn() - restart_lsn AS bytes FROM pg_replication_slots
+       WHERE database = current_database() AND starts_with(slot_name, 'pgmm_${slot}')`,
     );
+    return Number(bytes) / 2 ** 20;
+  }
+
+  /**
+   * The limit applies only while the decoding slot is far within it: a node that has lost that slot too is no donor of
+   * an automatic copy.
+   */
+  async function loseHistorySlot(node: number): Promise<void> {
+    const checkpointUntil = (what: string, isSo: () => Promise<boolean> | boolean) =>
+      waitFor(what, () => direct(node, 'CHECKPOINT').then(isSo), PATIENCE);
+    const isBeyondLimit = async () => (await retainedMegabytes(node, 'history')) > 70;
+    await waitFor('the history grows', () => write(1, 5000).then(isBeyondLimit), PATIENCE);
+    await checkpointUntil('the decoding slot advances', async () => (await retainedMegabytes(node, 'live')) < 1);
+    await limitSlots(node, '48MB');
+    await checkpointUntil('the history slot is lost', () => cluster.log(node, 'proxy').includes('re-creating slot'));
+    await limitSlots(node, '-1');
+    expect(cluster.log(node, 'proxy')).not.toContain("re-creating this node's decoding slot");
   }
 
   it('is told so, and copies another one', { timeout: 600_000 }, async () => {
     await cluster.dev('kill', '3', 'both');
     await waitFor('the others go on', () => write(1, 1).then(() => true), PATIENCE);
-    await loseSlots([1, 2]);
-    await cluster.dev('start', '3', 'both');
-    await waitFor(
-      'node 3 puts a copy in place',
-      () => cluster.log(3, 'proxy').includes('continues with a copy'),
-      PATIENCE,
-    );
-    await back(3);
+    for (const node of [1, 2]) await loseHistorySlot(node);
+    await startAndExpectCopy();
     expect(cluster.log(3, 'proxy')).toContain('the history kept here begins after');
     await expectSame();
   });
@@ -84,15 +106,13 @@ describe('a node that is away while PostgreSQL throws away what was kept for it'
       for (const node of [1, 2]) {
         await cluster.dev('kill', String(node), 'proxy');
         // As good as lost: it is not there.
-        await direct(node, `SELECT pg_drop_replication_slot(slot_name) FROM (${slots}) s`);
+        await waitFor('no backend of the proxy uses the slot', () =>
+          direct(node, `SELECT pg_drop_replication_slot(slot_name) FROM (${slots}) s`),
+        );
       }
       for (const node of [1, 2]) await cluster.dev('start', String(node), 'proxy');
       for (const node of [1, 2]) await back(node);
-      const copies = () => cluster.log(3, 'proxy').split('continues with a copy').length;
-      const before = copies();
-      await cluster.dev('start', '3', 'both');
-      await waitFor('node 3 puts a copy in place', () => copies() > before, PATIENCE);
-      await back(3);
+      await startAndExpectCopy();
       await expectSame();
     },
   );

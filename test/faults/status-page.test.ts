@@ -73,6 +73,8 @@ describe.runIf(has('chromium'))('the status page in Chromium', () => {
   it('shows members, the leader, commits as they happen, and the table of a conflict', async () => {
     await shows(desk, '#nodes', /(member.*){3}/s);
     await shows(desk, '#nodes', /leader/);
+    await shows(desk, '#nodes', /(pgmm \d.*PostgreSQL 1\d.*){3}/s);
+    await shows(desk, '#nodes', /1 from 127\.0\.0\.1/);
     await writeFor(SCREENSHOTS === undefined ? 1 : 25);
     await clients[0].query('BEGIN; UPDATE accounts SET balance = 1');
     await clients[1].query('UPDATE accounts SET balance = 2');
@@ -83,13 +85,15 @@ describe.runIf(has('chromium'))('the status page in Chromium', () => {
 
   it('follows a node that is killed and comes back', async () => {
     const own = await open(3, {});
+    // The node has sent the points from before the page was opened.
+    expect((await own.locator('figure path').first().getAttribute('d'))!.split(/[LM]/).length).toBeGreaterThan(2);
     await cluster.dev('kill', '3');
     await shows(own, '#state', /This node does not answer/);
     for (const page of [desk, phone]) {
       await shows(page, '#nodes tr:last-child', /excluded, no answer/);
       await shows(page, '#events', /Node 3 was excluded/);
       await shows(page, '#advice', /node 3/i);
-      await shows(page, '#state', /Writes are accepted/);
+      await shows(page, '#state', /Writes are accepted: 2 of 3 nodes/);
     }
     await writeFor(SCREENSHOTS === undefined ? 1 : 15);
     if (SCREENSHOTS !== undefined)

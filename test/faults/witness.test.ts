@@ -74,26 +74,28 @@ describe('two nodes and a witness', () => {
     expect(report.differences).toEqual([]);
   });
 
-  it('may die while it leads', { timeout: 300_000 }, async () => {
-    // Who wins an election is open, and a witness hands over within a second: it is tried until it is seen to lead.
+  it('may die while it leads', { timeout: 600_000 }, async () => {
+    // Who wins after a timeout is open, and a witness hands over within a second: it is tried until it is seen to lead.
     await waitFor(
       'the witness leads',
       async () => {
         const { leader } = await status();
         if (leader === null || leader === 3) return false;
         const node = String(leader);
-        await cluster.dev('kill', node, 'both');
+        // After a kill, the voter with the lower ID would campaign first, and that is never this witness.
+        await cluster.dev('pause', node, 'proxy');
         const after = await waitFor('another leads', async () => {
           const { leader: now } = await status();
           return now !== null && now !== leader && now;
         });
         if (after === 3) await cluster.dev('kill', WITNESS);
+        await cluster.dev('kill', node, 'both');
         await cluster.dev('start', node, 'both');
         if (after === 3) return true;
         await back(Number(node));
         return false;
       },
-      PATIENCE,
+      { timeoutMs: 300_000 },
     );
     for (const node of [1, 2]) await back(node);
     for (const node of [1, 2]) await write(node);

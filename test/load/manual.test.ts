@@ -16,7 +16,7 @@ const PATIENCE = { timeout: 300_000 + SCALE * 10_000 };
 const CONFIG = '/etc/pgmm/pgmm.yaml';
 const HBA = '/etc/postgresql/15/main/pg_hba.conf';
 
-const INSTALL = 'tutorial/three-servers';
+const INSTALL = 'how-to/install-from-npm';
 const MOVE = 'how-to/move-a-database';
 const TWO_NODES = 'how-to/two-nodes';
 const NODES = 'how-to/nodes';
@@ -25,13 +25,14 @@ const UPGRADE = 'how-to/upgrade';
 
 const followed = new Set<string>();
 let site: Site;
+let token = '';
 
 /** The first block of a page that has these words, with the site's own values in place of the manual's. */
 function block(page: string, words: string | RegExp, language = 'sh'): string {
   const found = blocksOf(`docs/${page}.md`, language).find((text) => new RegExp(words).test(text));
   if (found === undefined) throw new Error(`${page}.md has no block with ${String(words)}`);
   followed.add(found);
-  return found.replaceAll('/backup/', `${site.dir}/backup/`).replaceAll(' FILE ', ` ${site.dir}/secret `);
+  return found.replaceAll('/backup/', `${site.dir}/backup/`).replaceAll(' TOKEN ', ` ${token} `);
 }
 
 const fed = (command: string, text: string): string => `${command} <<'END'\n${text}\nEND\n`;
@@ -51,7 +52,7 @@ async function newSite(): Promise<void> {
   npm('install', '--global', '--prefer-offline', '--prefix', join(site.dir, site.client.address), packed);
 }
 
-/** Steps 1 and 2 of the tutorial. Only the first machine takes the time to unpack the program. */
+/** Steps 1 and 2 of the installation. Only the first machine takes the time to unpack the program. */
 async function newMachine(): Promise<Host> {
   const host = await site.add();
   const install = followed.size === 0 ? block(INSTALL, '0.1.0.tgz') : `cp -al ${site.client.address}/{bin,lib} $HOST`;
@@ -106,8 +107,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
   it('makes a database the first node', async () => {
     one = await withService();
     await createDatabase(one, SCALE);
-    await one.run(block(INSTALL, 'pgmm init'));
-    await one.run(`sed -n 's/^ *secret: //p' ${CONFIG} >secret`);
+    token = /--token (\S+)/.exec(await one.run(block(INSTALL, 'pgmm init')))![1];
     await ready([one]);
     // It takes all parts of the SQL parser, in the version that an installation gets.
     await site.client.run(`psql -c 'CREATE TABLE made AS SELECT 1' ${appUri([one])}`);
@@ -117,7 +117,7 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     await underLoad([one], async () => {
       two = await joined();
       three = await joined();
-      await one.run(`echo 'log: { slow_commit: 5s }' >>${CONFIG}`);
+      await one.run(`sed -i 's/^log:/&\\n  slow_commit: 5s/' ${CONFIG}`);
       expect(await one.run(block('how-to/tuning', 'pgmm reload'))).toContain('applied: log.slow_commit');
     });
     await expectEqual(one, 'node 1, node 2, node 3');
@@ -128,11 +128,11 @@ describe.runIf(canHaveHosts)('the manual, followed word for word while an applic
     await underLoad([one, two], async () => {
       three = await withService();
       const told = await three.run(block(NODES, 'replace --node'), 'postgres');
-      const command = /pgmm nodes add.*/.exec(told)![0].replace('FILE', CONFIG);
+      const command = /pgmm nodes add.*/.exec(told)![0];
       for (const host of [one, two]) await host.run(command, 'postgres');
       await three.run('sudo systemctl restart postgresql; sudo systemctl enable --now pgmm');
       await ready([three]);
-      expect(await three.run(block(NODES, 'replace --config'), 'postgres')).toContain('is a member');
+      expect(await three.run(block(NODES, 'replace --alter'), 'postgres')).toContain('is a member');
     });
   });
 
@@ -222,7 +222,13 @@ describe.runIf(canHaveHosts)("the manual's other ways", PATIENCE, () => {
   });
 
   it('leave out only what needs a clone, or has a test of its own', () => {
-    const left = PAGES.flatMap((page) => blocksOf(page, 'sh')).filter((text) => !followed.has(text));
-    expect(left.filter((text) => !/npm run|npm test|npx |npm pack|^openssl|^pgmm adopt/.test(text))).toEqual([]);
+    // adoption.test.ts follows these.
+    const pages = PAGES.filter((page) => !/three-servers|lost-majority|^docs\/tools/.test(page));
+    const left = pages.flatMap((page) => blocksOf(page, 'sh')).filter((text) => !followed.has(text));
+    expect(
+      left.filter(
+        (text) => !/npm run|npm test|npx |npm pack|^openssl|^pgmm adopt|^pg_recvlogical|pgmm import/.test(text),
+      ),
+    ).toEqual([]);
   });
 });

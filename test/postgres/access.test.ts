@@ -3,7 +3,6 @@ import { Socket } from 'node:net';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
-import { waitFor } from '../support/wait-for.ts';
 import { startSessionProxy } from './session-proxy.ts';
 import type { SessionProxy } from './session-proxy.ts';
 
@@ -68,10 +67,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
   /** The rules for clients, behind one that keeps the test's own connections alive. */
   const rule = async (...lines: string[]): Promise<void> => {
     writeFileSync(file, ['host all postgres 127.0.0.1/32 trust', 'local all postgres trust', ...lines, ''].join('\n'));
-    const time = 'SELECT pg_conf_load_time() AS at';
-    const { at } = (await admin.query<{ at: Date }>(time)).rows[0];
-    await admin.query('SELECT pg_reload_conf()');
-    await waitFor('the new rules', async () => (await admin.query<{ at: Date }>(time)).rows[0].at > at);
+    await proxy.postgres.reload();
   };
 
   const same = async (...callers: Caller[]): Promise<string[]> => {
@@ -144,7 +140,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
       /^28000 PostgreSQL requested weaker/,
     );
     writeFileSync(file, lines);
-    await admin.query('SELECT pg_reload_conf()');
+    await proxy.postgres.reload();
   });
 
   it('goes on by the old rules while the file is broken, as PostgreSQL does', async () => {
@@ -153,7 +149,7 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     await rule('nonsense');
     await same({ user: 'ann', password: 'a' }, { user: 'bob', password: 'b' });
     writeFileSync(file, original);
-    await admin.query('SELECT pg_reload_conf()');
+    await proxy.postgres.reload();
   });
 
   it('knows regular expressions, where PostgreSQL does', async () => {

@@ -511,6 +511,68 @@ describe.each([
         expect(await value(a, 'SELECT array[count(*), max(id)]::int[] AS v FROM numbered')).toEqual([30, 30]);
       });
 
+      it('are the locks of the cluster in a deferred trigger too', async () => {
+        const [a, b] = [await connect(1), await connect(2)];
+        await a.query(`CREATE TABLE guarded (id int);
+          CREATE FUNCTION guard() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM takes(220);
+            IF (SELECT count(*) FROM guarded WHERE id = new.id) > 1 THEN RAISE check_violation; END IF;
+            RETURN NULL;
+          END $$;
+          CREATE CONSTRAINT TRIGGER guard AFTER INSERT ON guarded INITIALLY DEFERRED
+          FOR EACH ROW EXECUTE FUNCTION guard()`);
+        await a.query('BEGIN; SELECT pg_advisory_xact_lock(220)');
+        const late = begin(failure(b.query('INSERT INTO guarded VALUES (1)')));
+        await waitFor('the trigger waits', () => waits(2, 220));
+        await a.query('INSERT INTO guarded VALUES (1)');
+        await a.query('COMMIT');
+        expect(await late.result).toMatchObject({ code: '23514' });
+        await a.query('DROP TABLE guarded; DROP FUNCTION guard');
+      });
+
+      it('are claimed from the cluster when a deferred trigger takes a free one', async () => {
+        const [a, b] = [await connect(1), await connect(2)];
+        await a.query(`CREATE TABLE claiming (id int);
+          CREATE FUNCTION claim() RETURNS trigger LANGUAGE plpgsql AS
+            $$ BEGIN PERFORM pg_advisory_lock(221); RETURN NULL; END $$;
+          CREATE CONSTRAINT TRIGGER claim AFTER INSERT ON claiming INITIALLY DEFERRED
+          FOR EACH ROW EXECUTE FUNCTION claim()`);
+        await a.query('INSERT INTO claiming VALUES (1)');
+        expect(await tries(b, '221')).toBe(false);
+        await a.query('SELECT pg_advisory_unlock(221)');
+        await a.query('DROP TABLE claiming; DROP FUNCTION claim');
+      });
+
+      it.each([
+        ['a function', 230, ['SELECT unlock_all(1)']],
+        ['a function in a block', 231, ['BEGIN', 'SELECT unlock_all(1)']],
+        ['a function of the same block', 236, ['BEGIN', 'ALTER FUNCTION unlock_all RENAME TO f', 'SELECT f(1)']],
+        ['a DO block', 232, ['DO $$BEGIN PERFORM pg_advisory_unlock_all(); END$$']],
+        ['a domain', 233, ['SELECT 1::unlocking']],
+        ['a function that then fails', 234, ['SELECT unlock_all(0)']],
+        ['a domain that then fails', 235, ['SELECT 0::unlocking']],
+      ])('are free on the other nodes once %s has released them', async (name, key, statements) => {
+        const [a, b] = [await connect(1), await connect(2)];
+        await a.query(`CREATE FUNCTION unlock_all(n int) RETURNS int LANGUAGE plpgsql AS
+            $$ BEGIN PERFORM pg_advisory_unlock_all(); RETURN 1 / n; END $$;
+          CREATE DOMAIN unlocking AS int CHECK (unlock_all(VALUE) = 1)`);
+        const granted = [];
+        for (const protocol of [{}, { queryMode: 'extended' }]) {
+          await a.query(`SELECT pg_advisory_lock(${key})`);
+          for (const text of statements) {
+            const result = a.query({ text, ...protocol });
+            if (name.endsWith('fails')) expect((await failure(result)).code).toBe('22012');
+            else await result;
+          }
+          // The driver reports an error before ReadyForQuery has arrived.
+          if (name.endsWith('fails')) await a.query('');
+          granted.push(await value(b, `SELECT pg_try_advisory_xact_lock(${key}) AS v`));
+          await a.query('ROLLBACK');
+        }
+        await a.query('DROP DOMAIN unlocking; DROP FUNCTION unlock_all');
+        expect(granted).toEqual([true, true]);
+      });
+
       it('are tried again where another node had the lock meanwhile, and has taken the same number', async () => {
         const [a, b, watcher] = [await connect(1), await connect(2), await connect(1)];
         await b.query('SET synchronous_commit = remote_apply');

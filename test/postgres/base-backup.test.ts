@@ -1,7 +1,7 @@
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import type pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { BackupReceiver } from '../../src/reclone/base-backup/backup-receiver.ts';
 import { BaseBackup } from '../../src/reclone/base-backup/base-backup.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
@@ -26,11 +26,8 @@ describe('a base backup that takes its time', () => {
     removeTempDir(root);
   });
 
-  const begin = () =>
-    BaseBackup.begin(
-      { host: server.host, port: server.port, user: 'postgres', database: 'postgres', applicationName: 'copy' },
-      FASTEST,
-    );
+  const begin = ({ host, port } = server) =>
+    BaseBackup.begin({ host, port, user: 'postgres', database: 'postgres', applicationName: 'copy' }, FASTEST);
 
   const slots = async () =>
     (
@@ -76,6 +73,16 @@ describe('a base backup that takes its time', () => {
     await waitFor('the slot is gone', async () => (await slots()).length === 0);
     await writeMuch();
     expect(await wal()).not.toContain(oldest);
+  });
+
+  it('is not limited by the WAL that was written before it began', async () => {
+    const limited = await startPostgres({ settings: { max_wal_size: '1GB', max_slot_wal_keep_size: '48MB' } });
+    onTestFinished(() => limited.stop());
+    const writer = await limited.connect();
+    for (let i = 0; i < 5; i++) await writer.query("SELECT pg_logical_emit_message(true, 'fill', ''), pg_switch_wal()");
+    const backup = await begin(limited);
+    const readAll = async (): Promise<boolean> => (await backup.take(LIMIT)).end || readAll();
+    await expect(readAll()).resolves.toBe(true);
   });
 
   it('leaves no slot when it is given up', async () => {

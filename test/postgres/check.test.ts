@@ -116,7 +116,9 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     const results = await check(configFor(server, '', 'postgres', 'latin, My-App'));
     expect(results.get('database latin')).toMatchObject({ status: 'warning', found: 'is encoded in LATIN1' });
     expect(results.get('replication from latin')?.status).toBe('ok');
-    expect(results.get('database My-App')).toMatchObject({ status: 'failed', cure: 'CREATE DATABASE "My-App";' });
+    expect(results.get('database My-App')).toMatchObject({ status: 'failed', found: 'does not exist' });
+    // CREATE DATABASE on this server alone would make the nodes differ.
+    expect(results.get('database My-App')?.cure).toMatch(/^If the cluster has it, run "pgmm reclone".*pgmm import/);
   });
 
   it('finds triggers and rules that fire on replay', async () => {

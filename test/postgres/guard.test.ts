@@ -115,6 +115,27 @@ describe.each(BOTH_VERSIONS)('guard: on, $name', ({ postgresBin }) => {
     expect((await app.query('SELECT * FROM old')).rows).toHaveLength(10);
   });
 
+  it("keeps the session's plans while it guards a new table, from PostgreSQL 17 on", async () => {
+    const app = await proxied();
+    const value = async (sql: string): Promise<unknown> => (await app.query<{ v: unknown }>(sql)).rows[0].v;
+    // The planner evaluates such a function, so each plan has its own value.
+    await app.query(`CREATE FUNCTION planned() RETURNS uuid IMMUTABLE LANGUAGE plpgsql
+      AS 'BEGIN RETURN gen_random_uuid(); END'`);
+    await app.query('BEGIN');
+    await app.query('PREPARE plan AS SELECT planned() AS v');
+    const before = await value('EXECUTE plan');
+    await app.query('CREATE TABLE fresh (id serial PRIMARY KEY)');
+    const isKept = before === (await value('EXECUTE plan'));
+    const eventTriggers = await value(`SELECT current_setting('event_triggers', true) AS v`);
+    await app.query('COMMIT');
+    expect({ isKept, eventTriggers }).toBeOneOf([
+      { isKept: true, eventTriggers: 'on' },
+      { isKept: false, eventTriggers: null },
+    ]);
+    for (const node of [1, 2]) expect(await triggers(node)).toContain('fresh');
+    await app.query('DROP TABLE fresh; DROP FUNCTION planned');
+  });
+
   it('refuses COPY FROM STDIN', async () => {
     const app = await direct();
     await expect(app.query('COPY old FROM STDIN')).rejects.toMatchObject({ code: '25006' });

@@ -14,7 +14,9 @@ describe('pgmm init', () => {
   beforeAll(async () => {
     dir = makeTempDir('init');
     file = join(dir, 'pgmm.yaml');
-    server = await startPostgres({ settings: { wal_level: 'replica', max_prepared_transactions: '0' } });
+    server = await startPostgres({
+      settings: { wal_level: 'replica', max_prepared_transactions: '0', max_connections: '100' },
+    });
     await (await server.connect()).query('CREATE DATABASE shop');
   });
   afterAll(async () => {
@@ -49,10 +51,10 @@ describe('pgmm init', () => {
 
   it('writes a configuration that loads, and names what PostgreSQL lacks', async () => {
     const told = await init('--cluster', 'shop');
-    expect(told).toContain('to be set: ALTER SYSTEM SET max_prepared_transactions = 240;');
+    expect(told).toContain('to be set: ALTER SYSTEM SET max_prepared_transactions = 485;');
     expect(told).toMatch(/1\. apply the settings above, and restart PostgreSQL\n2\. /);
     const { node, cluster, databases, nodes, postgres } = loadConfig(file);
-    expect({ node, databases }).toEqual({ node: 1, databases: ['shop'] });
+    expect({ node, databases }).toEqual({ node: 1, databases: ['shop', 'postgres', 'template1'] });
     expect(cluster.name).toBe('shop');
     expect(told).not.toContain(cluster.secret);
     expect(nodes.map(({ peer }) => peer)).toEqual([{ host: '10.0.0.1', port: 6433 }]);
@@ -66,6 +68,6 @@ describe('pgmm init', () => {
     expect(await init('--alter-system')).toContain('already exists, and is not changed');
     expect(readFileSync(file, 'utf8')).toBe(text);
     expect(await inFile('wal_level')).toBe('logical');
-    expect(await inFile('max_prepared_transactions')).toBe('240');
+    expect(await inFile('max_prepared_transactions')).toBe('485');
   });
 });

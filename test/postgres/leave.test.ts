@@ -49,12 +49,10 @@ nodes: [{ id: 1, peer: { host: 127.0.0.1, port: 1 } }]`,
     await expect(leave(config())).rejects.toThrow('1 transactions are prepared here');
     await client.query(`ROLLBACK PREPARED 'pgmm:dev:2:5:1:1'`);
 
-    expect(await leave(config())).toEqual([expect.stringContaining('removed from postgres'), expect.any(String)]);
+    const rest: unknown[] = [expect.any(String), expect.any(String)];
+    expect(await leave(config())).toEqual([expect.stringContaining('removed from postgres'), ...rest]);
     expect((await client.query(LEFT)).rows).toEqual([]);
     expect((await client.query('TABLE keyless')).rows).toEqual([{ x: 1 }]);
-    expect(await leave(config())).toEqual([
-      expect.stringContaining('no database contains objects of pgmm'),
-      expect.any(String),
-    ]);
+    expect(await leave(config())).toEqual([expect.stringContaining('no database contains objects of pgmm'), ...rest]);
   });
 });

@@ -60,7 +60,7 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
   it.each(['', '_checked', '_here'])(
     "are refused under the proxy's prefixes by pg_logical_emit_message%s",
     async (suffix) => {
-      for (const prefix of Object.values(prefixes))
+      for (const prefix of new Set(Object.values(prefixes).flat()))
         for (const type of ['text', 'bytea'])
           for (const isTransactional of [true, false]) {
             const sql = `SELECT pg_logical_emit_message${suffix}(${isTransactional}, '${prefix}', ''::${type})`;
@@ -71,7 +71,7 @@ describe.each(BOTH_VERSIONS)("an ordinary role's logical messages on $name", ({ 
 
   it("are refused by the session's function unless they are true or without effect", async () => {
     const accepted: string[] = [];
-    for (const prefix of Object.values(prefixes)) {
+    for (const prefix of new Set(Object.values(prefixes).flat())) {
       const error = await app.query(`SELECT multimaster.emit_message($1, '')`, [prefix]).then(
         () => void accepted.push(prefix),
         (failure: unknown) => failure,

@@ -166,10 +166,10 @@ describe.each(BOTH_VERSIONS)("a user's function does not run as a superuser, on 
   it('when a temporary table is emptied at COMMIT', async () => {
     await app.query(`SET LOCAL multimaster.ddl = x;
       CREATE FUNCTION fires() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'fired'; END $$`);
-    await app.query(`SELECT multimaster.create_temporary_table('e', 'false', 'empty', '', '(a int)')`);
+    await app.query(`SELECT multimaster.create_temporary_table('e', 'false', 'empty', '', '(a int)', '(a int)')`);
     await ddl(`CREATE TRIGGER fires BEFORE TRUNCATE ON e WHEN (witness(1) = 1) EXECUTE FUNCTION fires(); \
       ALTER TABLE e ENABLE ALWAYS TRIGGER fires; CREATE INDEX ON e ((a + witness(1)))`);
-    await app.query('INSERT INTO e VALUES (1); SELECT multimaster.end_temporary_tables()');
+    await app.query('INSERT INTO e VALUES (1); SELECT multimaster.apply_on_commit(true)');
     expect(await value(app, 'SELECT count(*)::int FROM e')).toBe(0);
     await expect(app.query('TRUNCATE e')).rejects.toThrow('fired');
   });

@@ -245,7 +245,8 @@ describe.each(BOTH_VERSIONS)('what is computed with a row, on $name', ({ postgre
     ])
       expect([sql, await asOwner(sql)]).toEqual([sql, undefined]);
     expect((await asOwner('INSERT INTO "A t" VALUES (1)'))?.code).toBe('42P17');
-    expect(await c.rows(`SELECT tgisinternal FROM pg_trigger WHERE tgrelid = 'kept."A t"'::regclass`)).toEqual([['t']]);
+    const comparing = `tgrelid = 'kept."A t"'::regclass AND tgname <> 'multimaster_guard'`;
+    expect(await c.rows(`SELECT tgisinternal FROM pg_trigger WHERE ${comparing}`)).toEqual([['t']]);
   });
 
   it('writes once where a CHECK writes, and is refused where anything else does', async () => {

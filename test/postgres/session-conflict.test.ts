@@ -1,6 +1,6 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import type { Socket } from 'node:net';
-import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest';
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import type pg from 'pg';
 import { Turns, type Turn, type TurnEnd } from '../../src/commit/turns.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
@@ -271,6 +271,31 @@ describe('a client whose transaction is in the way of another node', () => {
       raw.send(send.query('ROLLBACK'));
       await raw.ready();
     }
+    raw.destroy();
+  });
+
+  it('can still prepare a statement that waits for the lease, and finds the error when it runs that', async () => {
+    const { lease } = proxy.commits;
+    const original = { ...lease };
+    onTestFinished(() => void Object.assign(lease, original));
+    const ticket = { state: 'granted', renew: () => (ticket.state = 'waiting'), hurry: vi.fn(), end: vi.fn() };
+    Object.assign(lease, { isAvailable: true, request: () => ticket });
+    const raw = await RawClient.connect(proxy.port);
+    raw.send(send.query('BEGIN'), send.query('UPDATE t SET b = 1 WHERE a = 1'));
+    await raw.ready(2);
+
+    ticket.state = 'revoked';
+    raw.send(send.parse('INSERT INTO t VALUES (3, 0)', 'next'), send.sync());
+    await waitFor('the wait for the lease', () => ticket.state === 'waiting');
+    void proxy.victims.get(raw.backendPid)!.abort(LOST);
+    expect(lines(await raw.ready())).toEqual(['1', 'Z T']);
+    await expectFree();
+
+    raw.send(send.bind([], 'next'), send.execute(), send.sync());
+    expect(lines(await raw.ready())).toEqual(['E ERROR 40001 another node was first', 'Z E']);
+    ticket.state = 'granted';
+    raw.send(send.query('ROLLBACK'), send.bind([], 'next'), send.execute(), send.sync());
+    expect(lines(await raw.ready(2))).toContain('C INSERT 0 1');
     raw.destroy();
   });
 

@@ -218,15 +218,7 @@ describe('authentication and encryption', () => {
     const hba = readFileSync(rows[0].file, 'utf8');
     const lines = ['s scram-sha-256', 'm md5', 'c password'].map((line) => `local all ${line}\n`).join('');
     writeFileSync(rows[0].file, lines + hba);
-    const loaded = async () => {
-      const client = await proxy.postgres.connect();
-      const { rows: times } = await client.query<{ at: string }>('SELECT pg_conf_load_time()::text AS at');
-      await client.end();
-      return times[0].at;
-    };
-    const before = await loaded();
-    await admin.query('SELECT pg_reload_conf()');
-    await waitFor('the server has read pg_hba.conf', async () => (await loaded()) !== before);
+    await proxy.postgres.reload();
   });
 
   afterAll(async () => {

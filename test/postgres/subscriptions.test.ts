@@ -185,3 +185,35 @@ describe('a cluster that subscribes to an ordinary server', () => {
     await c.expectSame();
   });
 });
+
+describe("a subscription's state", () => {
+  it('belongs to the local table, whose key finds the rows', async () => {
+    const [server, c] = await Promise.all([startPostgres(), ReplayCluster.start({ asSuperuser: true, nodes: 2 })]);
+    try {
+      const table = 'CREATE TABLE t (id int PRIMARY KEY, v text)';
+      const publisher = await server.connect();
+      await publisher.query(`${table}; ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (1, 'a'), (2, 'b');
+        CREATE PUBLICATION p FOR TABLE t`);
+      const conninfo = `host=127.0.0.1 port=${server.port} user=postgres`;
+      await c.each(table, `CREATE SUBSCRIPTION s CONNECTION '${conninfo}' PUBLICATION p`);
+      const expectRows = (...rows: string[]): Promise<void> =>
+        expect.poll(async () => (await c.rows('SELECT id || v FROM t ORDER BY id')).flat(), PATIENCE).toEqual(rows);
+      await expectRows('1a', '2b');
+
+      await c.each('DROP TABLE t', table, 'ALTER SUBSCRIPTION s REFRESH PUBLICATION');
+      await expectRows('1a', '2b');
+
+      await c.run('ALTER TABLE t RENAME TO away');
+      await publisher.query(`INSERT INTO t VALUES (3, 'c')`);
+      await expect.poll(() => c.cluster.log(1, 'proxy'), PATIENCE).toMatch(/has failed: .*public.+t.+ does not exist/);
+      await c.run('ALTER TABLE away RENAME TO t');
+      await expectRows('1a', '2b', '3c');
+
+      await c.run(`UPDATE t SET v = 'mine'`);
+      await publisher.query(`DELETE FROM t WHERE id = 1; UPDATE t SET v = 'd' WHERE id = 2`);
+      await expectRows('2d', '3mine');
+    } finally {
+      await Promise.all([c.stop(), server.stop()]);
+    }
+  });
+});

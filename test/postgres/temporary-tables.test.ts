@@ -2,7 +2,7 @@ import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
-import { extended } from './session-raw.ts';
+import { describe as lines, extended, RawClient, send } from './session-raw.ts';
 
 describe('temporary tables', () => {
   let cluster: ReplayCluster;
@@ -37,6 +37,16 @@ describe('temporary tables', () => {
     await cluster.expectSame();
     expect(await run('SELECT v FROM kept ORDER BY id')).toEqual(['before', 'two!', 'three!']);
     await client.end();
+  });
+
+  it('get their schema between the Parse and the Execute of the first BEGIN', async () => {
+    const { port, user = '', database = '' } = cluster.client(1);
+    const raw = await RawClient.connect(port, { user, database });
+    raw.send(send.parse('BEGIN'), send.bind([]), send.flush());
+    await raw.until((messages) => messages.some(({ type }) => type === '2'));
+    raw.send(send.execute(), send.sync());
+    expect(lines(await raw.ready())).toEqual(['C BEGIN', 'Z T']);
+    raw.destroy();
   });
 
   it('are vacuumed without workers, with the warning of PostgreSQL', async () => {
@@ -498,7 +508,9 @@ describe('temporary tables', () => {
     };
     const [client, other] = [await connect(), await connect()];
     await client.query('SELECT multimaster.open_temporary_schema()');
-    await client.query(`BEGIN; SELECT multimaster.create_temporary_table('orphan', 'false', '', '', '(a int)')`);
+    await client.query(
+      `BEGIN; SELECT multimaster.create_temporary_table('orphan', 'false', '', '', '(a int)', '(a int)')`,
+    );
     await client.query(`PREPARE TRANSACTION 'left'`);
     // The server closes the connection when it has removed the table.
     const ended = client.end();

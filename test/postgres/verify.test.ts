@@ -162,7 +162,8 @@ describe('pgmm verify', () => {
     await a.query(`ROLLBACK PREPARED 'pgmm:dev:1:1:1:1'`);
     await a.query(`SELECT pg_replication_origin_advance('pgmm_commit_1_0', '0/6')`);
     await b.query(`SELECT pg_create_logical_replication_slot('pgmm_1', 'pgoutput')`);
-    await b.query(`SELECT pg_logical_emit_message(false, 'x', repeat('x', 2000000))`);
+    // Only a commit makes sure that the message is written, and so counts as lag.
+    await b.query(`SET synchronous_commit = on; SELECT pg_logical_emit_message(true, 'x', repeat('x', 2000000))`);
     const report = await verify(targetsOfUris(uris), { waitMs: 0, maxSlotLag: 1_000_000 });
     expect(report.differences).toMatchObject([{ kind: 'slot', object: 'slot pgmm_1' }]);
     expect(await differing()).toEqual([]);

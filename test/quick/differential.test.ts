@@ -1,23 +1,15 @@
+import { readFileSync } from 'node:fs';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { CASES } from '../differential/cases.ts';
 import { compare } from '../differential/compare.ts';
-import { generate } from '../differential/generate.ts';
 import { describeProgram, type Program, type Request } from '../differential/program.ts';
+import { REFUSALS } from '../differential/refusals.ts';
+import { search } from '../differential/search.ts';
 import { shrink } from '../differential/shrink.ts';
 import { prepareTargets, type Target } from '../differential/target.ts';
 import { CALLERS } from '../differential/ways.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { SharedCluster } from '../support/shared-cluster.ts';
-
-/** These still differ from one server; see known-problems.md and advisory-locks.md in docs/reference. */
-const KNOWN_PROBLEMS = [
-  'advisory locks',
-  'cursor',
-  'cursors',
-  'temporary tables',
-  'deferred trigger of a temporary table',
-];
-/** Seeds 5 and 7 meet two more known problems: DISCARD TEMP before PREPARE TRANSACTION, and CALL in a pipeline. */
-const SEEDS = [1, 2, 3, 4, 6, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20];
 
 /** A write that was run read-only would fail, and the handler would hide that. */
 const SILENT_WRITE = `BEGIN PERFORM pg_notify('c', 'x'); PERFORM lo_from_bytea(700001, 'x');
@@ -45,13 +37,10 @@ describe('a cluster and one server', () => {
     expect(describeProgram(least.program)).toEqual([`1: ${port}`]);
   });
 
-  it.each(CALLERS.filter(({ name }) => !KNOWN_PROBLEMS.includes(name)))(
-    'agree on a write that is reached by: $name',
-    async ({ make }) => {
-      const { define = [], own = [], redefine = [], calls } = make(11, SILENT_WRITE);
-      expect(await compare(targets, inSession([...define, ...own, ...redefine, ...calls]))).toBeUndefined();
-    },
-  );
+  it.each(CALLERS)('agree on a write that is reached by: $name', async ({ make }) => {
+    const { define = [], own = [], redefine = [], calls } = make(11, SILENT_WRITE);
+    expect(await compare(targets, inSession([...define, ...own, ...redefine, ...calls]))).toBeUndefined();
+  });
 
   it('agree on other reads right after a schema change', async () => {
     const reads = ['', '-- ping', 'SHOW app.missing', 'SET app.a = 1; SHOW app.a', 'COPY t TO STDOUT', 'SELECT 1 / 0'];
@@ -59,8 +48,23 @@ describe('a cluster and one server', () => {
     expect(await compare(targets, program)).toBeUndefined();
   });
 
-  it.each(SEEDS)('agree on the program of seed %i', async (seed) => {
-    const program = generate(seed, KNOWN_PROBLEMS);
-    expect(await compare(targets, program), describeProgram(program).join('\n')).toBeUndefined();
+  it.each(Object.entries(CASES))('agree on %s', async (_name, requests) => {
+    expect(await compare(targets, inSession(requests))).toBeUndefined();
+  });
+
+  it('may differ only by refusals that the manual lists', () => {
+    for (const { page, words } of REFUSALS)
+      expect(readFileSync(`docs/reference/${page}`, 'utf8').replaceAll(/\s+/g, ' ')).toContain(words);
+  });
+
+  it('agree on the programs of the first seeds', async () => {
+    const findings: string[] = [];
+    await search(targets, {
+      firstSeed: 1,
+      continues: (done) => done < 12,
+      shown: 1,
+      report: (one) => findings.push(one),
+    });
+    expect(findings).toEqual([]);
   });
 });

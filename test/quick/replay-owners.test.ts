@@ -127,7 +127,8 @@ describe("replay does not give an ordinary role's functions the proxy's rights",
     await run('CREATE TABLE ranked (a checked PRIMARY KEY, place int UNIQUE DEFERRABLE)');
     await run('INSERT INTO ranked VALUES (1, 1), (2, 2)', 'UPDATE ranked SET place = 3 - place');
     expect(await count('ranked')).toBe(2);
-    expect(await c.rows(`SELECT tgenabled FROM pg_trigger WHERE tgrelid = 'ranked'::regclass`)).toEqual([['A']]);
+    const ofKey = `tgrelid = 'ranked'::regclass AND tgconstraint <> 0`;
+    expect(await c.rows(`SELECT tgenabled FROM pg_trigger WHERE ${ofKey}`)).toEqual([['A']]);
   });
 
   it('and still compares generated columns', async () => {

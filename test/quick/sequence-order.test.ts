@@ -86,6 +86,18 @@ describe('the order of sequence values', () => {
     expect(await inTurn()).toEqual([2, 3, 4, 5]);
   });
 
+  it.each([
+    ['REPEATABLE READ', 1_000_000],
+    ['REPEATABLE READ', 100],
+    ['SERIALIZABLE', 1_000_000],
+  ])('continues after a setval() whose %s snapshot is older than the block: %i', async (level, value) => {
+    await nodes[0].query(`SELECT setval('t_id_seq', 500)`);
+    await nodes[1].query(`BEGIN ISOLATION LEVEL ${level}; TABLE t`);
+    expect(await take(nodes[1])).toBe(501);
+    await nodes[1].query(`SELECT setval('t_id_seq', ${value}); COMMIT`);
+    expect(await inTurn()).toEqual([1, 2, 3, 4].map((step) => value + step));
+  });
+
   it('leaves a sequence with a cache in its blocks, like a session without the lease', async () => {
     await nodes[0].query('CREATE SEQUENCE s CACHE 2');
     expect(await take(nodes[1], `SELECT nextval('s')`)).toBe(32_769);

@@ -146,6 +146,11 @@ const FAULTS: Readonly<Record<string, Fault>> = {
     if (leader !== undefined && leader !== node && !leader.process.stopped)
       leader.stepRaft({ type: 'transferLeadership', to: node.id });
   },
+  /** A firewall refuses connections to a node that is running. */
+  'refusing firewall': (world, node) => {
+    for (const other of world.nodes)
+      if (other !== node && other.process.alive && !other.process.stopped) other.onPeerStopped(node.id);
+  },
   campaign: (_world, node) => {
     if (node.process.alive && !node.process.stopped) node.stepRaft({ type: 'campaign' });
   },

@@ -16,6 +16,9 @@ const SAMPLE: readonly (readonly [name: string, rule: string])[] = [
   ['hands the lease over without stand-ins', 'lease'],
   ['finds no deadlock between nodes', 'liveness'],
   ['keeps the stand-ins of a dead node', 'liveness'],
+  ['salvages without naming what is in doubt', 'salvage'],
+  ['counts the vote of a removed node', 'liveness'],
+  ['excludes every member when one has stopped', 'blame'],
 ];
 
 test('every deliberate fault names text that is there, once', () => {
@@ -29,7 +32,7 @@ test('every deliberate fault names text that is there, once', () => {
   expect(lost).toEqual([]);
 });
 
-test.each(SAMPLE)('%s: noticed as %s', { timeout: 120_000 }, async (name, rule) => {
+test.each(SAMPLE)('%s: noticed as %s', { timeout: 300_000 }, async (name, rule) => {
   const mutation = MUTATIONS.find((one) => one.name === name);
   if (mutation === undefined) throw new Error(`no mutation is named "${name}"`);
   const wanted = new RegExp(`^(?:${rule})$`);

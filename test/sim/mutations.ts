@@ -29,6 +29,7 @@ const AGENT = 'src/cluster/core/lock-agent.ts';
 const RAFT = 'src/consensus/core/raft-core.ts';
 const LEADER = 'src/consensus/core/leader.ts';
 const FOLLOWER = 'src/consensus/core/follower.ts';
+const SALVAGE = 'src/commit/core/salvage.ts';
 const GID = 'src/commit/gid.ts';
 const HOME = 'src/cluster/clients/serializable-home.ts';
 
@@ -36,6 +37,26 @@ const HOME = 'src/cluster/clients/serializable-home.ts';
 export const MUTATIONS: readonly Mutation[] = [
   ...PARKED_MUTATIONS,
   ...LEASE_MUTATIONS,
+  {
+    name: 'salvages without naming what is in doubt',
+    edits: [[SALVAGE, "action: 'roll back', isInDoubt: true, name", "action: 'roll back', isInDoubt: false, name"]],
+  },
+  {
+    name: 'excludes every member when one has stopped',
+    edits: [
+      [
+        NODE,
+        'return this.#proposals.excludeStopped(event.peer);',
+        'return this.#settings.nodes.forEach((node) => this.#proposals.excludeStopped(node));',
+      ],
+    ],
+  },
+  {
+    name: 'counts the vote of a removed node',
+    edits: [
+      ['src/cluster/node-list.ts', 'this.#voters = this.#voters.filter((node) => configured().includes(node));', ''],
+    ],
+  },
   {
     name: 'proposes what may have taken the rows of a session that is gone',
     edits: [[COORDINATOR, 'return [...this.#held].some((held) => held !== t && held.order < order);', 'return false;']],

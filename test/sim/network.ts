@@ -7,7 +7,10 @@ export interface Endpoint {
   readonly id: number;
   readonly process: Process;
   onMessage(from: number, message: PeerMessage): void;
+  /** While its proxy is dead: whether its machine answers, with a refusal. */
+  readonly refuses: boolean;
   onLinkUp(peer: number): void;
+  onPeerStopped(peer: number): void;
 }
 
 const RECONNECT = 60;
@@ -102,6 +105,7 @@ class Link {
     const connection = this.#connection;
     this.#loop.in(this.from.process, this.#rng.between(RECONNECT / 2, RECONNECT * 1.5), () => {
       if (this.up || connection !== this.#connection) return;
+      if (!this.#isCut && !this.to.process.alive && this.to.refuses) this.from.onPeerStopped(this.to.id);
       if (this.#isCut || !this.to.process.alive || this.to.process.stopped) return this.dial();
       this.up = true;
       this.#lastArrival = this.#loop.now;

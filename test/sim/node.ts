@@ -51,6 +51,8 @@ export class SimNode implements Endpoint {
   raft!: RaftCore;
   replica!: Replica;
   clock!: HybridClock;
+  /** `nodes` of its configuration. */
+  configured: readonly NodeId[];
   /** Rises with each start of the proxy. */
   run = 0;
   /** Of the protocol that the proxy can read. */
@@ -64,11 +66,13 @@ export class SimNode implements Endpoint {
   drift = 1;
   skew = 0;
   diskSlowness = 1;
+  refuses = false;
   /** Durable, like the log. */
   memory: Memory;
   #memories = 0;
 
   constructor(world: World, id: number) {
+    this.configured = world.nodeIds;
     this.id = nodeId(id);
     this.world = world;
     this.memory = this.#newMemory(!world.settings.begins);
@@ -175,15 +179,23 @@ export class SimNode implements Endpoint {
     );
     const { heartbeatTimeout, resendAfter, voteTimeout, decisionTimeout, minimumMembers, recentCommits, groups } =
       settings;
+    const configured = () => this.configured;
     const own = {
       self: this.id,
-      nodes: this.world.nodeIds,
-      voters: this.world.nodeIds,
+      get nodes() {
+        return configured();
+      },
+      get voters() {
+        return configured();
+      },
       heartbeatTimeout,
       resendAfter,
       voteTimeout,
       decisionTimeout,
-      minimumMembers,
+      get minimumMembers() {
+        const { length } = configured();
+        return Math.min(minimumMembers, length <= 2 ? 1 : Math.floor(length / 2) + 1);
+      },
       recentCommits,
       groups,
       lease: settings.lease,
@@ -217,6 +229,7 @@ export class SimNode implements Endpoint {
   crash(): void {
     if (!this.process.alive) return;
     this.process.die();
+    this.refuses = this.world.rng.chance(0.5);
     this.storage.crash();
     this.postgres.orphan(this.run);
     this.clients.lost();
@@ -432,6 +445,12 @@ export class SimNode implements Endpoint {
 
   onLinkUp(peer: number): void {
     this.feed({ type: 'link-up', peer: nodeId(peer) });
+  }
+
+  onPeerStopped(peer: number): void {
+    this.world.oracle.reportedStopped.add(peer);
+    this.stepRaft({ type: 'stopped', voter: nodeId(peer) });
+    this.feed({ type: 'peer-stopped', peer: nodeId(peer) });
   }
 
   // ---- names, and the decoder

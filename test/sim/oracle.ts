@@ -1,3 +1,4 @@
+import { PROXY_STOPPED } from '../../src/cluster/core/proposals.ts';
 import type { PeerMessage } from '../../src/cluster/messages.ts';
 import { COMMIT_WINDOW } from '../../src/commit/core/commit-progress.ts';
 import { namesIn } from '../../src/commit/core/commit-queue.ts';
@@ -27,6 +28,8 @@ interface Logged {
  * data. Keeps its own account of membership, so that a fault in the cores can't mislead it. Each rule is a method here.
  */
 export class Oracle {
+  /** Nodes whose port has refused a peer. */
+  readonly reportedStopped = new Set<number>();
   readonly #nodes: () => readonly SimNode[];
   readonly log: Logged[] = [];
   readonly commits = new Map<Gid, number>();
@@ -159,6 +162,8 @@ export class Oracle {
       if (members.get(command.node) !== command.epoch)
         throw new Violation('membership', `EXCLUDE of a closed epoch at ${index}`);
       this.#wasAsked(index, command.reason);
+      if (command.reason === PROXY_STOPPED && !this.reportedStopped.has(command.node))
+        throw new Violation('blame', `EXCLUDE at ${index} of node ${command.node}, whose port has never refused`);
       members.delete(command.node);
     }
     this.log.push({ payload, command, lastCommit, members });
@@ -199,7 +204,7 @@ export class Oracle {
   /** What a node takes as decided is on the disks of a majority, or was before one of them was emptied. */
   durable(index: number, term: number): void {
     const holders = this.#nodes().filter(({ storage }) => storage.had(index, term)).length;
-    if (holders * 2 > this.#nodes().length) return;
+    if (holders * 2 > Math.min(...this.#nodes().map(({ configured }) => configured.length))) return;
     throw new Violation('durable decision', `entry ${index} of term ${term} is decided, and on ${holders} disks only`);
   }
 

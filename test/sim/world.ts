@@ -16,6 +16,8 @@ import { Rng } from './rng.ts';
 import { drawSettings, type SimSettings } from './settings.ts';
 import { Trace, Violation } from './trace.ts';
 import { TransactionManager } from './two-phase.ts';
+import { nodeListOf } from './removal.ts';
+import { checkSalvage } from './salvage.ts';
 
 /** Faults go on for at least this much virtual time: several times every timeout. */
 const CHAOS = 3000;
@@ -77,6 +79,7 @@ export class World {
     for (const node of this.nodes) this.oracle.check(node);
     checkLocks(this.nodes);
     if (this.loop.steps % 64 === 0) for (const node of this.nodes) this.oracle.checkTables(node, 60);
+    if (this.loop.steps % 128 === 0) for (const node of this.nodes) checkSalvage(node, this.oracle);
   }
 
   // ---- the end
@@ -118,6 +121,7 @@ export class World {
     for (const node of this.nodes) this.#probe(node);
     this.#until('all is settled', () => this.nodes.every((node) => this.#isSettled(node)));
     this.oracle.checkEnd();
+    if (this.seed % 4 === 0) this.#removeNodes();
   }
 
   /**
@@ -259,6 +263,28 @@ export class World {
     this.#until('it is gone', () => !node.process.alive);
     this.startProxy(node);
     this.#until('all nodes are members', () => this.nodes.every((one) => one.core.state === 'member'));
+  }
+
+  /** The nodes leave one after the other. The others hear of it at different times, and go on committing. */
+  #removeNodes(): void {
+    const lists = new Map(this.nodes.map((node) => [node, nodeListOf(node)]));
+    const staying = this.rng.shuffle([...this.nodes]);
+    while (staying.length > 1) {
+      const leaving = staying.pop()!;
+      this.note('====', `node ${leaving.id} is removed`);
+      leaving.crash();
+      for (const node of staying) {
+        const [list, due] = [lists.get(node)!, this.loop.now + this.rng.between(0, this.settings.heartbeatTimeout)];
+        this.#until(`node ${node.id} agrees`, () => this.loop.now >= due && !list.objection(leaving.id, true));
+        node.configured = node.configured.filter((id) => id !== leaving.id);
+        list.reloaded();
+      }
+      const goesOn = ({ core }: SimNode) => core.refusal === undefined && !core.logState.members.has(leaving.id);
+      this.#until('the other nodes take writes', () => staying.every(goesOn));
+      for (const node of staying) this.#probe(node);
+      this.#until('all is settled', () => staying.every((node) => this.#isSettled(node)));
+      this.count('nodes removed');
+    }
   }
 
   #isSettled(node: SimNode): boolean {

@@ -39,6 +39,8 @@ export interface ClusterOptions {
   readonly env?: NodeJS.ProcessEnv | undefined;
   /** Settings of the proxies that differ from the playground's. */
   readonly settings?: Readonly<Record<string, unknown>> | undefined;
+  /** Lines for the postgresql.conf of each server. */
+  readonly serverSettings?: readonly string[];
   /** The program of another build, which then runs the playground and its proxies. */
   readonly main?: string | undefined;
   /** The words before its command, such as those that run it in a network namespace. */
@@ -90,8 +92,9 @@ export class TestCluster extends RunningCluster {
       const { postgresData } = new PlaygroundDirectory(dir).node(id);
       await copyDataDirectory(bin, postgresData);
       if (role === ORDINARY_ROLE) await createOwner(bin, postgresData, role);
-      if (options.withoutLease === true)
-        appendFileSync(join(postgresData, 'postgresql.conf'), 'multimaster.write_lease = off\n');
+      const lease = options.withoutLease === true ? ['multimaster.write_lease = off'] : [];
+      for (const line of [...lease, ...(options.serverSettings ?? [])])
+        appendFileSync(join(postgresData, 'postgresql.conf'), `${line}\n`);
     }
     if (options.witness === true) args.push('--witness');
     if (options.referee !== undefined) args.push('--referee', options.referee);

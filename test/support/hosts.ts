@@ -12,7 +12,9 @@ const NAMESPACES = ['--net', '--mount', '--ipc', '--pid', '--fork', '--kill-chil
 /** It takes root on Linux, iproute2, and Debian's PostgreSQL. */
 export const canHaveHosts: boolean = has('postgresql-15', 'curl', 'openssl', 'network namespaces (root and ip)');
 
-/** A machine as the manual has them, with its own network, processes, /etc and /var/lib. See the scripts in host/. */
+/**
+ * A machine as the manual has them, with its own network, processes, /etc, /usr and /var/lib. See the scripts in host/.
+ */
 export class Host {
   readonly address: string;
   readonly #dir: string;

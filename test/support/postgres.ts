@@ -10,6 +10,7 @@ import { freePort } from './free-ports.ts';
 import { copyDataDirectory } from './initdb.ts';
 import { DEBIAN_BIN, has } from './programs.ts';
 import { makeTempDir, removeTempDir } from './temp-dir.ts';
+import { waitFor } from './wait-for.ts';
 
 /**
  * The programs of the PostgreSQL 15 that Debian installs, the oldest that is supported; undefined where it is missing.
@@ -70,6 +71,20 @@ export class TestPostgres {
     this.#clients.add(client);
     client.once('end', () => this.#clients.delete(client));
     return client;
+  }
+
+  /**
+   * Returns when the server has read its configuration files. Only a new session can tell, because the postmaster
+   * signals the existing ones before it reads pg_hba.conf.
+   */
+  async reload(): Promise<void> {
+    const loadTime = 'SELECT pg_conf_load_time()::text AS at';
+    const inNewSession = async (sql: string): Promise<string> => {
+      const client = await this.connect();
+      return (await client.query<{ at: string }>(sql).finally(() => client.end())).rows[0].at;
+    };
+    const before = await inNewSession(`${loadTime}, pg_reload_conf()`);
+    await waitFor('the configuration is loaded', async () => (await inNewSession(loadTime)) !== before);
   }
 
   /** SIGKILL, as in a crash; `start` brings it back. */

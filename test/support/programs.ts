@@ -7,17 +7,26 @@ export const DEBIAN_BIN = '/usr/lib/postgresql/15/bin';
 
 const onPath = (program: string) => (): boolean =>
   (process.env['PATH'] ?? '').split(delimiter).some((directory) => existsSync(join(directory, program)));
+const inDebian = (library: string) => (): boolean => existsSync(join(DEBIAN_BIN, '..', 'lib', `${library}.so`));
 const succeeds = (program: string, words: string) => (): boolean => spawnSync(program, words.split(' ')).status === 0;
 
 /** What tests need and npm does not install, and how to find out whether this machine has it. */
 const NEEDS = {
   'postgresql-15': () => existsSync(join(DEBIAN_BIN, 'postgres')),
+  'postgresql-15-cron': inDebian('pg_cron'),
+  'postgresql-15-partman': inDebian('pg_partman_bgw'),
+  'postgresql-15-postgis-3': inDebian('postgis_topology-3'),
+  'postgresql-15-repack': inDebian('pg_repack'),
+  'postgresql-15-wal2json': inDebian('wal2json'),
   psql: onPath('psql'),
   pgbench: onPath('pgbench'),
   pg_dump: onPath('pg_dump'),
   'redis-server': onPath('redis-server'),
   chromium: onPath('chromium'),
   curl: onPath('curl'),
+  haproxy: () => existsSync('/usr/sbin/haproxy'),
+  pgbouncer: () => existsSync('/usr/sbin/pgbouncer'),
+  pgbackrest: onPath('pgbackrest'),
   openssl: () => /^OpenSSL [3-9]/.test(String(spawnSync('openssl', ['version']).stdout)),
   'network namespaces (root and ip)': succeeds('unshare', '--net --pid --fork ip link add type veth'),
   'mount namespaces (root)': succeeds('unshare', '--mount mount -t tmpfs tmpfs /tmp'),

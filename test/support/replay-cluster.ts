@@ -151,7 +151,7 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
 
   async #rawConnection(node: number): Promise<ServerConnection> {
     const { hostname: host, port } = new URL(this.cluster.node(node).uri);
-    return await ServerConnection.connect({
+    const connection = await ServerConnection.connect({
       host,
       port: Number(port),
       user: this.cluster.role,
@@ -159,6 +159,8 @@ export class ReplayCluster<Cluster extends RunningCluster = TestCluster> {
       applicationName: 'copy',
       settings: { ...UNPINNED, synchronous_commit: 'remote_apply' },
     });
+    await connection.query('RESET search_path');
+    return connection;
   }
 
   /** The SQLSTATE and hint with which a node refuses these statements, one transaction; undefined when it doesn't. */

@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { parse } from 'yaml';
+import { parse, parseAllDocuments } from 'yaml';
 import { Metrics } from '../../src/admin/metrics.ts';
 import { parseConfig } from '../../src/config/load.ts';
 
@@ -51,8 +51,25 @@ describe('docker/', () => {
   });
 });
 
+interface Manifest {
+  kind: string;
+  data: Record<string, string>;
+  metadata: { name: string };
+  spec: { replicas: number; serviceName: string };
+}
+
+it('has a Kubernetes manifest whose configuration names the pods', () => {
+  const objects = parseAllDocuments(read('packaging/kubernetes/pgmm.yaml')).map((one) => one.toJS() as Manifest);
+  const { data } = objects.find(({ kind }) => kind === 'ConfigMap')!;
+  const { metadata, spec } = objects.find(({ kind }) => kind === 'StatefulSet')!;
+  // The files of the Secret exist only in a pod.
+  const text = data['common.yaml'].replaceAll(/_file: \/secrets\/\w+/g, `: ${'s'.repeat(16)}`);
+  const pods = Array.from({ length: spec.replicas }, (_, at) => `${metadata.name}-${at}.${spec.serviceName}`);
+  expect(parseConfig(`node: 1\n${text}`, 'pgmm.yaml').nodes.map(({ peer }) => peer.host)).toEqual(pods);
+});
+
 describe('docs', () => {
-  const pages = ['README.md', 'docs/tutorial/three-servers.md'];
+  const pages = ['README.md', 'docs/how-to/install-from-npm.md'];
 
   it.each(pages)('%s names the versions of Node.js that package.json asks for', (page) => {
     const { engines } = JSON.parse(read('package.json')) as { engines: { node: string } };

@@ -10,9 +10,11 @@ export const MARKUP = `<header>
 <main>
 <section aria-labelledby="h-nodes"><h2 id="h-nodes">Nodes</h2>
 <table><thead><tr><th scope="col">Node</th><th scope="col">State</th><th scope="col">Behind</th>
-<th scope="col" class="more">Committed index</th><th scope="col" class="more">Epoch</th><th scope="col">Clients connect to</th></tr></thead>
+<th scope="col" class="more">Committed index</th>
+<th scope="col" class="more">Versions</th><th scope="col" class="more">WAL kept</th>
+<th scope="col">Clients</th></tr></thead>
 <tbody id="nodes"></tbody></table></section>
-<section aria-labelledby="h-plots"><h2 id="h-plots">The last minute</h2><div id="plots"></div></section>
+<section aria-labelledby="h-plots"><h2 id="h-plots">The last five minutes</h2><div id="plots"></div></section>
 <section aria-labelledby="h-work"><h2 id="h-work">Under way</h2><ul id="work" class="list"></ul></section>
 <section aria-labelledby="h-doubt"><h2 id="h-doubt">Transactions in doubt</h2><ul id="doubt" class="list"></ul></section>
 <section aria-labelledby="h-conflicts"><h2 id="h-conflicts">Conflicts by table</h2>
@@ -22,5 +24,6 @@ export const MARKUP = `<header>
 </main>
 <template id="plot"><figure><figcaption></figcaption><div class="scale"><span></span></div>
 <svg viewBox="0 0 600 100" preserveAspectRatio="none" aria-hidden="true"><path></path></svg>
-<div class="scale" aria-hidden="true"><span>1 min ago</span><span>now</span></div><ul class="legend"></ul></figure></template>
+<div class="scale" aria-hidden="true"><span>5 min ago</span><span>now</span></div>
+<ul class="legend"></ul></figure></template>
 `;

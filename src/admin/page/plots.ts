@@ -1,9 +1,11 @@
+import { HISTORY_SPAN } from '../history.ts';
+
 /**
- * Rates from what /status has counted, and plots of them. `remember` keeps one minute; a poll that failed, a restart of
- * the node or a page that was hidden leaves a gap in the lines.
+ * Rates from what /status has counted, and plots of them. `remember` keeps five minutes; a poll that failed, a restart
+ * of the node or a page that was hidden leaves a gap in the lines.
  */
 export const PLOT_SCRIPT = `
-const SPAN = 60000;
+const SPAN = ${HISTORY_SPAN};
 const GAP = 5000;
 const CONFLICTS = {
   client_aborted: 'open transaction', prepared_aborted: 'prepared here', replay_refused: 'from another node',

@@ -69,10 +69,16 @@ function setAdvice(advice, calm) {
 const SHADES = { member: 'good', joining: 'soso', excluded: 'bad', unknown: '' };
 function nodeRow(s, n) {
   const roles = [...(n.id === s.node ? ['this one'] : []), ...(n.id === s.leader ? ['leader'] : [])];
+  const { version, postgresVersion, startedAt, maintenance, retainedWal = null, clients = [] } = n.report || {};
+  const state = maintenance ? [n.state + ', in maintenance', 'soso'] : [n.state, SHADES[n.state]];
+  const versions = 'pgmm ' + version + ', PostgreSQL ' + (postgresVersion || 'unknown');
   return [
     [String(n.id), '', roles.join(', ')],
-    n.reachable ? [n.state, SHADES[n.state]] : [n.state + ', no answer', 'bad'],
-    [number(n.lag)], [number(n.committed), 'more'], [number(n.epoch), 'more'], [n.client || 'not configured'],
+    n.reachable ? state : [n.state + ', no answer', 'bad'],
+    [number(n.lag)], [number(n.committed), 'more'],
+    version ? [versions, 'more', 'since ' + time(startedAt)] : ['unknown', 'more'],
+    [retainedWal === null ? 'unknown' : megabytes(retainedWal), 'more'],
+    [n.client || 'not configured', '', clients.slice(0, 5).map((c) => c.sessions + ' from ' + c.address).join(', ')],
   ];
 }
 
@@ -138,7 +144,7 @@ function show(s) {
   document.title = (s.writable ? '' : '(!) ') + s.cluster + ' / node ' + s.node;
   setText('title', 'Cluster ' + s.cluster + ', node ' + s.node);
   const shade = !s.writable ? 'bad' : s.advice.length ? 'soso' : 'good';
-  verdict(shade, s.writable ? 'Writes are accepted' : 'Writes are refused', s.reasons.join(' '), '');
+  verdict(shade, 'Writes are ' + (s.writable ? 'accepted' : 'refused') + ': ' + s.headcount, s.reasons.join(' '), '');
   setAdvice(s.advice, s.writable ? 'Nothing.' : 'Wait: this node should recover automatically. If it does not, read its log.');
   setNodes(s.nodes.map((n) => nodeRow(s, n)));
   setList('work', or(work(s), 'Nothing.'));
@@ -162,11 +168,14 @@ async function poll() {
   if (document.hidden || isAsking) return;
   isAsking = true;
   try {
-    const response = await fetch('status?brief', { signal: AbortSignal.timeout(3000) });
+    const path = base === null ? 'status?brief&history' : 'status?brief';
+    const response = await fetch(path, { signal: AbortSignal.timeout(3000) });
     if (!response.ok) throw new Error(await response.text());
     const status = await response.json();
     answered = Date.now();
-    remember(status, performance.now());
+    const now = performance.now();
+    for (const past of status.history || []) remember({ ...past, startedAt: status.startedAt }, now - past.ageMs);
+    remember(status, now);
     show(status);
     document.body.className = '';
   } catch (error) {

@@ -1,5 +1,6 @@
 import { CATALOGS } from '../../sql/catalog-writes.ts';
 import type { CatalogModule } from '../module.ts';
+import { changedRows } from './row-counts.ts';
 
 /** For any search_path. */
 function listOf(others: readonly number[]): string {
@@ -8,12 +9,6 @@ function listOf(others: readonly number[]): string {
 }
 
 const ALL = listOf([]);
-
-/** Rows of a catalog that this backend has changed: in this transaction, or in one whose counts are not reported. */
-const changedRows = (catalog: string): string =>
-  ['inserted', 'updated', 'deleted']
-    .map((kind) => `pg_catalog.pg_stat_get_xact_tuples_${kind}(${catalog})`)
-    .join(' OPERATOR(pg_catalog.+) ');
 
 export const ALL_CHANGED_ROWS = `(SELECT sum(${changedRows('c')})::text FROM unnest(${ALL}) c)`;
 
@@ -29,6 +24,18 @@ const EXPLAINED = `coalesce(nullif(current_setting('multimaster.locked_catalogs'
  * Goes up with every schema statement that begins while catalogs are locked; no rollback takes a count of scans back.
  */
 const BEGUN = `pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text`;
+
+/** DISCARD TEMP drops objects without an event trigger, and leaves this lock. */
+const HAS_DISCARDED = `EXISTS (SELECT FROM pg_locks d WHERE d.pid = pg_backend_pid()
+  AND d.classid = 'pg_namespace'::regclass AND d.objid = pg_my_temp_schema() AND d.mode = 'AccessExclusiveLock')`;
+
+const IS_CLIENT = `(current_setting('multimaster.proxy', true) IS NOT DISTINCT FROM 'on')`;
+
+/** For PL/pgSQL, before a schema statement. Inside another schema statement the locks may be that one's. */
+const BEGIN_STATEMENT = `IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
+    PERFORM multimaster.refuse_catalog_writes();
+  END IF;
+  IF current_setting('multimaster.locked_catalogs', true) <> '' THEN PERFORM FROM multimaster.begun; END IF;`;
 
 /** Changed rows of pg_class from which on a transaction has so many locks that reading them all takes too long. */
 const MANY_RELATIONS = 2000;
@@ -56,10 +63,13 @@ export const CATALOG_WRITES: CatalogModule = {
 CREATE TABLE IF NOT EXISTS multimaster.begun ();
 COMMENT ON TABLE multimaster.begun IS 'Always empty. It is read when a schema statement begins, which PostgreSQL counts.';
 
--- For the proxy's own functions, when they have written to a catalog.
+-- For the proxy's own functions, when they have written to a catalog. A second lock says so too, in case of RESET ALL.
 CREATE OR REPLACE FUNCTION multimaster.explain_locks(catalogs regclass[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
+  IF cardinality(catalogs) = 1 AND has_table_privilege(catalogs[1], 'UPDATE') THEN
+    EXECUTE format('LOCK TABLE %s IN ROW SHARE MODE', catalogs[1]);
+  END IF;
   PERFORM set_config('multimaster.locked_catalogs', (${EXPLAINED} || jsonb_object_agg(l.relation, ${changedRows('c')}))::text, true)
   FROM unnest(catalogs::oid[]) c, LATERAL (SELECT c UNION ALL SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c) l (relation)
   HAVING count(*) > 0;
@@ -97,8 +107,11 @@ BEGIN
   WHERE CASE WHEN e.rows IS NULL THEN ${changedRows('l.catalog')} > coalesce((${EXPLAINED} -> l.catalog::text)::bigint, 0) OR NOT is_counted
       ELSE l.relation = l.catalog AND ${changedRows('l.catalog')} > e.rows AND l.catalog <> 'pg_class'::regclass
         AND ${BEGUN} = current_setting('multimaster.begun', true)
+        AND (l.catalog <> 'pg_depend'::regclass OR NOT ${HAS_DISCARDED})
         -- lo_unlink() takes the object's comment along.
         AND (l.catalog <> 'pg_description'::regclass OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
+    AND (${EXPLAINED} ? l.catalog::text OR NOT EXISTS (
+      SELECT FROM pg_locks m WHERE m.pid = pg_backend_pid() AND m.relation = l.catalog AND m.mode = 'RowShareLock'))
     -- REASSIGN OWNED keeps the locks of some catalogs that have owners, and the other nodes are told of it (owners.ts).
     AND NOT (l.relation = l.catalog AND multimaster.owners_changed() AND l.relation <> 'pg_class'::regclass AND EXISTS (
       SELECT FROM pg_attribute a WHERE a.attrelid = l.relation AND a.attname ~ 'owner$'));
@@ -115,18 +128,30 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_catalog_locks() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN RETURN; END IF;
+  IF NOT ${IS_CLIENT} THEN RETURN; END IF;
   -- The schema was renamed, which on_own_check() refuses.
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
   IF tg_event = 'ddl_command_end' THEN
     PERFORM multimaster.note_catalog_locks();
     RETURN;
   END IF;
-  -- Inside another schema statement the locks may be that one's.
-  IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
-    PERFORM multimaster.refuse_catalog_writes();
+  ${BEGIN_STATEMENT}
+END
+$function$;
+
+-- Like execute_quietly(), for a statement that changes no rows and drops nothing. A change of session_replication_role
+-- discards all plans of the session, including those of the event triggers. PostgreSQL 17 has a setting that does not.
+CREATE OR REPLACE FUNCTION multimaster.execute_keeping_plans(statement text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('event_triggers', true) IS DISTINCT FROM 'on' OR NOT ${IS_CLIENT} THEN
+    PERFORM multimaster.execute_quietly(statement);
+    RETURN;
   END IF;
-  IF current_setting('multimaster.locked_catalogs', true) <> '' THEN PERFORM FROM multimaster.begun; END IF;
+  ${BEGIN_STATEMENT}
+  PERFORM set_config('event_triggers', 'off', true);
+  EXECUTE statement;
+  PERFORM set_config('event_triggers', 'on', true), multimaster.note_catalog_locks();
 END
 $function$;
 `,

@@ -1,6 +1,7 @@
 import type { CatalogModule } from '../module.ts';
 import { SEQUENCES, STATEMENT_SETTINGS } from '../statement-settings.ts';
 import { getSealed, setSealed } from './seal.ts';
+import { HAS_HAD_TEMPORARY } from './session-marks.ts';
 
 /** Of a statement in progress that was not announced: it has to be told to the other nodes when it is done. */
 const UNANNOUNCED = `pg_catalog."right"(pg_catalog.current_setting('multimaster.ddl_stack', true), 1) OPERATOR(pg_catalog.~) '[udm]'`;
@@ -8,6 +9,8 @@ const UNANNOUNCED = `pg_catalog."right"(pg_catalog.current_setting('multimaster.
 const EXTENSION = `tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$'`;
 /** Whether the call stack `called` of an event trigger has a function or a script in it. */
 const IS_NESTED = String.raw`called ~ '^[^\n]*\n(?!unnamed portal |portal ")'`;
+/** Matches such a call stack if a function runs CREATE TEMPORARY. An SQL function does not show its text there. */
+const CREATES_TEMPORARY = String.raw`\mcreate\s+(or\s+replace\s+)?((global|local)\s+)?temp(orary)?\M`;
 /** A statement can lose `multimaster.ddl_stack` by committing on its way, and an extension's script by RESET ALL. */
 const MAY_LOSE_STACK = `tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CREATE|ALTER) EXTENSION)$'`;
 
@@ -87,6 +90,7 @@ DECLARE
   called text := substr(stack, strpos(stack, E'\\n') + 1);
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
+  is_described boolean := tag IN ('CREATE TABLE AS', 'SELECT INTO');
   texts jsonb := coalesce(nullif(${getSealed('ddl_texts')}, ''), '{}')::jsonb;
   -- For a statement that is written here, and not by the client.
   described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
@@ -101,19 +105,27 @@ BEGIN
     FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE FOREIGN TABLE';
     RETURN;
   END IF;
-  -- A table that is made like a temporary one comes without a call stack.
-  IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR tag = 'CREATE TABLE' AND strpos(stack, E'\\n') = 0 THEN
+  IF called ~ '^SQL function "[^\\n]*" statement \\d+(\\n|$)' THEN
+    SELECT array_agg(DISTINCT p.prosrc) INTO sources FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
+    WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\\n]*)" statement');
+  END IF;
+  -- A table that is made like a temporary one. At the top level it comes without a call stack.
+  IF tag = 'CREATE TABLE' THEN
+    is_described := strpos(stack, E'\\n') = 0 OR multimaster.copies_temporary(concat(called, sources[1]));
+  END IF;
+  IF is_described THEN
     SELECT described || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
     FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table';
   ELSIF strpos(stack, E'\\n') = 0 THEN
     PERFORM multimaster.refuse_nested(tag);
-  ELSIF called ~ '^SQL function "[^\\n]*" statement \\d+(\\n|$)' THEN
-    SELECT array_agg(DISTINCT p.prosrc) INTO sources FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
-    WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\\n]*)" statement');
-    IF cardinality(sources) <> 1 THEN PERFORM multimaster.refuse_nested(tag); END IF;
+  ELSIF cardinality(sources) = 1 THEN
     body := body || jsonb_build_object('source', sources[1]);
   ELSIF called !~ '^SQL statement "' THEN
     PERFORM multimaster.refuse_nested(tag);
+  END IF;
+  -- No command tells whose privileges these were.
+  IF tag IN ('GRANT', 'REVOKE') THEN
+    body := body || jsonb_build_object('temporary', multimaster.temporary_names(concat(called, sources[1])));
   END IF;
   IF tag ~ '^(CREATE|ALTER) .*TABLE$' AND concat(called, sources[1]) ~* 'partition' THEN
     -- The bound becomes a part of the client's text.
@@ -121,7 +133,7 @@ BEGIN
       repeat(chr(92), CASE body #>> '{settings,standard_conforming_strings}' WHEN 'off' THEN 2 ELSE 1 END)));
   END IF;
   PERFORM multimaster.write_statement(body || jsonb_build_object('number', coalesce((texts -> md5(called))::int, 0)));
-  IF tag = 'CREATE TABLE' AND strpos(stack, E'\\n') = 0 THEN
+  IF tag = 'CREATE TABLE' AND is_described THEN
     PERFORM multimaster.write_statement(body || jsonb_build_object('tag', 'CREATE INDEX', 'number', 0, 'stack', format('SQL statement "%s"', pg_get_indexdef(i.indexrelid))))
     FROM pg_index i WHERE i.indrelid IN (SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass)
       AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = i.indexrelid);
@@ -143,6 +155,7 @@ BEGIN
   is_nested := ${IS_NESTED};
   IF NOT is_nested THEN of_temporary := current_setting('multimaster.of_temporary', true); END IF;
   IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(true); END IF;
+  IF is_nested AND called ~* '${CREATES_TEMPORARY}' THEN PERFORM multimaster.mark_own_kind(); END IF;
   IF tg_tag = 'IMPORT FOREIGN SCHEMA' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
   IF NOT is_nested AND current_setting('multimaster.ddl', true) <> '' THEN
     PERFORM set_config('multimaster.ddl', '', true);
@@ -202,6 +215,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
       WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object)
       WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object)
       WHEN 'pg_proc'::regclass THEN (SELECT min(p.relation) FROM multimaster.passing_functions() p WHERE p.function = object)
+      WHEN 'pg_attrdef'::regclass THEN (SELECT adrelid FROM pg_attrdef WHERE oid = object)
       WHEN 'pg_policy'::regclass THEN (SELECT polrelid FROM pg_policy WHERE oid = object)
       WHEN 'pg_statistic_ext'::regclass THEN (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object)
     END
@@ -230,7 +244,7 @@ BEGIN
   END IF;
   -- It has used temporary tables, of which no event trigger hears.
   IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\\mconcurrently\\M|\\nSQL function' THEN
-    PERFORM set_config('multimaster.has_temporary', 'on', false), set_config('multimaster.own_temporary', 'on', false), set_config('multimaster.touches_own', 'on', true);
+    PERFORM multimaster.mark_own_kind();
   END IF;
   IF tg_tag IN ('CREATE VIEW', 'CREATE MATERIALIZED VIEW') THEN
     PERFORM multimaster.place_view(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.object_type IN ('view', 'materialized view');
@@ -247,14 +261,15 @@ BEGIN
     PERFORM multimaster.note_large_object(tg_tag, c.objid) FROM pg_event_trigger_ddl_commands() c;
   ELSE
     PERFORM set_config('multimaster.has_temporary', 'on', false);
+    IF tg_tag = 'CREATE VIEW' THEN PERFORM set_config('multimaster.made_view', 'on', true); END IF;
     IF EXISTS (
       SELECT FROM pg_event_trigger_ddl_commands() c LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
       WHERE c.schema_name = 'pg_temp' AND coalesce(r.relpersistence, 't') = 't'
         -- Those of temporary-functions.ts can be prepared.
-        AND called !~ 'multimaster\\.create_temporary_'
+        AND called !~ 'multimaster\\.create_temporary_function'
     ) THEN
       -- See held.ts.
-      PERFORM set_config('multimaster.own_temporary', 'on', false), set_config('multimaster.touches_own', 'on', true);
+      PERFORM multimaster.mark_own_kind(), set_config('multimaster.touches_own', 'on', true);
     END IF;
     PERFORM multimaster.refuse_mixed(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
   END IF;
@@ -316,6 +331,11 @@ DECLARE
   has_temporary boolean;
   passing oid[] := coalesce(nullif(${getSealed('passing_functions')}, ''), '{}');
 BEGIN
+  IF pg_my_temp_schema() <> 0 THEN
+    -- Locks the temporary schema, which is how parking_obstacle() learns of the dropped object.
+    PERFORM pg_get_object_address('schema', ARRAY[pg_my_temp_schema()::regnamespace::text], '{}')
+    FROM pg_event_trigger_dropped_objects() d WHERE d.is_temporary LIMIT 1;
+  END IF;
   IF right(stack, 1) <> 'u' THEN RETURN; END IF;
   SELECT string_agg(d.object_identity, ', ') FILTER (WHERE NOT t.passes), bool_or(t.passes) INTO permanent, has_temporary
   FROM pg_event_trigger_dropped_objects() d, LATERAL (SELECT d.is_temporary OR d.classid = 'pg_proc'::regclass
@@ -359,6 +379,13 @@ BEGIN
   END IF;
   -- What the script of an extension makes has names that are written there.
   IF multimaster.is_origin() AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e' THEN
+    IF ${HAS_HAD_TEMPORARY} THEN
+      PERFORM multimaster.refuse_temporary_parent(r.oid) FROM pg_event_trigger_ddl_commands() c
+        JOIN pg_class r ON r.oid = c.objid
+      WHERE c.classid = r.tableoid AND r.relkind = 'r' AND r.relnamespace <> pg_my_temp_schema();
+      PERFORM multimaster.refuse_temporary_use();
+    END IF;
+    IF tg_tag LIKE 'CREATE %' THEN PERFORM multimaster.refuse_repack(); END IF;
     names := multimaster.names_made();
     IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', convert_to(names::text, 'UTF8')); END IF;
   END IF;
@@ -391,12 +418,9 @@ BEGIN
       PERFORM multimaster.align_sequence(touched.relation);
     ELSE
       IF touched.relkind = 'r' THEN
-        IF current_setting('multimaster.has_temporary', true) = 'on' THEN
-          PERFORM multimaster.refuse_temporary_parent(touched.relation);
-        END IF;
         PERFORM multimaster.fix_unreadable(touched.relation);
         PERFORM multimaster.fix_identity(touched.relation), multimaster.fix_deferrable(touched.relation);
-        PERFORM multimaster.fix_generated(touched.relation);
+        PERFORM multimaster.fix_generated(touched.relation), multimaster.fix_exact(touched.relation);
       END IF;
       PERFORM multimaster.fix_guard(touched.relation);
     END IF;

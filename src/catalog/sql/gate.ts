@@ -83,6 +83,16 @@ BEGIN
 END
 $function$;
 
+-- RESET ALL restores the server's default, which is read-only, and not the client's.
+CREATE OR REPLACE FUNCTION multimaster.keep_default_mode(before text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('default_transaction_read_only') = before THEN RETURN; END IF;
+  PERFORM set_config(s.name, before, false) FROM pg_settings s
+  WHERE s.name = 'default_transaction_read_only' AND s.source <> 'session';
+END
+$function$;
+
 -- At the beginning of a procedure, and with is_new behind each COMMIT and ROLLBACK.
 CREATE OR REPLACE FUNCTION multimaster.set_gate(mailbox int, is_new boolean) RETURNS boolean
 LANGUAGE plpgsql AS $function$
@@ -93,7 +103,18 @@ BEGIN
   ELSIF EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE name OPERATOR(pg_catalog.=) '${GATE_CURSOR}') THEN
     RETURN true;
   END IF;
-  EXECUTE pg_catalog.format('DECLARE "${GATE_CURSOR}" NO SCROLL CURSOR WITH HOLD FOR SELECT multimaster.serve_proxy(%s, %L)', mailbox, 'commits');
+  EXECUTE pg_catalog.format('DECLARE "${GATE_CURSOR}" NO SCROLL CURSOR WITH HOLD FOR '
+    'SELECT multimaster.keep_default_mode(%L), multimaster.serve_proxy(%s, %L)',
+    pg_catalog.current_setting('default_transaction_read_only'), mailbox, 'commits');
+  RETURN true;
+END
+$function$;
+
+-- Before the procedure releases an advisory lock.
+CREATE OR REPLACE FUNCTION multimaster.claim_locks(mailbox int) RETURNS boolean
+LANGUAGE plpgsql AS $function$
+BEGIN
+  PERFORM multimaster.serve_proxy(mailbox, 'unlocks');
   RETURN true;
 END
 $function$;
@@ -104,6 +125,7 @@ LANGUAGE plpgsql STABLE AS $function$
 DECLARE
   parts pg_catalog.name[] := pg_catalog.parse_ident(written);
   last int := pg_catalog.cardinality(parts);
+  schema pg_catalog.name := parts[last OPERATOR(pg_catalog.-) 1];
 BEGIN
   RETURN QUERY
   WITH named AS (
@@ -112,7 +134,8 @@ BEGIN
     FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid OPERATOR(pg_catalog.=) p.prolang
     WHERE p.proname OPERATOR(pg_catalog.=) parts[last] AND p.prokind OPERATOR(pg_catalog.=) 'p'
       AND CASE last WHEN 1 THEN pg_catalog.pg_function_is_visible(p.oid)
-        ELSE p.pronamespace OPERATOR(pg_catalog.=) pg_catalog.to_regnamespace(pg_catalog.quote_ident(parts[last OPERATOR(pg_catalog.-) 1])) END
+        ELSE p.pronamespace OPERATOR(pg_catalog.=) CASE schema WHEN 'pg_temp' THEN pg_catalog.pg_my_temp_schema()
+          ELSE pg_catalog.to_regnamespace(pg_catalog.quote_ident(schema))::pg_catalog.oid END END
   )
   SELECT n.oid, pg_catalog.encode(pg_catalog.convert_to(n.proname, 'UTF8'), 'hex'), pg_catalog.encode(pg_catalog.convert_to(n.prosrc, 'UTF8'), 'hex')
   FROM named n WHERE (SELECT pg_catalog.bool_and(is_open) FROM named) ORDER BY 1;
@@ -146,7 +169,9 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.ask_proxy(int, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.serve_proxy(int, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.close_gate() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.keep_default_mode(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.set_gate(int, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.claim_locks(int) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.procedures_named(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.copy_procedure(oid, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.drop_copied_procedures() TO PUBLIC;

@@ -122,7 +122,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.fix_generated_unless_locked(relation regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '200ms' AS $function$
 BEGIN
-  PERFORM multimaster.fix_generated(relation);
+  PERFORM multimaster.fix_generated(relation), multimaster.fix_exact(relation);
   RETURN true;
 EXCEPTION WHEN lock_not_available THEN
   RETURN false;

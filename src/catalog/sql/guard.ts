@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { CRON_HISTORY } from './extensions.ts';
 
 /** SQL: whether a table `c` has no trigger while the guard is on, or has one while it is off. */
 const IS_UNGUARDED = `c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
@@ -7,7 +8,8 @@ const IS_UNGUARDED = `c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.o
       <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_guard')`;
 
 /**
- * `guard: on`: ordinary roles can't write straight on this server. Every session of the proxy carries a setting
+ * `guard: on`: ordinary roles and background workers can't write straight on this server.
+ * Every session of the proxy carries a setting
  * (session/frontend/startup.ts); a trigger per statement on every permanent table looks for it, and so do the event
  * triggers. Its WHEN clause is all that a statement through the proxy pays for. Replay runs under
  * session_replication_role = replica and pays nothing.
@@ -29,8 +31,10 @@ COMMENT ON TABLE multimaster.guard IS 'Has a row while the guard is on: where th
 CREATE OR REPLACE FUNCTION multimaster.way_through_proxy() RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
   SELECT g.proxy FROM multimaster.guard g
-  WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND current_setting('is_superuser') = 'off'
-    AND multimaster.is_active()
+  WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND multimaster.is_active()
+    -- A superuser may repair a node by hand. Work that starts inside the server has nobody to see a warning.
+    AND (current_setting('is_superuser') = 'off' OR current_setting('application_name') = 'pg_cron'
+      OR (SELECT a.backend_type <> 'client backend' FROM pg_stat_get_activity(pg_backend_pid()) a))
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.refuse_bypass(what text) RETURNS void
@@ -74,7 +78,12 @@ BEGIN
       PERFORM multimaster.execute_quietly(format('DROP TRIGGER multimaster_guard ON %s', relation));
       RETURN true;
     END IF;
-    PERFORM multimaster.execute_quietly(format(
+    -- The rows of an unlogged table are each node's own.
+    IF relation = ${CRON_HISTORY} THEN
+      PERFORM multimaster.execute_quietly(format('ALTER TABLE %s SET UNLOGGED', relation));
+      RETURN true;
+    END IF;
+    PERFORM multimaster.execute_keeping_plans(format(
       'CREATE TRIGGER multimaster_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
       'WHEN (pg_catalog.current_setting(''multimaster.proxy'', true) IS DISTINCT FROM ''on'') '
       'EXECUTE FUNCTION multimaster.on_bypass()', relation));

@@ -2,9 +2,13 @@ import { HELD_PREFIX } from '../../postgres/message-prefixes.ts';
 import { STREAM_FROM } from '../held-message.ts';
 import type { CatalogModule } from '../module.ts';
 import { GATE_CURSOR } from './gate.ts';
+import { changedRows } from './row-counts.ts';
+import { HAS_HAD_OWN_KIND, USES_POSTGRES_FDW } from './session-marks.ts';
 
-/** A session has this setting once it has loaded the library. */
-export const USES_POSTGRES_FDW = `(pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL)`;
+/** The deferrable triggers `t` whose functions mention temporary objects. */
+export const DEFERRED_MAKERS = `SELECT FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid
+  WHERE t.tgdeferrable AND NOT t.tgisinternal AND p.pronamespace::pg_catalog.regnamespace::pg_catalog.text <> 'multimaster'
+    AND p.prosrc ~* '[[:<:]](pg_temp|temp|temporary)[[:>:]]'`;
 
 /**
  * Transactions that PostgreSQL does not prepare: their sessions hold them open until the outcome is known, and commit
@@ -16,6 +20,19 @@ CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);
 COMMENT ON TABLE multimaster.held IS 'Has a row for a moment when a transaction is held until its outcome is known.';
 CREATE TABLE IF NOT EXISTS multimaster.lent_origin (origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
 COMMENT ON TABLE multimaster.lent_origin IS 'Replication origins with which a held transaction is being committed.';
+
+CREATE TABLE IF NOT EXISTS multimaster.own_kind ();
+COMMENT ON TABLE multimaster.own_kind IS
+  'Always empty. It is read when a function begins to create something temporary, which PostgreSQL counts.';
+
+-- PostgreSQL refuses to prepare the transaction even if the statement then fails, or finds the object there.
+CREATE OR REPLACE FUNCTION multimaster.mark_own_kind() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.has_temporary', 'on', false), set_config('multimaster.own_temporary', 'on', false);
+  PERFORM FROM multimaster.own_kind;
+END
+$function$;
 
 -- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any of it.
 CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text
@@ -40,22 +57,47 @@ BEGIN
 END
 $function$;
 
--- What stands before the commit level of a transaction that has touched temporary objects of PostgreSQL's own kind, or tables of postgres_fdw; '' for any other.
--- A savepoint that is rolled back takes the locks with it by which that shows.
+-- Whether the transaction may have used temporary objects of PostgreSQL's own kind. A subtransaction that was rolled
+-- back leaves no lock, but its counts remain.
+CREATE OR REPLACE FUNCTION multimaster.may_use_own_kind(savepoints boolean) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  -- Every object that is made or dropped has rows in pg_depend.
+  RETURN ${changedRows(`'pg_depend'::regclass`)} > 0 OR current_setting('track_counts') <> 'on'
+    OR pg_stat_get_xact_numscans('multimaster.own_kind'::regclass) > 0 OR EXISTS (
+    SELECT FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+    WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = pg_my_temp_schema()
+      AND d.classid = 'pg_class'::regclass
+      AND c.relpersistence = 't' AND (savepoints
+        OR pg_stat_get_xact_numscans(c.oid) + pg_stat_get_xact_blocks_fetched(c.oid)
+        + pg_stat_get_xact_tuples_inserted(c.oid) > 0 OR multimaster.has_pending_triggers()));
+END
+$function$;
+
+-- The prefix of the commit level of a transaction that may have used such objects, or tables of postgres_fdw; '' for
+-- any other.
 CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  has_own boolean := current_setting('multimaster.own_temporary', true) IS NOT DISTINCT FROM 'on';
 BEGIN
-  IF NOT has_own AND NOT ${USES_POSTGRES_FDW} THEN RETURN ''; END IF;
-  IF NOT (has_own AND savepoints) AND current_setting('multimaster.touches_own', true) IS DISTINCT FROM 'on' AND NOT EXISTS (
-    -- What is gone may have been temporary.
-    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
-    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.relation >= 16384
-      AND (has_own AND c.oid IS NULL OR c.relpersistence = 't' OR c.relkind = 'f')
-  ) THEN RETURN ''; END IF;
+  IF NOT ${HAS_HAD_OWN_KIND} AND NOT ${USES_POSTGRES_FDW} THEN RETURN ''; END IF;
+  IF current_setting('multimaster.touches_own', true) IS DISTINCT FROM 'on' THEN
+    IF NOT (${HAS_HAD_OWN_KIND} AND multimaster.may_use_own_kind(savepoints)) AND NOT EXISTS (
+      SELECT FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
+      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (c.relpersistence = 't' OR c.relkind = 'f')
+    ) THEN RETURN ''; END IF;
+  END IF;
   -- PREPARE TRANSACTION knows for certain, and refuses what it must.
   RETURN CASE WHEN multimaster.judged_at_commit() IS NULL THEN 'held ' ELSE '' END;
+END
+$function$;
+
+-- Marks the transaction if one of its deferred triggers may create a temporary table. Its value is null.
+CREATE OR REPLACE FUNCTION multimaster.expect_own_kind() RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.mark_own_kind() WHERE EXISTS (${DEFERRED_MAKERS} AND t.tgrelid = ANY (ARRAY(
+    SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')));
+  RETURN NULL;
 END
 $function$;
 
@@ -123,6 +165,7 @@ $function$;
 `,
   grants: `
 GRANT EXECUTE ON FUNCTION multimaster.held_mark(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.expect_own_kind() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.ready_to_hold() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.hold(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.take_origin(text, pg_lsn, float8, text) TO PUBLIC;

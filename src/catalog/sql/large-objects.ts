@@ -1,5 +1,10 @@
 import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
+import { changedRows } from './row-counts.ts';
+
+/** pg_largeobject_metadata, pg_largeobject. */
+export const LARGE_OBJECT_CATALOGS = [2995, 2613];
+export const LARGE_OBJECT_ROWS = changedRows(...LARGE_OBJECT_CATALOGS);
 
 /** How many pages of a large object go together: 256 kB. */
 const PAGES = 128;

@@ -65,11 +65,16 @@ CREATE OR REPLACE FUNCTION multimaster.on_last_look() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   command bigint := multimaster.write_last_look(NULL);
+  obstacle text;
 BEGIN
   -- Two rows of its own were inserted and deleted since.
   IF command > new.command + 4 THEN
     PERFORM multimaster.write_last_look((command, true, new.catalog_rows, new.shared_rows));
     RETURN NULL;
+  END IF;
+  IF current_setting('multimaster.parks', true) = 'on' THEN
+    obstacle := multimaster.parking_obstacle(false);
+    IF obstacle IS NOT NULL THEN RAISE feature_not_supported USING MESSAGE = obstacle; END IF;
   END IF;
   IF NOT new.has_written THEN RETURN NULL; END IF;
   IF ${CATALOG_ROWS} = new.catalog_rows AND current_setting('track_counts') = 'on' THEN

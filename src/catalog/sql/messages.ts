@@ -9,7 +9,9 @@ import {
   UNCHECKED_PREFIX,
 } from '../../postgres/message-prefixes.ts';
 import type { CatalogModule } from '../module.ts';
+import { HIDE_PREPARE } from './extensions.ts';
 import { requireProxy } from './proxy-calls.ts';
+import { MARK_MESSAGE } from './session-marks.ts';
 
 /** The role that the session has logged in as or has set, whichever function is running. */
 export const OUTER_ROLE = `coalesce(nullif(current_setting('role'), 'none')::name, session_user)`;
@@ -65,7 +67,7 @@ DECLARE
   is_allowed boolean;
 BEGIN
   CASE prefix COLLATE "C"
-    WHEN '${GID_PREFIX}' THEN is_allowed := ${MAY_NAME_TRANSACTION};
+    WHEN '${GID_PREFIX}' THEN is_allowed := ${MAY_NAME_TRANSACTION} AND ${HIDE_PREPARE} IS NOT NULL;
     WHEN '${END_PREFIX}' THEN is_allowed := true;
     WHEN '${DDL_PREFIX}', '${SEQUENCES_PREFIX}' THEN
       ${requireProxy('emit_message')}
@@ -120,6 +122,8 @@ BEGIN
       CREATE OR REPLACE FUNCTION pg_catalog.${EMIT}(%1$s) RETURNS pg_lsn
       LANGUAGE plpgsql STRICT AS $function$
       BEGIN
+        IF $1 AND NOT pg_catalog.starts_with($2 COLLATE pg_catalog."C", '${RESERVED_PREFIX}')
+          THEN ${MARK_MESSAGE}; END IF;
         IF pg_catalog.has_function_privilege(%4$s::pg_catalog.oid, 'EXECUTE') THEN
           RETURN pg_catalog.${EMIT}_here(%2$s);
         END IF;

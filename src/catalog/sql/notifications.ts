@@ -1,6 +1,7 @@
 import { NOTIFY_PREFIX } from '../../postgres/message-prefixes.ts';
 import type { CatalogModule } from '../module.ts';
 import { renameBuiltIn, restoreBuiltIn } from './built-ins.ts';
+import { MARK_NOTIFICATION } from './session-marks.ts';
 
 /**
  * PostgreSQL gives a notification the process ID of the proxy's connection that delivers it. On this channel that one
@@ -45,6 +46,7 @@ BEGIN
   END IF;
   IF pg_catalog.current_setting('multimaster.notifies', true) IS DISTINCT FROM 'on' THEN
     PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
+    ${MARK_NOTIFICATION};
     PERFORM pg_catalog.pg_logical_emit_message(true, '${NOTIFY_PREFIX}',
       pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'UTF8'));
   END IF;

@@ -1,7 +1,8 @@
 import type { CatalogModule } from '../module.ts';
+import { EXACT_TRIGGER } from './exact-values.ts';
 import { GENERATED_TRIGGER } from './generated-columns.ts';
 
-const IS_OWN = `t.tgname IN ('${GENERATED_TRIGGER}', 'multimaster_guard')`;
+const IS_OWN = `t.tgname IN ('${GENERATED_TRIGGER}', '${EXACT_TRIGGER}', 'multimaster_guard')`;
 
 const NAME = String.raw`(?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*)`;
 /** Gives the name of the table. */

@@ -50,7 +50,8 @@ BEGIN
       WHERE o.oid >= 16384 AND ${madeByOwn('o.xmin')} AND i.type !~ 'toast|index|composite'
         -- The other nodes have none of the session's temporary objects, nor their schemas.
         AND coalesce(i.schema, i.identity) !~ '^pg_(toast_)?temp(_[0-9]+)?$'
-        AND NOT multimaster.is_temporary(%3$L::regclass, o.oid, i.schema) AND NOT EXISTS (
+        AND NOT multimaster.is_temporary(%3$L::regclass, o.oid, CASE i.type WHEN 'schema' THEN i.name ELSE i.schema END)
+        AND NOT EXISTS (
         SELECT FROM pg_depend d WHERE d.classid = %3$L::regclass AND d.objid = o.oid
           AND (d.deptype IN ('i', 'e') OR d.deptype = 'a' AND i.type = 'sequence'))
     $query$, catalog.owner, catalog.name, catalog.name) USING own

@@ -11,6 +11,7 @@ const LIFETIMES = {
   rewritten: STATEMENT,
   ddl_texts: TRANSACTION,
   ready_for_bounds: TRANSACTION,
+  subscribed: TRANSACTION,
   told_roles: TRANSACTION,
   triggers_off: TRANSACTION,
 };

@@ -105,7 +105,9 @@ DECLARE
   called boolean := next - now.step >= now.low;
   last bigint := now.sign * least(CASE WHEN called THEN next - now.step ELSE next END, now.high);
 BEGIN
-  IF NOT is_alone THEN PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, last)); END IF;
+  IF NOT is_alone THEN
+    PERFORM multimaster.execute_keeping_plans(format('ALTER SEQUENCE %s RESTART WITH %s', relation, last));
+  END IF;
   IF called OR is_alone THEN PERFORM multimaster.set_position(relation, last, called); END IF;
   PERFORM multimaster.note_run(relation, next);
 END
@@ -192,11 +194,12 @@ BEGIN
   -- This takes the lock, so that the sequence cannot be moved from here on.
   PERFORM pg_sequence_last_value(relation);
   -- The transaction's snapshot may be older than the node's block, so the proxy must claim the values for it.
-  IF NOT moved AND current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+  -- That includes setval(), which no rollback undoes.
+  IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
     IF NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = claim.relation
         AND l.mode IN ('ShareRowExclusiveLock', 'AccessExclusiveLock')
-    ) THEN RETURN jsonb_build_object('apart', relation::oid::bigint, 'sequence', relation::text); END IF;
+    ) THEN RETURN jsonb_build_object('apart', relation::oid::bigint, 'sequence', relation::text, 'set', moved); END IF;
   END IF;
   -- Mostly one that this transaction has made, perhaps with hundreds of others. The end of the block below takes the longer the more locks the transaction holds.
   IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN

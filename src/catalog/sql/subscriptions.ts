@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { getSealed, setSealed } from './seal.ts';
 
 const HERE = 's.subdbid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())';
 
@@ -89,6 +90,29 @@ BEGIN
 END
 $function$;
 
+-- Before and after a schema statement. As in PostgreSQL, a subscription's state belongs to the local relation: it takes
+-- a new name along, and ends with the table. The setting has the object ids that the names meant at the last call.
+CREATE OR REPLACE FUNCTION multimaster.follow_subscribed_tables() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  ids jsonb;
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_subscription s WHERE ${HERE}) THEN RETURN; END IF;
+  ids := nullif(${getSealed('subscribed')}, '');
+  UPDATE multimaster.subscription k SET tables = f.tables FROM (
+    SELECT s.key, coalesce(jsonb_object_agg(m.name, t.value) FILTER (WHERE m.name IS NOT NULL), '{}') AS tables
+    FROM multimaster.subscription s, jsonb_each(s.tables) t, LATERAL (
+      SELECT CASE WHEN ids ->> t.key IS NULL THEN t.key ELSE (
+        SELECT format('"%s"."%s"', replace(n.nspname, '"', '""'), replace(c.relname, '"', '""'))
+        FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = (ids ->> t.key)::oid) END
+    ) m (name) GROUP BY s.key
+  ) f WHERE f.key = k.key AND f.tables <> k.tables;
+  SELECT jsonb_object_agg(t.name, to_regclass(t.name)::oid) INTO ids
+  FROM multimaster.subscription s, jsonb_object_keys(s.tables) t (name);
+  PERFORM ${setSealed('subscribed', `coalesce(ids::text, '')`)};
+END
+$function$;
+
 -- ALTER SUBSCRIPTION finds them as the user has left them, so PostgreSQL judges it as on one server. Its launcher sees only what is committed.
 CREATE OR REPLACE FUNCTION multimaster.on_subscription() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -96,6 +120,9 @@ BEGIN
   -- See job-guard.ts. It has no event trigger of its own, because an older proxy does not start beside an unknown one.
   IF tg_event = 'ddl_command_start' AND current_setting('multimaster.job_guard', true) <> '' THEN
     PERFORM multimaster.check_job_guard();
+  END IF;
+  IF tg_tag ~ '^(DROP|ALTER (TABLE|SCHEMA|INDEX)$)' AND to_regnamespace('multimaster') IS NOT NULL THEN
+    PERFORM multimaster.follow_subscribed_tables();
   END IF;
   IF tg_tag NOT LIKE '% SUBSCRIPTION' THEN RETURN; END IF;
   IF NOT multimaster.is_active() THEN RETURN; END IF;

@@ -1,8 +1,8 @@
 import type { CatalogModule } from '../module.ts';
+import { LARGE_OBJECT_ROWS } from './large-objects.ts';
 import { madeByOwn } from './own-rows.ts';
-
-/** A name in a statement, as a regular expression. */
-const NAME = String.raw`(?:"(?:[^"]|"")*"|[^\s."(]+)`;
+import { HAS_HAD_OWN_KIND, HAS_HAD_TEMPORARY, MESSAGE_MARK } from './session-marks.ts';
+import { NAME } from './temporary-use.ts';
 
 /**
  * A statement for the probe at COMMIT, under any search_path. Under another name, the temporary schema would outlive its
@@ -14,6 +14,11 @@ export const REFUSE_ENTERED_SCHEMA = `IF EXISTS (
   ) THEN
     RAISE insufficient_privilege USING MESSAGE = 'cannot commit while the temporary schema is renamed';
   END IF;`;
+
+/** The schema is there for the transaction's snapshot. Without it an object is made of PostgreSQL's own kind. */
+const HAS_SCHEMA = `EXISTS (
+    SELECT FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())`;
+const IF_NOT_EXISTS = `CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END`;
 
 /**
  * Temporary tables, and the views and sequences beside them. PostgreSQL prepares no transaction that has touched one of
@@ -145,32 +150,36 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT set_config('multimaster.tag_of_filled', CASE WHEN is_new THEN 'SELECT ' || filled ELSE 'CREATE TABLE AS' END, true)
 $function$;
 
--- As the client, whose names and rights the text is read with.
-CREATE OR REPLACE FUNCTION multimaster.create_temporary_table(name text, if_not_exists text, at_commit text, before text, definition text) RETURNS void
+-- As the client, whose names and rights the text is read with. "definition" is "as_written" without ON COMMIT.
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_table(name text, if_not_exists text, at_commit text,
+  before text,
+  as_written text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
+  is_own_kind boolean;
   own text;
   is_new boolean := pg_catalog.to_regclass(pg_catalog.concat('pg_temp.', pg_catalog.quote_ident(name))) IS NULL;
   filled bigint;
 BEGIN
+  is_own_kind := NOT ${HAS_SCHEMA};
   -- It may be meant as a partition, which has to be of its parent's kind.
-  IF at_commit OPERATOR(pg_catalog.=) '' AND pg_catalog.current_setting('multimaster.own_temporary', true) OPERATOR(pg_catalog.=) 'on' THEN
-    IF multimaster.has_temporary_parent() THEN
-      EXECUTE pg_catalog.concat('CREATE TEMPORARY TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ', before, definition);
-      GET DIAGNOSTICS filled = ROW_COUNT;
-      PERFORM multimaster.note_filled(is_new, filled);
-      RETURN;
-    END IF;
+  IF NOT is_own_kind AND at_commit OPERATOR(pg_catalog.=) '' AND ${HAS_HAD_OWN_KIND} THEN
+    is_own_kind := multimaster.has_temporary_parent();
+  END IF;
+  IF is_own_kind THEN
+    EXECUTE pg_catalog.concat('CREATE TEMPORARY TABLE ', ${IF_NOT_EXISTS}, pg_catalog.quote_ident(name), ' ', before,
+      as_written);
+    GET DIAGNOSTICS filled = ROW_COUNT;
+    PERFORM multimaster.note_filled(is_new, filled);
+    RETURN;
   END IF;
   own := pg_catalog.concat(multimaster.enter_temporary_schema(), '.', pg_catalog.quote_ident(name));
-  EXECUTE pg_catalog.concat('CREATE UNLOGGED TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, own, ' ', before, definition);
+  EXECUTE pg_catalog.concat('CREATE UNLOGGED TABLE ', ${IF_NOT_EXISTS}, own, ' ', before, definition);
   GET DIAGNOSTICS filled = ROW_COUNT;
   PERFORM multimaster.note_filled(is_new, filled);
   PERFORM multimaster.refuse_mixed(own::pg_catalog.regclass);
   IF is_new AND at_commit OPERATOR(pg_catalog.<>) '' THEN
-    PERFORM pg_catalog.set_config('multimaster.' || at_commit || '_at_commit',
-      pg_catalog.concat(pg_catalog.current_setting('multimaster.' || at_commit || '_at_commit', true), ' ', own::pg_catalog.regclass::pg_catalog.oid),
-      at_commit OPERATOR(pg_catalog.=) 'drop');
+    PERFORM multimaster.set_on_commit(own::pg_catalog.regclass, at_commit);
   END IF;
   PERFORM multimaster.leave_temporary_schema();
 END
@@ -178,11 +187,14 @@ $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_sequence(name text, if_not_exists text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
-DECLARE
-  place text := multimaster.enter_temporary_schema();
 BEGIN
-  EXECUTE pg_catalog.concat('CREATE UNLOGGED SEQUENCE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END,
-    place, '.', pg_catalog.quote_ident(name), ' ', definition);
+  IF NOT ${HAS_SCHEMA} THEN
+    EXECUTE pg_catalog.concat('CREATE TEMPORARY SEQUENCE ', ${IF_NOT_EXISTS}, pg_catalog.quote_ident(name), ' ',
+      definition);
+    RETURN;
+  END IF;
+  EXECUTE pg_catalog.concat('CREATE UNLOGGED SEQUENCE ', ${IF_NOT_EXISTS},
+    multimaster.enter_temporary_schema(), '.', pg_catalog.quote_ident(name), ' ', definition);
   PERFORM multimaster.leave_temporary_schema();
 END
 $function$;
@@ -195,7 +207,7 @@ DECLARE
   command text := CASE or_replace WHEN 'true' THEN 'CREATE OR REPLACE ' ELSE 'CREATE ' END;
   workshop text;
 BEGIN
-  IF multimaster.has_own_temporary() THEN
+  IF multimaster.has_own_temporary() OR NOT ${HAS_SCHEMA} THEN
     EXECUTE pg_catalog.concat(command, 'TEMPORARY ', kind, ' ', pg_catalog.quote_ident(name), ' ', definition);
     RETURN;
   END IF;
@@ -263,58 +275,33 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT EXISTS (SELECT FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid WHERE c.relnamespace = pg_my_temp_schema())
 $function$;
 
--- Whether the transaction concerns nobody but its session, by the locks that it has kept. PostgreSQL's own temporary tables, which functions make, count as well. What
--- was dropped was temporary if nobody was told of it, and telling takes a lock on a table too. The catalog may be seen as it was before: only what the backend itself
--- finds gone is gone.
-CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT current_setting('multimaster.has_temporary', true) IS NOT DISTINCT FROM 'on'
-    AND coalesce(current_setting('multimaster.notifies', true), '') = '' AND NOT EXISTS (
-      SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
-      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
-        AND pg_table_is_visible(l.relation) IS NOT NULL
-        AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\\_toast\\_temp\\_%')
-    )
+-- Whether triggers may run at COMMIT: those of users, and those of the keys of temporary tables.
+CREATE OR REPLACE FUNCTION multimaster.has_pending_triggers() RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM pg_trigger t
+    WHERE t.tgrelid = ANY (ARRAY(SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid()
+      AND l.mode = 'RowExclusiveLock'))
+      AND t.tgdeferrable AND t.tgname <> 'multimaster_last_look'
+      AND (NOT t.tgisinternal OR (SELECT c.relnamespace FROM pg_class c
+        WHERE c.oid = t.tgrelid) = pg_my_temp_schema()));
+END
 $function$;
 
--- ON COMMIT DROP and DELETE ROWS.
-CREATE OR REPLACE FUNCTION multimaster.end_temporary_tables() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
-DECLARE
-  ended regclass;
-  emptied regclass[];
-  filled text;
-  disable text;
-  enable text;
-  reference record;
-BEGIN
-  FOR ended IN SELECT t FROM multimaster.temporary_tables('multimaster.drop_at_commit') t LOOP
-    -- It may have gone with one before.
-    IF pg_table_is_visible(ended) IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP TABLE %s CASCADE', ended)); END IF;
-  END LOOP;
-  emptied := ARRAY(SELECT multimaster.temporary_tables('multimaster.empty_at_commit'));
-  -- By the triggers of foreign keys, as pg_constraint has no index on what they refer to.
-  SELECT c.relname AS child, p.relname AS parent INTO reference
-  FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint AND k.confrelid = t.tgrelid
-    JOIN pg_class c ON c.oid = k.conrelid JOIN pg_class p ON p.oid = k.confrelid
-  WHERE t.tgrelid = ANY (emptied::oid[]) AND k.conrelid <> ALL (emptied::oid[]);
-  IF FOUND THEN
-    RAISE EXCEPTION 'unsupported ON COMMIT and foreign key combination' USING ERRCODE = 'feature_not_supported',
-      DETAIL = format('Table "%s" references "%s", but they do not have the same ON COMMIT setting.', reference.child, reference.parent);
-  END IF;
-  SELECT string_agg('ONLY ' || t::text, ', ') INTO filled FROM unnest(emptied) t WHERE pg_relation_size(t) > 0;
-  IF filled IS NULL THEN RETURN; END IF;
-  -- ON COMMIT fires no TRUNCATE trigger, and here one would run as a superuser.
-  SELECT string_agg(format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', t.tgrelid::regclass, t.tgname), '; '),
-    string_agg(format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', t.tgrelid::regclass,
-      CASE t.tgenabled WHEN 'A' THEN 'ALWAYS' WHEN 'R' THEN 'REPLICA' END, t.tgname), '; ')
-  INTO disable, enable FROM pg_trigger t WHERE t.tgrelid = ANY (emptied::oid[]) AND t.tgtype & 32 <> 0 AND t.tgenabled <> 'D';
-  IF disable IS NOT NULL THEN PERFORM multimaster.execute_quietly(disable); END IF;
-  -- CASCADE reaches only tables that are to be emptied too. Heirs have a clause of their own. PostgreSQL rebuilds the
-  -- indexes as the owner, whose functions must not run while triggers are off.
-  EXECUTE format('TRUNCATE %s CASCADE', filled);
-  IF enable IS NOT NULL THEN PERFORM multimaster.execute_quietly(enable); END IF;
-END
+-- Whether the transaction concerns nobody but its session, by the locks that it has kept. PostgreSQL's own temporary
+-- tables, which functions make, count as well. What was dropped was temporary if nobody was told of it, and telling
+-- takes a lock on a table too. The catalog may be seen as it was before: only what the backend itself finds gone is
+-- gone.
+CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT ${HAS_HAD_TEMPORARY} AND ${LARGE_OBJECT_ROWS} = 0 AND NOT EXISTS (
+    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (l.relation = '${MESSAGE_MARK}'::regclass
+      OR l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
+        AND pg_table_is_visible(l.relation) IS NOT NULL
+        AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\\_toast\\_temp\\_%'))
+  ) AND NOT multimaster.has_pending_triggers()
 $function$;
 
 -- For session/features/parallel-vacuum.ts. Workers are of use from the second index on.
@@ -330,13 +317,6 @@ BEGIN
   RETURN true;
 END
 $function$;
-
--- Those in a list that are there.
-CREATE OR REPLACE FUNCTION multimaster.temporary_tables(list text) RETURNS SETOF regclass
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT c.oid::regclass FROM regexp_split_to_table(trim(current_setting(list, true)), ' ') own (oid)
-  JOIN pg_class c ON c.oid = nullif(own.oid, '')::oid AND c.relnamespace = pg_my_temp_schema() AND c.relkind = 'r'
-$function$;
 `,
   grants: `
 GRANT EXECUTE ON FUNCTION multimaster.open_temporary_schema() TO PUBLIC;
@@ -345,7 +325,7 @@ GRANT EXECUTE ON FUNCTION multimaster.leave_temporary_schema() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.has_other_kind(regclass[]) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.note_filled(boolean, bigint) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.vacuums_without_workers(regclass) TO PUBLIC;
-GRANT EXECUTE ON FUNCTION multimaster.create_temporary_table(text, text, text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_table(text, text, text, text, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.create_temporary_sequence(text, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.create_temporary_view(text, text, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.has_own_temporary() TO PUBLIC;
@@ -353,7 +333,7 @@ GRANT EXECUTE ON FUNCTION multimaster.has_temporary_parent() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.open_view_workshop(text, boolean) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.close_view_workshop(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.refuse_mixed(oid) TO PUBLIC;
-GRANT EXECUTE ON FUNCTION multimaster.end_temporary_tables() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_pending_triggers() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
 `,
 };

@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { MESSAGE_MARK, NOTIFICATION_MODE } from './session-marks.ts';
 import { wasSet } from './setval.ts';
 
 /** Set by the proxy before a statement that names pg_prepared_xacts: the parked transactions, as JSON. */
@@ -39,36 +40,57 @@ BEGIN
 END
 $do$;
 
--- Refuses what PostgreSQL would, had it seen the client's name, notifications and temporary tables, and gives the
--- transaction an id, so that it is coordinated. Answers whether it had one. "parked": how many there are.
-CREATE OR REPLACE FUNCTION multimaster.ready_to_park(name text, parked integer, listens boolean) RETURNS boolean
+-- Why PostgreSQL would refuse to prepare the transaction, had it seen its notifications and temporary tables; or null.
+CREATE OR REPLACE FUNCTION multimaster.parking_obstacle(listens boolean) RETURNS text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT CASE WHEN current_setting('multimaster.temporary_function', true) = 'on' OR pg_my_temp_schema() <> 0
+    AND EXISTS (
+    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
+    WHERE l.pid = pg_backend_pid() AND (
+      c.relnamespace = pg_my_temp_schema()
+      -- CREATE and DROP leave this lock. DISCARD TEMP takes a stronger one, even if it drops nothing.
+      OR l.classid = 'pg_namespace'::regclass AND l.objid = pg_my_temp_schema() AND (l.mode = 'AccessShareLock'
+        OR EXISTS (SELECT FROM pg_locks d WHERE d.pid = l.pid AND d.locktype = 'relation'
+          AND pg_table_is_visible(d.relation) IS NULL)))
+  ) THEN 'cannot PREPARE a transaction that has operated on temporary objects'
+  WHEN listens OR EXISTS (
+    SELECT FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.relation = '${MESSAGE_MARK}'::regclass AND l.mode = '${NOTIFICATION_MODE}'
+  ) THEN 'cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY' END
+$function$;
+
+-- As the client: PostgreSQL runs the deferred triggers first, whose error is then the answer.
+CREATE OR REPLACE FUNCTION multimaster.refuse_parking(listens boolean) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  obstacle pg_catalog.text := multimaster.parking_obstacle(listens);
+BEGIN
+  IF obstacle IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.fire_deferred();
+  RAISE feature_not_supported USING MESSAGE = obstacle;
+END
+$function$;
+
+-- Refuses what PostgreSQL would, had it seen the client's name, and gives the transaction an id, so that it is
+-- coordinated. Answers whether it had one. "parked": how many there are.
+CREATE OR REPLACE FUNCTION multimaster.ready_to_park(name text, parked integer) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   wrote boolean := pg_current_xact_id_if_assigned() IS NOT NULL;
   most integer := current_setting('max_prepared_transactions');
 BEGIN
-  IF current_setting('multimaster.temporary_function', true) = 'on' OR pg_my_temp_schema() <> 0 AND EXISTS (
-    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
-    WHERE l.pid = pg_backend_pid() AND (
-      c.relnamespace = pg_my_temp_schema() OR l.classid = 'pg_namespace'::regclass AND l.objid = pg_my_temp_schema()
-      -- What the transaction has dropped may have been temporary.
-      OR l.locktype = 'relation' AND current_setting('multimaster.has_temporary', true) = 'on'
-        AND pg_table_is_visible(l.relation) IS NULL)
-  ) THEN
-    RAISE feature_not_supported USING MESSAGE = 'cannot PREPARE a transaction that has operated on temporary objects';
-  ELSIF octet_length(name) >= 200 THEN
+  IF octet_length(name) >= 200 THEN
     RAISE invalid_parameter_value USING MESSAGE = format('transaction identifier "%s" is too long', name);
   ELSIF parked >= most / 2 THEN
     RAISE out_of_memory USING MESSAGE = 'maximum number of prepared transactions reached',
       DETAIL = 'Clients may use half of max_prepared_transactions: every COMMIT needs one of the others.',
       HINT = format('Increase max_prepared_transactions (currently %s).', most);
-  ELSIF listens OR current_setting('multimaster.notifies', true) = 'on' THEN
-    RAISE feature_not_supported USING MESSAGE = 'cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY';
   END IF;
+  -- For the probe behind the deferred triggers.
+  PERFORM set_config('multimaster.parks', 'on', true);
   -- A mark that shows in a copy of this server, where no log is at hand.
   LOCK TABLE multimaster.held IN ROW SHARE MODE;
-  -- Or one that has changed nothing would be taken for one that has changed temporary tables only.
-  PERFORM set_config('multimaster.has_temporary', '', true), pg_current_xact_id();
+  PERFORM pg_current_xact_id();
   RETURN wrote;
 END
 $function$;
@@ -87,13 +109,16 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function
 $function$;
 
 -- claim() in a transaction of the proxy's own. Returns an array like that of claim_values().
-CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, nodes integer[]) RETURNS text
+DROP FUNCTION IF EXISTS multimaster.claim_apart(regclass, integer[]);
+CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, was_set boolean, nodes integer[]) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
-  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, false, nodes) c WHERE c IS NOT NULL
+  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, was_set, nodes) c WHERE c IS NOT NULL
 $function$;
 `,
   grants: `
-GRANT EXECUTE ON FUNCTION multimaster.ready_to_park(text, integer, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.parking_obstacle(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_parking(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.ready_to_park(text, integer) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.unclaimed_sequences() TO PUBLIC;
 `,
   uninstall: `CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS ${SERVERS_ROWS}`,

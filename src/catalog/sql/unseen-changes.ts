@@ -1,30 +1,22 @@
 import type { CatalogModule } from '../module.ts';
+import { ALL_CHANGED_ROWS } from './catalog-writes.ts';
+import { LARGE_OBJECT_CATALOGS, LARGE_OBJECT_ROWS } from './large-objects.ts';
 import { madeByOwn } from './own-rows.ts';
 import { REFUSE_LOCKED_TYPES } from './locked-types.ts';
 import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
+import { changedRows } from './row-counts.ts';
 import { REFUSE_LONG_ROWS } from './row-size.ts';
 import { REFUSE_ENTERED_SCHEMA } from './temporary-tables.ts';
-
-const TOTAL = (...catalogs: readonly number[]): string =>
-  catalogs
-    .flatMap((oid) =>
-      ['inserted', 'updated', 'deleted'].map((kind) => `pg_catalog.pg_stat_get_xact_tuples_${kind}(${oid})`),
-    )
-    .join(' + ');
-
-/** pg_largeobject_metadata, pg_largeobject. */
-const LARGE_OBJECTS = [2995, 2613];
-const LARGE_OBJECT_ROWS = TOTAL(...LARGE_OBJECTS);
 
 /**
  * pg_authid, pg_auth_members, pg_db_role_setting, pg_database, pg_tablespace, pg_parameter_acl, pg_shdescription,
  * pg_shseclabel: system oids never change. And pg_event_trigger, which is each database's own, but as little seen.
  */
 const SHARED = [1260, 1261, 2964, 1262, 1213, 6243, 2396, 3592, 3466];
-const SHARED_ROWS = TOTAL(...SHARED);
+const SHARED_ROWS = changedRows(...SHARED);
 
 /** What the two counts below are made of, beside the catalogs of the schema. 1214 is pg_shdepend. */
-export const UNSEEN_CATALOGS = [...LARGE_OBJECTS, ...SHARED, 1214];
+export const UNSEEN_CATALOGS = [...LARGE_OBJECT_CATALOGS, ...SHARED, 1214];
 
 /**
  * Above 0 where the functions below may find something. A count of blocks would not do: from PostgreSQL 16 on the first
@@ -97,12 +89,15 @@ BEGIN
   IF pg_my_temp_schema() <> 0 THEN
     ${REFUSE_ENTERED_SCHEMA}
   END IF;
-  IF ${TOTAL(1260, 1262)} > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.refuse_lockout(); END IF;
+  IF ${changedRows(1260, 1262)} > 0 OR current_setting('track_counts') <> 'on' THEN
+    PERFORM multimaster.refuse_lockout(); END IF;
   IF multimaster.changed_shared_objects(announced) THEN RETURN 'shared objects'; END IF;
   -- Once, and behind the roles that may own them.
   IF ${LARGE_OBJECT_ROWS} > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.tell_large_objects(); END IF;
   PERFORM multimaster.tell_owners();
   IF pg_stat_get_xact_tuples_inserted(1259) > 0 THEN PERFORM multimaster.tell_new_tables(); END IF;
+  IF ${ALL_CHANGED_ROWS} <> '0' OR current_setting('track_counts') <> 'on' THEN
+    PERFORM multimaster.tell_digest(); END IF;
   IF announced IS NULL AND multimaster.changes_only_temporary() THEN
     PERFORM set_config('transaction_read_only', 'on', true);
     RETURN 'temporary tables';

@@ -43,6 +43,17 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
     + pg_stat_get_xact_tuples_deleted('pg_event_trigger'::regclass) > 0 OR current_setting('track_counts') <> 'on'
 $function$;
 
+-- The name of one that a statement with this tag would fire, or null. REINDEX fires them from PostgreSQL 17 on.
+CREATE OR REPLACE FUNCTION multimaster.event_trigger_for(tag text) RETURNS name
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT e.evtname FROM pg_event_trigger e
+  WHERE e.evtname NOT IN (${TRIGGER_NAMES}) AND e.evtenabled = 'O' AND coalesce(tag = ANY (e.evttags), true)
+    AND (e.evtevent LIKE 'ddl_command%' OR e.evtevent = 'sql_drop' AND tag = 'DROP INDEX')
+    AND (tag <> 'REINDEX' OR current_setting('server_version_num')::int >= 170000)
+    AND current_setting('session_replication_role') <> 'replica'
+  ORDER BY 1 LIMIT 1
+$function$;
+
 CREATE OR REPLACE FUNCTION multimaster.tell_event_triggers(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -81,6 +92,7 @@ END
 $function$;
 `,
   grants: `
+GRANT EXECUTE ON FUNCTION multimaster.event_trigger_for(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers(bigint) TO PUBLIC;
 `,
 };

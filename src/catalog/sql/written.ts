@@ -1,9 +1,10 @@
 import type { CatalogModule } from '../module.ts';
 import { changedCatalogs } from './catalog-writes.ts';
-import { USES_POSTGRES_FDW } from './held.ts';
+import { HIDE_PREPARE } from './extensions.ts';
 import { MAY_NAME_TRANSACTION } from './messages.ts';
 import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
 import { MAY_HAVE_LONG_ROWS, REFUSE_LONG_ROWS } from './row-size.ts';
+import { HAS_HAD_TEMPORARY, MADE_VIEW, USES_POSTGRES_FDW } from './session-marks.ts';
 import { HAS_SET_SEQUENCES } from './setval.ts';
 import { REFUSE_ENTERED_SCHEMA } from './temporary-tables.ts';
 import { UNSEEN_CATALOGS, UNSEEN_ROWS, UNTOLD_ROWS } from './unseen-changes.ts';
@@ -32,13 +33,13 @@ const MANY_SEQUENCES = from('pg_catalog.pg_relation_size(2224) > 131072');
 
 const IS_SPECIAL = from(`pg_catalog.current_setting('session_replication_role') = 'replica'
     OR pg_catalog.current_setting('track_counts') <> 'on' OR pg_catalog.current_setting('transaction_isolation') = 'serializable'`);
-const MAY_BE_HELD = `${from(`pg_catalog.current_setting('multimaster.has_temporary', true) = 'on'`)} OR ${USES_POSTGRES_FDW}`;
+const MAY_BE_HELD = `${HAS_HAD_TEMPORARY} OR ${USES_POSTGRES_FDW}`;
 const IS_READ_WRITE = from(`pg_catalog.current_setting('transaction_read_only') = 'off'`);
 const LEVEL = `pg_catalog.current_setting('synchronous_commit')`;
 
 /** Writes the transaction's name into its WAL. As an expression, since PERFORM would start a query. */
 const named = (answer: string): string =>
-  `CASE WHEN NOT (${MAY_NAME_TRANSACTION}) THEN NULL
+  `CASE WHEN NOT (${MAY_NAME_TRANSACTION}) OR ${HIDE_PREPARE} IS NULL THEN NULL
     WHEN pg_catalog.pg_logical_emit_message_here(true, 'pgmm:gid', gid) IS NOT NULL THEN ${answer} END`;
 
 /**
@@ -80,14 +81,17 @@ BEGIN
     PERFORM multimaster.refuse_catalog_writes();
     ${REFUSE_RENAMED_ROLES}
     ${REFUSE_ENTERED_SCHEMA}
+    PERFORM multimaster.tell_digest();
   END IF;
   ${REFUSE_LONG_ROWS}
   -- Before the look at sequences, which locks them.
   IF ${MAY_BE_HELD} THEN
+    IF ${MADE_VIEW} THEN RETURN NULL; END IF;
     IF multimaster.changes_only_temporary() THEN
       PERFORM pg_catalog.set_config('transaction_read_only', 'on', true);
       RETURN '';
     END IF;
+    IF multimaster.has_pending_triggers() THEN RETURN NULL; END IF;
     held := multimaster.held_mark(false);
   END IF;
   IF looks_after_sequences AND ${from(`coalesce(pg_catalog.cardinality(used), 1) > 0`)} THEN

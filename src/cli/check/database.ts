@@ -3,9 +3,12 @@ import { findFiringOnReplay, findLoginTriggers } from '../../catalog/firing.ts';
 import type { Config } from '../../config/schema.ts';
 import { connectToCheck } from './client.ts';
 import { connectionCure, hbaLine, quoteIdentifier } from './connection.ts';
+import { checkExtensions } from './extensions.ts';
 import { checkNotify } from './notify.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
+import { checkUnlogged } from './unlogged.ts';
+import { commandText } from '../../runtime/command-text.ts';
 
 /** One coordinated database: that it is there, can be connected to, and can be decoded from. */
 export async function checkDatabase(client: pg.Client, config: Config, name: string): Promise<CheckResult[]> {
@@ -15,7 +18,14 @@ export async function checkDatabase(client: pg.Client, config: Config, name: str
      FROM pg_catalog.pg_database WHERE datname = $1`,
     [name],
   );
-  if (rows.length === 0) return [failed(title, 'does not exist', `CREATE DATABASE ${quoteIdentifier(name)};`)];
+  if (rows.length === 0) {
+    const cure =
+      config.nodes.length === 1
+        ? `CREATE DATABASE ${quoteIdentifier(name)};`
+        : `If the cluster has it, run "${commandText('reclone')}". Otherwise remove it from "databases", and run ` +
+          '"pgmm import" on the node that has it, or CREATE DATABASE through a proxy.';
+    return [failed(title, 'does not exist', cure)];
+  }
   const [{ encoding, allowed }] = rows;
   if (!allowed) {
     return [failed(title, 'accepts no connections', `ALTER DATABASE ${quoteIdentifier(name)} ALLOW_CONNECTIONS true;`)];
@@ -44,7 +54,9 @@ async function checkTriggers(config: Config, name: string): Promise<CheckResult[
     const login = (await findLoginTriggers(client)).at(0);
     if (login !== undefined) return [failed(title, login.why, `In ${name}, on every node:\n${login.cure}`)];
     const firing = await findFiringOnReplay(client);
-    if (firing.length === 0) return [ok(title, 'none fires on replay'), ...(await checkNotify(client, name))];
+    const others = [...(await checkNotify(client, name)), ...(await checkExtensions(client, name))];
+    others.push(...(await checkUnlogged(client, name)));
+    if (firing.length === 0) return [ok(title, 'none fires on replay'), ...others];
     const found =
       `${firing.map(({ what }) => what).join(', ')}: these also fire on replay, so their effects would be ` +
       'repeated on every node';

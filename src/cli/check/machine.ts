@@ -1,7 +1,9 @@
 import { access, constants, mkdtemp, open, rm, statfs } from 'node:fs/promises';
-import { connect } from 'node:net';
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
 import { dirname, join } from 'node:path';
-import type { Config, NodeConfig } from '../../config/schema.ts';
+import { isWitness, type Config, type NodeConfig } from '../../config/schema.ts';
+import { lockHolder } from '../../runtime/directory-lock.ts';
 import { missingOptions } from '../../runtime/sockets.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
@@ -81,12 +83,10 @@ async function measureFsync(parent: string): Promise<number> {
   }
 }
 
-/** Only a warning: the other nodes may not have been started yet. */
-async function checkPeer({ id, peer }: NodeConfig): Promise<CheckResult> {
-  const title = `node ${id}`;
-  const at = `${peer.host}, port ${peer.port}`;
-  const problem = await new Promise<string | undefined>((resolve) => {
-    const socket = connect({ host: peer.host, port: peer.port, timeout: PEER_TIMEOUT_MS });
+/** Undefined if the address accepts connections. */
+export function whyUnreachable({ host, port }: NodeConfig['peer']): Promise<string | undefined> {
+  return new Promise((resolve) => {
+    const socket = connect({ host, port, timeout: PEER_TIMEOUT_MS });
     const settle = (result: string | undefined): void => {
       socket.destroy();
       resolve(result);
@@ -95,6 +95,30 @@ async function checkPeer({ id, peer }: NodeConfig): Promise<CheckResult> {
     socket.once('timeout', () => settle('no answer'));
     socket.once('error', (error) => settle(error.message || 'not reachable'));
   });
+}
+
+/** Ports of the configuration that another program has, as pgbouncer has 6432 by default. */
+export async function checkPorts(config: Config): Promise<CheckResult[]> {
+  if (lockHolder(config.dataDir) !== undefined) return [];
+  const { listen, peerListen, admin } = config;
+  const addresses = { ...(!isWitness(config) && { listen }), peer_listen: peerListen, admin };
+  const results: CheckResult[] = [];
+  for (const [name, { host, port }] of Object.entries(addresses)) {
+    const server = createServer();
+    const error = await once(server.listen({ host, port }), 'listening').then(
+      () => void server.close(),
+      (cause: unknown) => (cause as Error).message,
+    );
+    if (error !== undefined) results.push(failed(`${name}.port`, error, `Free port ${port}, or change ${name}.port.`));
+  }
+  return results;
+}
+
+/** Only a warning: the other nodes may not have been started yet. */
+async function checkPeer({ id, peer }: NodeConfig): Promise<CheckResult> {
+  const title = `node ${id}`;
+  const at = `${peer.host}, port ${peer.port}`;
+  const problem = await whyUnreachable(peer);
   if (problem === undefined) return ok(title, `reachable at ${at}`);
   return warning(
     title,

@@ -16,13 +16,18 @@ FROM pg_catalog.pg_rewrite r WHERE r.ev_action::pg_catalog.text LIKE '%{NOTIFY%'
 ORDER BY 1`;
 
 /** Functions and rules with a NOTIFY statement that no proxy has seen being made. */
-export async function checkNotify(client: pg.Client, database: string): Promise<CheckResult[]> {
+export async function findNotifying(client: pg.Client): Promise<{ name: string; again: string; instead: string }[]> {
   const { rows } = await client.query<{ name: string; definition: string; again: string }>(MAY_NOTIFY);
   if (rows.length > 0) await loadParser();
-  const notifying = rows.filter(({ definition }) => {
+  return rows.flatMap(({ name, definition, again }) => {
     const statement = parse(definition)?.at(0);
-    return statement !== undefined && withoutNotify(statement, () => definition) !== undefined;
+    const instead = statement && withoutNotify(statement, () => definition)?.sql;
+    return instead === undefined ? [] : [{ name, again, instead }];
   });
+}
+
+export async function checkNotify(client: pg.Client, database: string): Promise<CheckResult[]> {
+  const notifying = await findNotifying(client);
   if (notifying.length === 0) return [];
   const found = `${notifying.map(({ name }) => name).join(', ')}: their NOTIFY is refused in a transaction that writes`;
   const cure = ['Define them again, in psql through a proxy:', ...notifying.map(({ again }) => `${again} \\gexec`)];

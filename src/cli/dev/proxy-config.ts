@@ -36,6 +36,7 @@ export function proxyConfig(input: ProxyConfigInput): string {
     ...(node !== witness && {
       postgres: { host: postgresHost, port: ports.postgres(node), user: 'postgres', database: 'postgres' },
       databases: ['postgres'],
+      guard: 'on',
       reclone: {
         mode: 'automatic',
         data_directory: reclone.dataDirectory,

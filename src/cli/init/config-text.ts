@@ -1,6 +1,7 @@
 import { stringify } from 'yaml';
 import type { Config } from '../../config/schema.ts';
 import type { NodeAddresses } from './addresses.ts';
+import { DEFAULTS } from '../../config/defaults.ts';
 
 /** What a configuration that is written by a command says; everything else keeps its default. */
 export interface WrittenConfig {
@@ -12,9 +13,16 @@ export interface WrittenConfig {
   readonly own: NodeAddresses;
   /** The server beside the proxy. */
   readonly postgres: { readonly host: string; readonly port: number; readonly user: string };
+  /** How sessions reach it, if not as the proxy does. */
+  readonly sessions?: object;
+  readonly maxConnections?: number | undefined;
+  /** `listen.tls`. */
+  readonly tls?: object | undefined;
+  readonly supersedes?: readonly string[] | undefined;
   readonly passwordFile: string | undefined;
   readonly peerTls: object | undefined;
   readonly admin: Pick<Config['admin'], 'access' | 'join'>;
+  readonly guard: Config['guard'];
   /** Entries of `nodes`, this one among them. */
   readonly nodes: readonly object[];
   /** Other settings that must be the same on all nodes. */
@@ -24,16 +32,31 @@ export interface WrittenConfig {
 /** The text of a configuration file, with what an operator has to know of each part. */
 export function configText(config: WrittenConfig): string {
   const { node, cluster, secret, dataDir, databases, own, postgres, passwordFile, nodes, shared = {} } = config;
-  const { peerTls, admin } = config;
+  const {
+    peerTls,
+    admin,
+    guard,
+    supersedes,
+    tls,
+    sessions,
+    maxConnections = DEFAULTS.session.max_connections,
+  } = config;
   const parts: [comment: string, settings: object][] = [
     [`pgmm on node ${node} of cluster "${cluster}". docs/reference/configuration.md describes every setting.`, {}],
     ['The id of this node: one of those under `nodes`.', { node }],
     [
       'The same on every node. The secret gives full access to all nodes, so only the proxy may read this file.',
-      { cluster: { name: cluster, secret } },
+      { cluster: { name: cluster, secret, supersedes } },
     ],
     ["The proxy's own directory for the decision log. It must survive a power failure.", { data_dir: dataDir }],
-    ['Where applications connect, instead of to PostgreSQL.', { listen: { host: '0.0.0.0', port: own.client.port } }],
+    [
+      'Where applications connect, instead of to PostgreSQL.',
+      { listen: { host: '0.0.0.0', port: own.client.port, tls } },
+    ],
+    [
+      'How many clients this node accepts. PostgreSQL needs a few more.',
+      { session: { max_connections: maxConnections } },
+    ],
     [
       'Where the other nodes connect. Keep it behind a firewall.',
       { peer_listen: { host: '0.0.0.0', port: own.peer.port }, ...(peerTls !== undefined && { peer_tls: peerTls }) },
@@ -44,9 +67,11 @@ export function configText(config: WrittenConfig): string {
     ],
     [
       'The PostgreSQL beside this proxy, and a superuser for its own connections.',
-      { postgres: { ...postgres, ...(passwordFile !== undefined && { password_file: passwordFile }) } },
+      { postgres: { ...postgres, ...sessions, ...(passwordFile !== undefined && { password_file: passwordFile }) } },
     ],
     ['The databases to replicate.', { databases }],
+    ['With on, PostgreSQL refuses writes that bypass the proxy, which would reach only this node.', { guard }],
+    ['Use json for a log collector.', { log: { format: 'text' } }],
     ...(Object.keys(shared).length === 0 ? [] : [['The same on every node.', shared] as [string, object]]),
     ['All nodes; the same list on every node. With admin.join: automatic, "pgmm join" adds a new one.', { nodes }],
   ];

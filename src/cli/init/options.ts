@@ -5,6 +5,7 @@ import pg from 'pg';
 import { clientConfig } from '../../postgres/client-config.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
 import type { PostgresConfig } from '../../config/schema.ts';
+import { configOption } from '../config-option.ts';
 
 /** What `init` and `join` ask of the machine that they run on. */
 export interface MachineOptions {
@@ -21,13 +22,14 @@ export interface MachineOptions {
   readonly peerKeyFile?: string;
   readonly certificateName?: string;
   readonly alterSystem?: true;
+  readonly start?: true;
   readonly dryRun?: true;
 }
 
 export function addMachineOptions(command: Command): Command {
   const { postgres, listen, data_dir: dataDir } = DEFAULTS;
   return command
-    .requiredOption('--config <file>', 'configuration file to write, unless it exists')
+    .addOption(configOption('configuration file to write, unless it exists'))
     .option('--address <host>', 'address of this machine for other nodes and applications (default: its first)')
     .option('--port <number>', 'client port; the peer port and the admin port follow it', port, listen.port)
     .option('--data-dir <directory>', "directory for the proxy's own files", dataDir)
@@ -40,6 +42,7 @@ export function addMachineOptions(command: Command): Command {
     .option('--peer-key-file <file>', "this node's private key")
     .option('--certificate-name <name>', "name in this node's certificate, if it is not --address")
     .option('--alter-system', 'apply the required server settings with ALTER SYSTEM')
+    .option('--start', 'as root: also prepare and restart PostgreSQL, start the service, and wait for it')
     .option('--dry-run', 'show what would be done, but change nothing');
 }
 
@@ -73,21 +76,17 @@ export function peerTlsOf(options: MachineOptions, mode: 'prefer' | 'require'): 
 
 export const absolute = (path: string | undefined): string | undefined => (path === undefined ? path : resolve(path));
 
-/**
- * The databases of a server that hold something of somebody: all but templates, and `postgres` only where there is no
- * other.
- */
+/** The server's databases. Its own two, which tools such as pg_dumpall connect to, come last. */
 export async function ownDatabases(postgres: PostgresConfig): Promise<string[]> {
   const client = new pg.Client(clientConfig(postgres));
   client.on('error', () => undefined);
   await client.connect();
   try {
     const { rows } = await client.query<{ name: string }>(
-      'SELECT datname AS name FROM pg_catalog.pg_database WHERE datallowconn AND NOT datistemplate ORDER BY oid',
+      `SELECT datname AS name FROM pg_catalog.pg_database WHERE datallowconn
+       ORDER BY datname = 'template1', datistemplate, datname = 'postgres', oid`,
     );
-    const names = rows.map(({ name }) => name);
-    const others = names.filter((name) => name !== 'postgres');
-    return others.length === 0 ? names : others;
+    return rows.map(({ name }) => name);
   } finally {
     await client.end();
   }

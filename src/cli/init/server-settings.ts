@@ -17,11 +17,14 @@ export interface ServerState {
   readonly others: readonly CheckResult[];
 }
 
+/** For which CREATE DATABASE needs no restart of PostgreSQL. */
+const SPARE_DATABASES = 5;
+
 const STATEMENT = /^(ALTER SYSTEM (?:SET|RESET) [^;]+;)/;
 
 /** What this server lacks for a cluster of so many nodes. */
 export async function examineServer(config: Config, planned: number): Promise<ServerState> {
-  const results = await checkPostgres(withNodes(config, planned));
+  const results = await checkPostgres(withNodes(config, planned), SPARE_DATABASES);
   const settings: MissingSetting[] = [];
   const others: CheckResult[] = [];
   for (const result of results) {

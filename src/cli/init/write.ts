@@ -4,6 +4,11 @@ import { loadConfig, parseConfig } from '../../config/load.ts';
 import type { Config } from '../../config/schema.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { alterSystem, examineServer } from './server-settings.ts';
+import { checkPorts } from '../check/machine.ts';
+import { controlService } from '../service.ts';
+
+/** Further nodes should not cost the first ones a restart of PostgreSQL. */
+export const PLANNED_NODES = 5;
 
 export interface WriteOptions {
   readonly file: string;
@@ -34,17 +39,20 @@ export async function writeConfig(
   return config;
 }
 
-/** Names what PostgreSQL lacks for so many nodes, and sets what can be set. Whether it has to be restarted. */
+/** Names what PostgreSQL lacks for so many nodes, and sets what can be set. Whether it has yet to be restarted. */
 export async function prepareServer(
   config: Config,
   planned: number,
   {
     alter,
+    start,
     dryRun,
     awaitsCopy = false,
     print,
   }: {
     readonly alter: boolean;
+    /** Restarts it too, and throws if the proxy could not start then. */
+    readonly start: boolean;
     readonly dryRun: boolean;
     /** Its databases come from another node. */
     readonly awaitsCopy?: boolean;
@@ -53,10 +61,22 @@ export async function prepareServer(
 ): Promise<boolean> {
   const { settings, others: all } = await examineServer(config, planned);
   const others = all.filter(({ name }) => !awaitsCopy || !name.startsWith('database '));
+  const ports = start ? await checkPorts(config) : [];
+  for (const { name, found, cure } of ports) print(`${name}: ${found}\n  ${cure ?? ''}`);
   for (const { name, found, cure } of others) print(`PostgreSQL: ${name}: ${found}\n  ${cure ?? ''}`);
+  // Decoding needs the settings that are about to be made.
+  const obstacles = [...ports, ...others].filter(
+    ({ name, status }) => status === 'failed' && (settings.length === 0 || !name.startsWith('replication from ')),
+  );
+  if (start && !dryRun && obstacles.length > 0)
+    throw new Error(`correct ${obstacles.map(({ name }) => name).join(', ')}, and run this command again`);
   if (alter && !dryRun && settings.length > 0) await alterSystem(config, settings);
   const done = !alter ? 'to be set' : dryRun ? 'would set' : 'set';
   for (const { name, found, statement } of settings) print(`PostgreSQL: ${name}: ${found}\n  ${done}: ${statement}`);
   if (settings.length + others.length === 0) print(`PostgreSQL is ready for ${planned} nodes`);
-  return settings.some(({ needsRestart }) => needsRestart);
+  const isPending = settings.some(({ needsRestart }) => needsRestart);
+  if (!isPending || !start || dryRun) return isPending;
+  print('restarting PostgreSQL');
+  await controlService({ action: 'restart-postgres', port: config.postgres.port });
+  return false;
 }

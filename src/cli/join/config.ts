@@ -4,24 +4,42 @@ import { DEFAULTS } from '../../config/defaults.ts';
 import type { NodeConfig } from '../../config/schema.ts';
 import { nodeId } from '../../runtime/ids.ts';
 import { addressesOf, ownAddress } from '../init/addresses.ts';
-import { configText } from '../init/config-text.ts';
+import type { WrittenConfig } from '../init/config-text.ts';
 import { absolute, peerTlsOf, postgresOf, type MachineOptions } from '../init/options.ts';
-import { fetchInvitation } from './members.ts';
+import { fetchHandover, fetchInvitation } from './members.ts';
+import { joinToken, type Handover } from '../../admin/handover.ts';
 
 export interface JoinOptions extends MachineOptions {
   readonly member?: string;
   readonly secretFile?: string;
+  readonly token?: string;
+  readonly force?: true;
   readonly node?: string;
+  readonly dropSlots?: true;
+}
+
+/** All that a member tells a new node. */
+export interface Welcome extends Handover {
+  readonly invitation: Invitation;
+}
+
+export async function askMember({ member, secretFile, token, config }: JoinOptions): Promise<Welcome> {
+  if (member === undefined || (secretFile ?? token) === undefined)
+    throw new Error(`${config} does not exist: --member, and --token or --secret-file, are required to write it`);
+  if (secretFile !== undefined) {
+    const secret = readFileSync(secretFile, 'utf8').trim();
+    const invitation = await fetchInvitation(member, secret);
+    return { secret, settings: [], hostLines: [], ...(await fetchHandover(member, joinToken(secret))), invitation };
+  }
+  const handover = await fetchHandover(member, token!);
+  if (handover === undefined) throw new Error(`${member} runs an earlier version: use --secret-file`);
+  return { ...handover, invitation: await fetchInvitation(member, handover.secret) };
 }
 
 /** The configuration of this machine, from what a member knows. `replaces`: it takes the id of one of the nodes. */
-export async function joiningConfig(options: JoinOptions, replaces: boolean): Promise<string> {
-  const { member, secretFile, certificateName } = options;
-  if (member === undefined || secretFile === undefined)
-    throw new Error(`${options.config} does not exist: --member and --secret-file are required to write it`);
-  const secret = readFileSync(secretFile, 'utf8').trim();
-  const invitation = await fetchInvitation(member, secret);
-  const { cluster, nodes, databases, advisoryLocks, stride, adminAccess = 'open' } = invitation;
+export function joiningConfig(options: JoinOptions, { invitation, secret }: Welcome, replaces: boolean): WrittenConfig {
+  const { certificateName } = options;
+  const { cluster, nodes, databases, advisoryLocks, stride, adminAccess = 'open', guard = 'off' } = invitation;
   const id = nodeId(replaces ? formerId(invitation, options) : newId(invitation, options));
   const peerTls = peerTlsOf(options, invitation.peerTls ?? 'prefer');
   if (peerTls === undefined && invitation.peerTls === 'require')
@@ -32,14 +50,17 @@ export async function joiningConfig(options: JoinOptions, replaces: boolean): Pr
   const own = addressesOf(host, options.port);
   const { host: server, port, user } = postgresOf(options);
   const self = { id, peer: own.peer, postgres: { host, port }, client: own.client, witness: false, certificateName };
-  return configText({
+  return {
     node: id,
     cluster,
+    supersedes: invitation.supersedes,
+    maxConnections: invitation.maxConnections,
     secret,
     dataDir: options.dataDir,
     own,
     databases,
     peerTls,
+    guard,
     admin: { access: adminAccess, join: invitation.challenge === undefined ? 'manual' : 'automatic' },
     postgres: { host: server, port, user },
     passwordFile: absolute(options.postgresPasswordFile),
@@ -48,7 +69,7 @@ export async function joiningConfig(options: JoinOptions, replaces: boolean): Pr
       ...(advisoryLocks !== DEFAULTS.advisory_locks && { advisory_locks: advisoryLocks }),
       ...(stride !== DEFAULTS.sequences.stride && { sequences: { stride } }),
     },
-  });
+  };
 }
 
 /** A node as it stands under `nodes`. */

@@ -13,7 +13,8 @@ import type { Config, NodeConfig } from '../../config/schema.ts';
 import type { NodeId } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';
 import type { Print } from '../progress.ts';
-import { httpAddress } from '../status/ask.ts';
+import { adminOf } from '../status/ask.ts';
+import { askForHandover, unseal, type Handover, type SealedHandover } from '../../admin/handover.ts';
 
 const TIMEOUT = 5000;
 /** The node that joined before becomes a voter a moment after it is a member. */
@@ -27,13 +28,26 @@ export class Overtaken extends Error {
 /** True where a node knows this one; a text says why an operator has to tell it. */
 type Answer = true | string | Overtaken;
 
-export async function fetchInvitation(member: string, secret: string): Promise<Invitation> {
-  const nonce = randomBytes(16).toString('hex');
-  const url = new URL(`/invitation?${askToJoin(secret, nonce)}`, member);
-  const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT) }).catch((error: unknown) => {
+async function get(member: string, path: string): Promise<Response> {
+  return await fetch(new URL(path, member), { signal: AbortSignal.timeout(TIMEOUT) }).catch((error: unknown) => {
     const { message, cause } = error as Error;
     throw new Error(`${member} does not answer: ${cause instanceof Error ? cause.message : message}`, { cause: error });
   });
+}
+
+/** Undefined if the member runs an earlier version. */
+export async function fetchHandover(member: string, token: string): Promise<Handover | undefined> {
+  const response = await get(member, `/handover?${askForHandover(token)}`);
+  if (response.status === 404 || response.status === 401) return undefined;
+  if (response.status === 403)
+    throw new Error(`${member} refuses the token, which is wrong or has expired: run "pgmm token --join" there`);
+  if (!response.ok) throw new Error(`${member} answers ${response.status}: ${(await response.text()).trim()}`);
+  return unseal(token, (await response.json()) as SealedHandover);
+}
+
+export async function fetchInvitation(member: string, secret: string): Promise<Invitation> {
+  const nonce = randomBytes(16).toString('hex');
+  const response = await get(member, `/invitation?${askToJoin(secret, nonce)}`);
   if (response.status === 403) throw new Error(`${member} belongs to a cluster with another secret`);
   if (response.status === 404)
     throw new Error(`${member} runs an earlier version, which does not support this request`);
@@ -63,10 +77,10 @@ export async function introduce(config: Config, entry: object, print: Print): Pr
 }
 
 /** Throws what that node objects for now. */
-async function introduceTo({ id, peer }: NodeConfig, config: Config, entry: object): Promise<Answer> {
+async function introduceTo(other: NodeConfig, config: Config, entry: object): Promise<Answer> {
   const { node, cluster } = config;
-  // As the defaults, `init` and `join` have it.
-  const admin = httpAddress(peer.host, peer.port + 1);
+  const { id } = other;
+  const admin = adminOf(other);
   const invitation = await fetchInvitation(admin, cluster.secret).catch((error: unknown) => (error as Error).message);
   if (typeof invitation === 'string') return invitation;
   if ((invitation.node ?? id) !== id) return `${admin} belongs to another node`;

@@ -6,14 +6,28 @@ import { REQUEST_FILE } from '../../reclone/recloner.ts';
 import type { Config } from '../../config/schema.ts';
 import { ByteProgress, timeLeft, type Print } from '../progress.ts';
 import { askUnlessSilent } from '../status/ask.ts';
+import { lockHolder } from '../../runtime/directory-lock.ts';
+import { poll } from '../dev/poll.ts';
+import { controlService } from '../service.ts';
 
 /** Milliseconds between looks at how far the copy is. */
 const LOOK_EVERY = 1000;
+/** Milliseconds. A healthy node passes through several states that would read like faults. */
+const QUIET = 20_000;
+
+/** Starts the service, and waits until the node accepts writes. */
+export async function startProxy(config: Config, print: Print): Promise<void> {
+  const isRunning = (): boolean => lockHolder(config.dataDir) !== undefined;
+  if (!isRunning()) await controlService({ action: 'start' });
+  await poll('the proxy starts', isRunning, { timeoutMs: 60_000, describe: () => 'see "journalctl -u pgmm"' });
+  await watchCopy(config, print);
+}
 
 /** Until the node is a member with the copy that was asked for. Its proxy is silent while it puts that in place. */
 export async function watchCopy(config: Config, print: Print): Promise<void> {
   const progress = new ByteProgress('copy of the data', print);
   let told = '';
+  let toldAt = performance.now();
   for (;;) {
     const isAsked = existsSync(join(config.dataDir, REQUEST_FILE));
     const status = await askUnlessSilent(config);
@@ -31,8 +45,11 @@ export async function watchCopy(config: Config, print: Print): Promise<void> {
     if (status?.reclone?.state === 'copying') progress.update(status.reclone.bytes, status.reclone.total);
     else {
       const now = status === undefined ? 'the proxy does not answer yet' : describe(status);
-      if (now !== told) print(now);
-      told = now;
+      const isDue = typeof status?.reclone?.problem === 'string' || performance.now() - toldAt >= QUIET;
+      if (now !== told && isDue) {
+        print(now);
+        [told, toldAt] = [now, performance.now()];
+      }
     }
     await sleep(LOOK_EVERY);
   }

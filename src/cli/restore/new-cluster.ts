@@ -51,9 +51,13 @@ export async function beginAnew(config: Config, { backup, plan }: Restoration, p
     throw new Error(`node ${backup.node} had passed entry ${index} before it had ${lacking}: choose an earlier entry`);
   await endPrepared(config, prepared, toCommit);
   print(`prepared transactions: ${toCommit.length} committed, ${prepared.length - toCommit.length} rolled back`);
-  const nodes = dataNodes(config)
-    .map(({ id }) => id)
-    .sort((a, b) => a - b);
+  const nodes = dataNodes(config).map(({ id }) => id);
+  await forgetLog(config, nodes);
+}
+
+/** Removes what ties PostgreSQL to the former decision log, and gives these nodes new blocks of sequences. */
+export async function forgetLog(config: Config, ids: readonly number[]): Promise<void> {
+  const nodes = ids.toSorted((a, b) => a - b);
   for (const { name } of await readDatabases(config))
     await inDatabase(config, name, (client) => client.ask(LOCAL + shareSequences(nodes)));
   await inDatabase(config, homeDatabase(config), (client) => client.ask(LOCAL + FORGET_LOG));

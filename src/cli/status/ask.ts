@@ -1,6 +1,6 @@
 import { isIPv6 } from 'node:net';
 import type { ClusterStatus } from '../../admin/status.ts';
-import type { Config } from '../../config/schema.ts';
+import type { Config, NodeConfig } from '../../config/schema.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
 
 /** Milliseconds that a node may take to answer. */
@@ -14,9 +14,11 @@ export function adminAddress({ admin }: Pick<Config, 'admin'>): string {
   return httpAddress(['0.0.0.0', '::'].includes(admin.host) ? '127.0.0.1' : admin.host, admin.port);
 }
 
+/** The admin address of another node, where the defaults, `init` and `join` put it. */
+export const adminOf = ({ peer }: NodeConfig): string => httpAddress(peer.host, peer.port + 1);
+
 /** Rejects with a reason that reads on after the address. */
-export async function askStatus(url: string): Promise<ClusterStatus> {
-  const token = process.env['PGMM_ADMIN_TOKEN'];
+export async function askStatus(url: string, token = process.env['PGMM_ADMIN_TOKEN']): Promise<ClusterStatus> {
   const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` };
   let response: Response;
   try {

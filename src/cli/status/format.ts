@@ -1,4 +1,6 @@
 import type { ClusterStatus, NodeStatus } from '../../admin/status.ts';
+import { advise } from '../../admin/advice.ts';
+import { headcount } from '../../admin/votes.ts';
 
 /** What a person wants to know of one node, as lines. */
 export function formatStatus(status: ClusterStatus): string[] {
@@ -6,7 +8,7 @@ export function formatStatus(status: ClusterStatus): string[] {
   const leads = leader === null ? 'no leader' : `node ${leader} leads`;
   const writes = status.writable ? 'accepts writes' : `does not accept writes: ${status.reasons.join('; ')}`;
   return [
-    `node ${node} of cluster "${cluster}": ${writes}`,
+    `node ${node} of cluster "${cluster}" (${headcount(status)}): ${writes}`,
     `  decision log   ${role}, term ${term}, ${leads}; ${log.committed} entries decided`,
     `  PostgreSQL     ${postgres.address === 'none' ? 'none' : `${postgres.state} (${postgres.address}), ${clients} clients`}`,
     ...describeLease(status.lease).map((line) => `  write lease    ${line}`),
@@ -19,14 +21,16 @@ export function formatStatus(status: ClusterStatus): string[] {
     ...(status.referee === null ? [] : [`  referee        ${describeReferee(status.referee)}`]),
     ...(bypasses.last === null ? [] : [`  bypassed       ${describeBypasses(bypasses.count, bypasses.last)}`]),
     ...bypasses.unseen.map((one) => `  bypassed       ${describeUnseen(one)}`),
+    ...describeComparison(status.comparison),
     ...(status.catchUp === null ? [] : [`  catching up    ${describeCatchUp(status.catchUp)}`]),
     ...(status.reclone === null ? [] : [`  copy of data   ${describeReclone(status.reclone)}`]),
     ...aligned([
-      ['', 'node', 'state', 'epoch', 'reachable', 'committed', 'behind'],
-      ...nodes.map((one) => ['', ...describeNode(one)]),
+      ['', 'node', 'state', 'epoch', 'reachable', 'committed', 'behind', 'pgmm', 'PostgreSQL', 'WAL kept', 'clients'],
+      ...nodes.map((one) => ['', ...describeNode(one), ...describeReport(one)]),
     ]),
     ...(status.jobs ?? []).map(describeJob),
-    ...describeAllInDoubt(inDoubt),
+    ...describeAllInDoubt(inDoubt.filter(({ ageMs }) => ageMs >= IN_DOUBT_AFTER)),
+    ...advise(status).map((line) => `  to do          ${line}`),
   ];
 }
 
@@ -39,6 +43,8 @@ function describeLease(lease: ClusterStatus['lease']): string[] {
 
 /** More would not be read; /status has them all. */
 const MOST_IN_DOUBT = 20;
+/** Milliseconds. A younger transaction is an ordinary commit in progress. */
+const IN_DOUBT_AFTER = 1000;
 
 function describeAllInDoubt(inDoubt: ClusterStatus['inDoubt']): string[] {
   if (inDoubt.length === 0) return ['  no transaction in doubt'];
@@ -107,6 +113,20 @@ function describeReferee({ server, state, problem }: NonNullable<ClusterStatus['
   return `${state === 'active' ? 'votes' : state} (${server})${problem === null ? '' : `: ${problem}`}`;
 }
 
+function describeComparison(comparison: ClusterStatus['comparison']): string[] {
+  const { differences = [], skipped = [], completedAt = null } = comparison ?? {};
+  const lines = differences.map(({ database, object, node, keys }) => {
+    const { after = null, through = null } = keys ?? {};
+    const bounds = [after && ` above (${after.join(', ')})`, through && ` up to (${through.join(', ')})`].join('');
+    return `  DIFFERS        from node ${node}: ${object} of database ${database}${bounds && `, keys${bounds}`}`;
+  });
+  return [
+    ...(completedAt === null ? [] : [`  compared       with the other members, last at ${completedAt}`]),
+    ...skipped.map(({ database, object, reason }) => `  not compared   ${object} of database ${database}: ${reason}`),
+    ...lines,
+  ];
+}
+
 function describeBypasses(count: number, last: NonNullable<ClusterStatus['bypasses']['last']>): string {
   const { at, database, xid, tables } = last;
   return `${count} times, last at ${at}: transaction ${xid} in database ${database} on ${tables.join(', ')}`;
@@ -129,8 +149,17 @@ function describeCatchUp({
   return `${remaining} entries remaining, ${done} done, ${Math.round(entriesPerSecond)} a second, ${read}, ${eta}`;
 }
 
-function describeNode({ id, state, epoch, reachable, committed, lag }: NodeStatus): string[] {
-  return [String(id), state, String(epoch), reachable ? 'yes' : 'no', String(committed ?? '?'), String(lag ?? '?')];
+function describeNode({ id, state, epoch, reachable, committed, lag, report }: NodeStatus): string[] {
+  const shown = typeof report?.maintenance === 'string' ? `${state}, in maintenance` : state;
+  return [String(id), shown, String(epoch), reachable ? 'yes' : 'no', String(committed ?? '?'), String(lag ?? '?')];
+}
+
+function describeReport({ report }: NodeStatus): string[] {
+  if (report === undefined) return ['?', '?', '?', '?'];
+  const { version, postgresVersion, retainedWal, clients } = report;
+  const shown = clients.slice(0, 3).map(({ address, sessions }) => `${sessions} from ${address}`);
+  const more = clients.length > shown.length ? ', …' : '';
+  return [version, postgresVersion ?? '?', `${megabytes(retainedWal)} MB`, (shown.join(', ') || 'none') + more];
 }
 
 function describeInDoubt({ gid, origin, database, state, ageMs, waitsFor }: ClusterStatus['inDoubt'][number]): string {

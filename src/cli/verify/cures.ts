@@ -1,4 +1,5 @@
 import type { Difference } from './report.ts';
+import { commandText } from '../../runtime/command-text.ts';
 
 /**
  * What an operator should do about the differences. `verify` does not do it: a copy throws away what only one node
@@ -34,12 +35,12 @@ function copyCures(differences: readonly Difference[]): string[] {
   if (majority === undefined)
     return [
       'no majority of the nodes agrees: choose the node N with the correct data, and on each other node in turn ' +
-        'run "pgmm reclone --from N --wait --config FILE"',
+        `run "${commandText('reclone --from N --wait')}"`,
       save,
     ];
   const others = listed(all.filter((one) => !majority.includes(one)));
   const donor = /\d+/.exec(majority[0])?.[0] ?? 'N';
-  return [`${listed(majority)} agree: on ${others} run "pgmm reclone --from ${donor} --wait --config FILE"`, save];
+  return [`${listed(majority)} agree: on ${others} run "${commandText(`reclone --from ${donor} --wait`)}"`, save];
 }
 
 const listed = (names: readonly string[]): string => [...new Set(names)].join(', ');

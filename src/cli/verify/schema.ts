@@ -21,7 +21,10 @@ export async function compareSchemas(
       };
     });
   const notes = mixed
-    ? [`PostgreSQL ${[...majors].sort().join(' and ')} print some definitions differently: compared without qualifiers`]
+    ? [
+        `PostgreSQL ${[...majors].sort().join(' and ')} print some definitions differently: compared without qualifiers`,
+        'the versions and objects of extensions are not compared between major versions',
+      ]
     : [];
   return { objects: objects.length, differences, notes };
 }
@@ -29,16 +32,36 @@ export async function compareSchemas(
 /** `table public.t` → everything about it, as text. */
 async function readSchema({ client }: Snapshot, mixed: boolean): Promise<Map<string, string>> {
   const schema = new Map<string, string>();
+  const isOfExtension = mixed ? await extensionMembers(client) : (): boolean => false;
   for (const query of SCHEMA_QUERIES) {
     const { rows } = await client.query<{ object: string; definition: string | null }>(query);
     for (const { object, definition: text } of rows) {
-      const definition = mixed && text !== null ? relax(text) : text;
+      if (isOfExtension(object)) continue;
+      const relaxed = mixed && text !== null ? relax(text) : text;
+      const definition = mixed && object.startsWith('extension ') ? 'installed' : relaxed;
       // Two of one name, such as overloaded operators, are told apart by what they are.
       const before = schema.get(object);
       schema.set(object, before === undefined ? (definition ?? '') : [before, definition ?? ''].sort().join('\n'));
     }
   }
   return schema;
+}
+
+const EXTENSION_MEMBERS = `
+SELECT unnest(ARRAY[(pg_identify_object(classid, objid, 0)).identity, CASE classid
+  WHEN 'pg_proc'::regclass THEN objid::regprocedure::text
+    WHEN 'pg_type'::regclass THEN objid::regtype::text END]) AS name
+FROM pg_depend WHERE deptype = 'e'`;
+
+/** Each major version comes with its own versions of extensions, which define their objects differently. */
+async function extensionMembers(client: Snapshot['client']): Promise<(object: string) => boolean> {
+  const { rows } = await client.query<{ name: string | null }>(EXTENSION_MEMBERS);
+  const names = new Set(rows.map(({ name }) => name));
+  // The words for the kind come before the name, and a column's name after it.
+  return (object) =>
+    [...object.matchAll(/ /g)]
+      .map(({ index }) => object.slice(index + 1))
+      .some((name) => names.has(name) || (object.startsWith('column ') && names.has(name.replace(/\.[^.]+$/, ''))));
 }
 
 async function majorOf({ client }: Snapshot): Promise<number> {

@@ -1,3 +1,4 @@
+import { comparedRow } from '../../catalog/sql/row-text.ts';
 import { queryRows, UnsafeTableError, type TableSource } from './read-table.ts';
 import type { Difference, RowDifference } from './report.ts';
 import type { Snapshot } from './snapshot.ts';
@@ -25,10 +26,7 @@ const BUCKETS_READ = 16;
  */
 const TABLES = `
 SELECT format('%I.%I', n.nspname, c.relname) AS name, c.relpersistence = 'u' AS unlogged, c.relkind AS kind,
-  'ROW(' || coalesce((
-    SELECT string_agg(format('%I', a.attname), ', ' ORDER BY a.attname) FROM pg_attribute a
-    WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
-  ), '') || ')' AS row
+  ${comparedRow('c.oid')} AS row
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND (c.relkind = 'r' OR c.relispopulated)
   AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast', 'multimaster') AND n.nspname NOT LIKE 'pg\\_temp\\_%'

@@ -69,7 +69,9 @@ export function failureAt(target: Target, database: string, error: unknown): Err
   const { message } = error as Error;
   const reason = message.includes('client password must be a string')
     ? 'it requires a password: set PGPASSWORD, or postgres.password in the configuration'
-    : message;
+    : /ECONNREFUSED|no pg_hba.conf entry/.test(message)
+      ? `${message}: verify connects to each server directly, which its listen_addresses and pg_hba.conf must allow`
+      : message;
   return new Error(`${target.name}, database ${database}: ${reason}`, { cause: error });
 }
 

@@ -310,6 +310,8 @@ export class NodeCore {
         return this.#onMessage(event.from, event.message);
       case 'link-up':
         return this.#onLinkUp(event.peer);
+      case 'peer-stopped':
+        return this.#proposals.excludeStopped(event.peer);
       case 'voting':
         this.#voice.begin(event.memory);
         this.#readOwnMemory();
@@ -601,6 +603,9 @@ export class NodeCore {
       case 'outcome-is':
       case 'want-block':
       case 'block-answer':
+      case 'want-digests':
+      case 'digests':
+      case 'report':
         throw new Error(`"${message.t}" is not for the node core`);
     }
   }

@@ -9,6 +9,8 @@ import type { NodeEffect, NodeEvent, NodeSettings } from './types.ts';
 type Proposal = Extract<PeerMessage, { t: 'propose' }>;
 type Reason = Extract<PeerMessage, { t: 'rejected' }>['reason'];
 
+export const PROXY_STOPPED = 'its proxy has stopped, and its peer port refuses connections';
+
 export interface ProposalsView {
   /** What this node has read of the log. */
   readonly logState: () => LogState;
@@ -150,6 +152,12 @@ export class Proposals {
   exclude(node: NodeId, epoch: Epoch, reason: string, slow: boolean): void {
     if (this.#duties?.epochOf(node) !== epoch) return;
     this.#lead({ type: 'exclude', node, epoch, reason, time: this.#view.wall(), slow });
+  }
+
+  /** Only the leader's own observation counts: it cannot be older than the member's epoch. */
+  excludeStopped(node: NodeId): void {
+    const epoch = this.#duties?.epochOf(node);
+    if (epoch !== undefined) this.exclude(node, epoch, PROXY_STOPPED, false);
   }
 
   /** Asks the leader to exclude a member, or does it. */

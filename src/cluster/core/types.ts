@@ -49,6 +49,8 @@ export type NodeEvent =
   | { readonly type: 'append-refused'; readonly index?: LogIndex | undefined }
   | { readonly type: 'message'; readonly from: NodeId; readonly message: PeerMessage }
   | { readonly type: 'link-up'; readonly peer: NodeId }
+  /** The peer's proxy is not running. Repeated while that is so; a false report costs the peer its membership only. */
+  | { readonly type: 'peer-stopped'; readonly peer: NodeId }
   /**
    * This node's log is known to be its own: it takes part in elections if its memory counts, and sees to it that it
    * does.

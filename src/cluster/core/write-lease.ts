@@ -86,6 +86,8 @@ export class WriteLease {
   /** True from the decision to hand the lease over until it is gone, or no longer wanted. */
   #isLeaving = false;
   #proposedAt = -Infinity;
+  /** The node that was proposed as the next holder. It may hold the lease already, so its request does not expire. */
+  #successor: { readonly node: NodeId; readonly epoch: Epoch } | undefined;
 
   constructor(settings: LeaseNodeSettings, view: LeaseView) {
     this.#self = settings.self;
@@ -165,6 +167,7 @@ export class WriteLease {
       this.#seenAt = index;
       this.#heldSince = undefined;
       this.#isLeaving = false;
+      this.#successor = undefined;
       this.#askedAt = this.#proposedAt = -Infinity;
       if (home !== undefined) this.#served.set(home.node, home.term);
       if (home?.node !== this.#self) this.#revokeAll();
@@ -190,6 +193,14 @@ export class WriteLease {
   /** The nodes take turns in the order of their IDs. */
   #nextHolder(now: number): NodeId | undefined {
     const { members, parked } = this.#view.logState();
+    const successor = this.#successor;
+    if (
+      successor !== undefined &&
+      members.get(successor.node) === successor.epoch &&
+      parked.areJudgedBy(successor.node)
+    )
+      return successor.node;
+    this.#successor = undefined;
     for (const [node, { term, at }] of this.#wants) {
       const isOver = now - at > this.#settings.resendAfter || term < (this.#served.get(node) ?? 0);
       if (isOver || !members.has(node) || !parked.areJudgedBy(node)) this.#wants.delete(node);
@@ -206,7 +217,8 @@ export class WriteLease {
     this.#isLeaving = true;
     if (this.#view.isSharing() || now - this.#proposedAt < this.#settings.resendAfter) return;
     this.#proposedAt = now;
-    this.#view.propose({ type: 'serializable-home', node: next, epoch: this.#view.logState().members.get(next)! });
+    this.#successor = { node: next, epoch: this.#view.logState().members.get(next)! };
+    this.#view.propose({ type: 'serializable-home', ...this.#successor });
   }
 
   get #patience(): number {

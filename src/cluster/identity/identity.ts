@@ -5,10 +5,11 @@ import type { Founders, Memory } from '../../consensus/core/standing.ts';
 import type { Restored } from '../../consensus/core/types.ts';
 import type { FoundPostgres, PostgresIdentity } from '../../replication/postgres-identity.ts';
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
+import { FENCED } from '../../runtime/command-text.ts';
 import { replaceDurably } from '../../runtime/durable-file.ts';
 import { formatLsn, parseLsn } from '../../runtime/ids.ts';
 import { count, readNoted } from '../../runtime/noted.ts';
-import type { PeerLogNotes } from './peer-logs.ts';
+import { SUPERSEDED, type PeerLogNotes } from './peer-logs.ts';
 
 /**
  * Who this node is: its decision log in `data_dir` and its PostgreSQL belong together, and neither may go back in time.
@@ -42,6 +43,7 @@ export interface Refusal {
     | 'standby'
     | 'other-cluster'
     | 'other-node'
+    | 'superseded'
     | 'log-lost'
     | 'other-log'
     | 'other-server'
@@ -59,6 +61,7 @@ const refusal = (code: Refusal['code'], reason: string): Refusal => ({ code, rea
  */
 export function judgeLog(own: Identity | undefined, lastIndex: LogIndex, isNew: boolean): Refusal | undefined {
   if (own === undefined) return undefined;
+  if (own.decided === SUPERSEDED) return refusal('superseded', FENCED);
   if (isNew && own.voice?.counts === true)
     return refusal('log-lost', 'data_dir contains no decision log, but this node had one');
   if (lastIndex >= own.decided) return undefined;

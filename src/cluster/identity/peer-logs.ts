@@ -19,6 +19,9 @@ export interface PeerLog {
 
 export type PeerLogNotes = Readonly<Record<number, PeerLog>>;
 
+/** As `had`: the peer's whole cluster was superseded by `pgmm force-quorum`, so no log of it is long enough. */
+export const SUPERSEDED = Number.MAX_SAFE_INTEGER as LogIndex;
+
 /** A log that is shown is not what the peer has had. */
 export interface WentBack {
   readonly reason: string;
@@ -51,9 +54,9 @@ export class PeerLogs {
    * What is known of a peer's log now, as a judgement of the log that it shows hereafter: undefined if that may be this
    * peer's, a new one included. What is heard of the peer between the two says nothing against it.
    */
-  remember(node: NodeId): (shown: ShownLog) => WentBack | undefined {
+  remember(node: NodeId): (shown: ShownLog | undefined) => WentBack | undefined {
     const known = this.#known.get(node);
-    return (shown) => (known === undefined ? undefined : judge(node, known, shown));
+    return (shown) => (known === undefined || shown === undefined ? undefined : judge(node, known, shown));
   }
 
   /** The peer has proven that it is who it says, and its log was not objected to. */

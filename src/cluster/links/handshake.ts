@@ -174,7 +174,7 @@ export async function receive(
   socket: Socket,
   secret: string,
   check: (hello: Hello) => string | undefined,
-  remember: (hello: Hello) => (shown: ShownLog) => WentBack | undefined,
+  remember: (hello: Hello) => (shown: ShownLog | undefined) => WentBack | undefined,
   hasTls = false,
 ): Promise<{ readonly hello: Hello; readonly log: ShownLog | undefined } | undefined> {
   const said = readRecord(await readLine(socket));
@@ -198,7 +198,7 @@ export async function receive(
     throw new Error(`node ${hello.node} at ${socket.remoteAddress} does not know this cluster's secret`);
   }
   if (log !== undefined && !isShownLog(log)) throw new Error(`node ${hello.node} did not identify its decision log`);
-  const wentBack = log === undefined ? undefined : judge(log);
+  const wentBack = judge(log);
   if (wentBack !== undefined) {
     const { reason: refused, had } = wentBack;
     // The dialler acts upon it, so it must know whose word it is.

@@ -11,7 +11,7 @@ import { FrameReader, FrameWriter, Unreadable } from './frames.ts';
 import { greet, objection, receive, type DiallerTls, type Greeting, type Hello, type LinkKind } from './handshake.ts';
 import { LinkTls, type LinkTlsOptions } from './link-tls.ts';
 import type { BulkMessage, PeerMessage } from '../messages.ts';
-import type { PeerLogs, ShownLog } from '../identity/peer-logs.ts';
+import { SUPERSEDED, type PeerLogs, type ShownLog, type WentBack } from '../identity/peer-logs.ts';
 import { assertReadable } from './readable.ts';
 
 export interface Address {
@@ -22,6 +22,8 @@ export interface Address {
 export interface PeerLinksOptions {
   readonly self: NodeId;
   readonly cluster: string;
+  /** Former names of the cluster. A node that calls under one is told to stop taking part. */
+  readonly supersedes?: readonly string[] | undefined;
   readonly secret: string;
   readonly listen: Address;
   /** `add` puts more into it. */
@@ -40,13 +42,21 @@ export interface PeerLinksOptions {
   /** This node's control link to the peer is up: messages can be sent. */
   onUp(peer: NodeId): void;
   onDown(peer: NodeId): void;
+  /**
+   * The peer's process has ended: its connections are closed, and its port refuses new ones. Repeated at each attempt
+   * to connect. Silence is never reported so, and neither is a peer that this process has not reached yet.
+   */
+  onStopped(peer: NodeId): void;
   /** A peer remembers that this node's decision log had this entry, which it has not. */
   onWentBack(had: LogIndex, reason: string): void;
 }
 
 /** Above this many unsent bytes a peer is as good as gone; the link is dropped rather than memory filled. */
 const MAX_BACKLOG = 128 * 1024 * 1024;
-const RECONNECT_DELAY = 100;
+/** Milliseconds from one attempt to connect to the next. */
+const RECONNECT_EVERY = 100;
+/** Milliseconds from the end of a connection to the next attempt, in which a process that dies closes its port too. */
+const RECONNECT_DELAY = 5;
 const CONNECT_TIMEOUT = 2000;
 /** Reasons of refusals kept for each address, so that nobody fills memory by inventing new ones. */
 const MAX_REASONS = 20;
@@ -84,6 +94,8 @@ interface OutgoingParts {
   readonly run: string;
   readonly traffic: PeerTraffic;
   readonly tls: LinkTls | undefined;
+  /** The link has been up, and the peer's port refuses connections now. */
+  readonly onRefused?: () => void;
 }
 
 /** One direction of one link: this node dials, and only this node sends. */
@@ -94,6 +106,8 @@ class Outgoing {
   readonly #run: string;
   readonly #traffic: PeerTraffic;
   readonly #tls: LinkTls | undefined;
+  readonly #onRefused: (() => void) | undefined;
+  #wasEverUp = false;
   #protection: LinkProtection = IN_CLEAR;
   #writer: FrameWriter | undefined;
   #socket: net.Socket | undefined;
@@ -102,7 +116,8 @@ class Outgoing {
   #stopped = false;
   #lastFailure = '';
 
-  constructor(options: PeerLinksOptions, { peer, kind, run, traffic, tls }: OutgoingParts) {
+  constructor(options: PeerLinksOptions, { peer, kind, run, traffic, tls, onRefused }: OutgoingParts) {
+    this.#onRefused = onRefused;
     this.#options = options;
     this.#tls = tls;
     this.#run = run;
@@ -127,11 +142,15 @@ class Outgoing {
     const socket = net.connect({ host: address.host, port: address.port, noDelay: true });
     this.#socket = socket;
     const timer = setTimeout(() => socket.destroy(new Error('handshake timed out')), CONNECT_TIMEOUT);
+    const nextAttempt = performance.now() + RECONNECT_EVERY;
     socket.once('close', () => {
       clearTimeout(timer);
-      this.#onClosed();
+      this.#onClosed(nextAttempt);
     });
-    socket.on('error', (error) => this.#report(error.message));
+    socket.on('error', (error) => {
+      this.#report(error);
+      if (this.#wasEverUp && !this.#stopped && isRefusal(error)) this.#onRefused?.();
+    });
     socket.once('connect', () => {
       tuneSocket(socket, this.#options.keepalive);
       const { self, cluster, secret, ownLog } = this.#options;
@@ -168,6 +187,7 @@ class Outgoing {
     this.#packr = new Packr({ sequential: true });
     this.#writer = new FrameWriter(socket);
     this.#lastFailure = '';
+    this.#wasEverUp = true;
     if (this.#kind === 'control') this.#options.onUp(this.#peer);
   }
 
@@ -176,7 +196,7 @@ class Outgoing {
     this.#protection = IN_CLEAR;
     if (!(socket instanceof TLSSocket)) return;
     this.#socket = socket;
-    socket.on('error', (error: Error) => this.#report(error.message));
+    socket.on('error', (error: Error) => this.#report(error));
     const problem = this.#tls?.problem(socket, this.#peer) ?? null;
     this.#protection = { encrypted: true, problem };
     if (problem !== null && problem !== before)
@@ -186,18 +206,22 @@ class Outgoing {
       );
   }
 
-  #onClosed(): void {
+  #onClosed(nextAttempt: number): void {
     const wasUp = this.#writer !== undefined;
     this.#writer = undefined;
     if (wasUp && this.#kind === 'control') this.#options.onDown(this.#peer);
-    if (!this.#stopped) this.#retry = setTimeout(() => this.dial(), RECONNECT_DELAY);
+    const delay = Math.max(RECONNECT_DELAY, nextAttempt - performance.now());
+    if (!this.#stopped) this.#retry = setTimeout(() => this.dial(), delay);
   }
 
   /** A peer that stays away would fill the log with one line a tenth of a second: each failure is told once. */
-  #report(message: string): void {
+  #report(error: NodeJS.ErrnoException): void {
+    const { message, code } = error;
     if (message === this.#lastFailure) return;
     this.#lastFailure = message;
-    this.#options.log.warn({ peer: this.#peer, kind: this.#kind }, `peer link: ${message}`);
+    // That a member has gone is logged as "peer link down".
+    const isExpected = isRefusal(error) || (this.up && (code === 'ECONNRESET' || code === 'EPIPE'));
+    this.#options.log[isExpected ? 'info' : 'warn']({ peer: this.#peer, kind: this.#kind }, `peer link: ${message}`);
   }
 
   send(message: PeerMessage | BulkMessage): boolean {
@@ -277,7 +301,11 @@ export class PeerLinks {
 
   #link(peer: NodeId): Outgoing[] {
     const shared = { run: this.#run, traffic: this.traffic, tls: this.#tls, peer };
-    const control = new Outgoing(this.#options, { ...shared, kind: 'control' });
+    const onRefused = (): void => {
+      // A firewall can refuse one direction while the peer still sends in the other.
+      if (this.#current.get(peer)?.socket.destroyed !== false) this.#options.onStopped(peer);
+    };
+    const control = new Outgoing(this.#options, { ...shared, kind: 'control', onRefused });
     const bulk = new Outgoing(this.#options, { ...shared, kind: 'bulk' });
     this.#control.set(peer, control);
     this.#bulk.set(peer, bulk);
@@ -371,7 +399,8 @@ export class PeerLinks {
       this.#incoming.delete(socket);
     });
     socket.on('error', (error) => log.debug({ error: error.message }, 'peer connection failed'));
-    const remember = ({ node }: Hello) => peerLogs.remember(node as NodeId);
+    const remember = (hello: Hello) =>
+      this.#isFenced(hello) ? () => this.#fence(hello) : peerLogs.remember(hello.node as NodeId);
     const tls = socket instanceof TLSSocket ? undefined : this.#tls;
     receive(socket, secret, (hello) => this.#refusal(hello, socket), remember, tls !== undefined).then(
       (caller) => {
@@ -396,7 +425,8 @@ export class PeerLinks {
         this.#read(socket, hello);
       },
       (error: unknown) => {
-        this.#reportRefused(socket.remoteAddress, (error as Error).message);
+        // "pgmm check" and port monitors connect without a word.
+        if (socket.bytesRead > 0) this.#reportRefused(socket.remoteAddress, (error as Error).message);
         socket.destroySoon();
       },
     );
@@ -414,8 +444,19 @@ export class PeerLinks {
     this.#options.log.warn({ remote }, `peer refused: ${reason}`);
   }
 
+  #isFenced({ cluster }: Hello): boolean {
+    return cluster !== this.#options.cluster && this.#options.supersedes?.includes(cluster) === true;
+  }
+
+  #fence({ node, cluster }: Hello): WentBack {
+    const reason = `node ${node} of cluster "${cluster}" is fenced: "${this.#options.cluster}" has superseded it`;
+    return { reason, had: SUPERSEDED };
+  }
+
   #refusal(hello: Hello, socket: net.Socket): string | undefined {
     const { cluster, self, peers } = this.#options;
+    // It is refused at the end of the handshake, with a proof that lets it act on the refusal.
+    if (this.#isFenced(hello)) return undefined;
     if (hello.cluster !== cluster) return `this is cluster "${cluster}", not "${hello.cluster}"`;
     if (hello.to !== self) return `this is node ${self}, not node ${hello.to}`;
     if (hello.node === self || !peers.has(hello.node as NodeId))
@@ -465,6 +506,12 @@ export class PeerLinks {
       }
     });
   }
+}
+
+/** A host name with several addresses has an error for each, and all of them must refuse. */
+function isRefusal(error: NodeJS.ErrnoException): boolean {
+  if (error instanceof AggregateError) return (error.errors as NodeJS.ErrnoException[]).every(isRefusal);
+  return error.code === 'ECONNREFUSED';
 }
 
 function unpack(unpackr: Packr, body: Buffer): unknown {

@@ -5,7 +5,13 @@ import type { LogCommand } from './types.ts';
  * added; docs/how-to/upgrade.md names the first commit of each. Whoever adds a kind of entry or message raises it, and
  * says here what needs it.
  */
-export const PROTOCOL_VERSION = 8;
+export const PROTOCOL_VERSION = 9;
+
+/** Since when nodes compare their data in the background (comparison/comparison.ts). */
+export const COMPARISON_SINCE = 9;
+
+/** Since when nodes describe themselves to each other (cluster/node-reports.ts). */
+export const REPORTS_SINCE = 9;
 
 /** Since when nodes ask for the write lease, and its holder hands it over (cluster/core/write-lease.ts). */
 export const LEASE_SINCE = 7;

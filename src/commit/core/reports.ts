@@ -124,7 +124,9 @@ export function notWritable(reason: string, node: NodeId): ErrorReport {
     sqlstate: '57P03',
     message: 'cannot write: this node is not a member of the cluster now',
     detail: `Node ${node}: ${reason}`,
-    hint: 'Writes resume when a majority of the nodes is reachable and this node has caught up.',
+    hint:
+      'Writes resume when a majority of the nodes is reachable and this node has caught up.' +
+      (reason.startsWith(NO_LEADER) ? ' If the majority is lost permanently, see "pgmm force-quorum --dry-run".' : ''),
   };
 }
 

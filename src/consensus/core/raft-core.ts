@@ -28,6 +28,9 @@ import type {
   Role,
 } from './types.ts';
 
+/** Ticks between the campaigns of voters that learn together that the leader has stopped, so that one of them wins. */
+const CAMPAIGN_STAGGER = 3;
+
 export class RaftCore {
   #config: RaftConfig;
   readonly #prng: Prng;
@@ -40,6 +43,8 @@ export class RaftCore {
   #role: Role = 'follower';
   /** The leader of #term, once heard from. At most one per term. */
   #leader: NodeId | null = null;
+  /** The last leader whose process was reported to have ended. */
+  #stoppedLeader: { readonly voter: NodeId; readonly term: number } | null = null;
   /** Present exactly if #role is leader. */
   #lead: Leader | null = null;
   /** Present once the leader of #term has spoken of the log. */
@@ -188,6 +193,9 @@ export class RaftCore {
         return;
       case 'campaign':
         if (this.#lead === null) this.#campaign();
+        return;
+      case 'stopped':
+        this.#stopped(event.voter);
         return;
       case 'counts':
         this.#learner = null;
@@ -352,6 +360,21 @@ export class RaftCore {
 
   #hearsLeader(): boolean {
     return this.#leader !== null && this.#electionElapsed < this.#config.electionTicks;
+  }
+
+  /**
+   * Forgets a leader that has stopped, and campaigns early in the order of the IDs. Each further report repeats the
+   * pre-vote, which voters ignore until they know too. Once the term has risen the usual timeouts apply, as a vote can
+   * take longer than the time between two reports.
+   */
+  #stopped(voter: NodeId): void {
+    if (voter === this.#leader && this.#lead === null) {
+      this.#stoppedLeader = { voter, term: this.#term };
+      this.#becomeFollower(this.#term, null);
+    }
+    if (this.#stoppedLeader?.voter !== voter || this.#stoppedLeader.term !== this.#term) return;
+    const rank = this.#config.voters.filter((one) => one !== voter && one < this.id).length;
+    this.#electionTimeout = Math.min(this.#electionTimeout, this.#electionElapsed + 1 + rank * CAMPAIGN_STAGGER);
   }
 
   #campaign(): void {

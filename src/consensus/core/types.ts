@@ -82,6 +82,8 @@ export type RaftEvent =
   | { readonly type: 'transferLeadership'; readonly to: NodeId }
   /** Campaign now, as if the election timeout had passed. Still asks for pre-votes first. */
   | { readonly type: 'campaign' }
+  /** That voter's process has ended. Repeated while that is so; a false report can only cause an election. */
+  | { readonly type: 'stopped'; readonly voter: NodeId }
   /** This voter's memory counts from now on, and that is durable. */
   | { readonly type: 'counts' }
   /**

@@ -14,6 +14,7 @@ import { faultPoint } from '../../runtime/fault-points.ts';
 import type { Logger } from '../../runtime/log.ts';
 import { ownSequences, takeIn } from './adopt.ts';
 import { createLogicalTarget } from '../reclone-parts.ts';
+import { IdentityFile } from '../../cluster/identity/identity.ts';
 
 /** Milliseconds for PostgreSQL to recover and accept connections, and between attempts. */
 const START_TIMEOUT = 600_000;
@@ -35,7 +36,7 @@ async function installDirectory(config: Config, log: Logger): Promise<void> {
   if (dataDirectory === undefined || stop === undefined || start === undefined) return;
   const data = new DataDirectory(dataDirectory);
   if (!(await data.isDue())) return data.discardCopy();
-  log.warn({ directory: data.path }, 'installing the copy of the data');
+  log.info({ directory: data.path }, 'installing the copy of the data');
   await noteSequences(config, log);
   const old = await data.install({ stop, start }, keepOld, new Date());
   if (old !== undefined) log.warn(`the former data is in ${old}`);
@@ -51,7 +52,7 @@ async function installDatabases(config: Config, log: Logger): Promise<void> {
   if (note === undefined || note.state === 'loading') return target.discard();
   const { header, time, state } = note;
   if (state === 'complete') {
-    log.warn({ donor: header.node, index: header.index }, 'installing the copied databases');
+    log.info({ donor: header.node, index: header.index }, 'installing the copied databases');
     await noteSequences(config, log);
     await putInPlace(target.server, header, time);
     await target.placed(note);
@@ -75,13 +76,16 @@ async function noteSequences(config: Config, log: Logger): Promise<void> {
     await whenReady(async () => (await ownSequences(config)).note(), IS_STARTING);
   } catch (error) {
     const { message } = error as Error;
-    log.warn(`could not read the positions of this node's sequences, so they continue from the copy: ${message}`);
+    const isNewNode = (new IdentityFile(config.dataDir).current?.postgres ?? null) === null;
+    log[isNewNode ? 'info' : 'warn'](
+      `could not read the positions of this node's sequences, so they continue from the copy: ${message}`,
+    );
   }
 }
 
 /** Whoever has asked for a copy has got it, also where that could not be noted down any more when it was complete. */
 async function adopt(config: Config, log: Logger): Promise<void> {
-  for (const line of await takeIn(config, false)) log.warn(line);
+  for (const line of await takeIn(config, false)) log.info(line);
   await rm(join(config.dataDir, REQUEST_FILE), { force: true });
 }
 

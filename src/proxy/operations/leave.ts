@@ -45,7 +45,7 @@ export async function leave(config: Config, { removed = false, dryRun = false }:
       ];
     await endPrepared(config, prepared);
     const names = await withClient(config, config.postgres.database, async (client) => {
-      await dropSlots(client);
+      await dropOwnSlots(client);
       const { rows } = await client.query<{ datname: string }>(
         'SELECT datname FROM pg_catalog.pg_database WHERE datallowconn ORDER BY datname',
       );
@@ -57,6 +57,7 @@ export async function leave(config: Config, { removed = false, dryRun = false }:
     return [
       left.length === 0 ? 'no database contains objects of pgmm' : `removed from ${left.join(', ')}`,
       `PostgreSQL at ${config.postgres.host}:${config.postgres.port} is an ordinary server now; ${config.dataDir} can be deleted`,
+      'server settings such as wal_level and max_prepared_transactions remain, as do databases named …_pgmm_old_…',
     ];
   } finally {
     release();
@@ -84,7 +85,7 @@ function refuseInDoubt(prepared: number): void {
   );
 }
 
-async function dropSlots(client: pg.Client): Promise<void> {
+export async function dropOwnSlots(client: pg.Client): Promise<void> {
   await client.query(
     `SELECT pg_catalog.pg_drop_replication_slot(slot_name) FROM pg_catalog.pg_replication_slots
      WHERE pg_catalog.starts_with(slot_name, $1)`,

@@ -4,6 +4,7 @@ import type { Config } from '../../config/schema.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { Listener } from '../../session/frontend/listener.ts';
+import { commandText } from '../../runtime/command-text.ts';
 
 /**
  * In `data_dir` while the node is in maintenance, so that a restart does not end it. Written and removed by `pgmm
@@ -46,7 +47,7 @@ export class Maintenance {
   get reason(): string | undefined {
     return this.#since === null
       ? undefined
-      : `${IN_MAINTENANCE} since ${this.#since}, until "pgmm maintenance off --config FILE"`;
+      : `${IN_MAINTENANCE} since ${this.#since}, until "${commandText('maintenance off')}"`;
   }
 
   /** What a client is told that connects now; undefined while clients are taken. */

@@ -83,7 +83,7 @@ export class Reloader {
         await rewriteConfig(file, before);
         throw new Error(problems.join('; '));
       }
-      log.warn({ entry }, `"pgmm join" has added node ${entry.id} to ${file}`);
+      log.info({ entry }, `"pgmm join" has added node ${entry.id} to ${file}`);
     } finally {
       this.#isAdding = false;
     }

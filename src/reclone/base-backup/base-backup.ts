@@ -42,6 +42,8 @@ export class BaseBackup implements CopySource {
       const major = Math.floor(server.serverVersion / 10_000);
       if (forMajor !== undefined && forMajor !== major)
         throw new UnlikeServer(`it runs PostgreSQL ${major}, and a physical copy for PostgreSQL ${forMajor} is needed`);
+      // The slot retains WAL from the latest checkpoint on, all of which counts towards max_slot_wal_keep_size.
+      await server.query('CHECKPOINT');
       const slot = `${SLOT_PREFIX}${randomBytes(8).toString('hex')}`;
       await server.query(`CREATE_REPLICATION_SLOT ${slot} TEMPORARY PHYSICAL (RESERVE_WAL true)`);
       const tablespaces = await server.query(TABLESPACES);

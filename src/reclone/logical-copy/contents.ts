@@ -271,6 +271,7 @@ export function databaseOptions(row: Row): [name: string, value: string][] {
     ...(provider === 'icu' && locale !== null ? [['ICU_LOCALE', text(locale)] as [string, string]] : []),
     ...(provider === 'builtin' && locale !== null ? [['BUILTIN_LOCALE', text(locale)] as [string, string]] : []),
     ['CONNECTION LIMIT', String(all['datconnlimit'])],
+    ...(String(all['datistemplate']) === 'true' ? [['IS_TEMPLATE', 'true'] as [string, string]] : []),
   ];
 }
 

@@ -23,15 +23,8 @@ function named(database: string, suffix: string): string {
   return name;
 }
 
-/**
- * A database to connect to for what can't be done from within those that are replaced. Throws when they are all there
- * is.
- */
+/** The database in which others are created and renamed: if possible one that is not replaced, and never the first. */
 export function maintenanceDatabase(databases: readonly string[], preferred: string): string {
   const found = [preferred, 'postgres', 'template1'].find((name) => !databases.includes(name));
-  if (found === undefined)
-    throw new Error(
-      'a logical copy must connect to a database that is not listed under "databases", such as "postgres"',
-    );
-  return found;
+  return found ?? (databases[0] === 'postgres' ? 'template1' : 'postgres');
 }

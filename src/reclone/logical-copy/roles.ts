@@ -35,7 +35,7 @@ export interface FoundRoles {
   readonly roles: readonly { readonly name: string; readonly isBootstrap: boolean }[];
   readonly memberships: readonly { readonly role: string; readonly member: string }[];
   readonly major: number;
-  /** The role that the proxy itself connects as: it keeps its attributes and its password. */
+  /** The role that the proxy itself connects as: it keeps its attributes, and its password if it has one. */
   readonly own: string;
 }
 
@@ -89,12 +89,19 @@ export function alignRoles(
   const isKept = ({ name, isBootstrap }: CopiedRole) => bootstrap.has(name) || (isBootstrap && name === found.own);
   const own = (name: string) => name === found.own;
   return [
-    ...roles.flatMap((role) => (isKept(role) || own(role.name) ? [] : alterRole(role))),
+    ...roles.flatMap((role) => (isKept(role) || own(role.name) ? addPassword(role) : alterRole(role))),
     'ALTER ROLE ALL RESET ALL',
     ...roles.map(({ name }) => `ALTER ROLE ${quote(name)} RESET ALL`),
     ...alignMemberships(memberships, found),
     ...settings.map((setting) => alterSetting(setting)),
   ];
+}
+
+/** A role without a password gets the donor's. The proxy may depend on a password that the role already has. */
+function addPassword({ name, password }: CopiedRole): string[] {
+  if (password === null) return [];
+  const role = `rolname = ${literal(name)} AND rolpassword IS NULL`;
+  return [`UPDATE pg_catalog.pg_authid SET rolpassword = ${literal(password)} WHERE ${role}`];
 }
 
 function alterRole({ name, attributes, password, validUntil, comment }: CopiedRole): string[] {

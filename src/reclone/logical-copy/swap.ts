@@ -58,6 +58,7 @@ export async function dropCopies(server: TargetServer): Promise<void> {
   await within(server, server.maintenance, async (client) => {
     for (const name of await named(client, copyName(''))) {
       await client.ask(FORGET_SUBSCRIPTIONS, [name]);
+      await client.ask(`ALTER DATABASE ${quote(name)} IS_TEMPLATE false`);
       await client.ask(`DROP DATABASE ${quote(name)} WITH (FORCE)`);
     }
     const { rows } = await client.ask<{ name: string }>(
@@ -74,15 +75,25 @@ export async function dropCopies(server: TargetServer): Promise<void> {
  * comes first: until all are in place its mark keeps a proxy from using them.
  */
 export async function putInPlace(server: TargetServer, { index, ...header }: CopyHeader, time: string): Promise<void> {
-  await within(server, server.maintenance, async (client) => {
-    const { roles, memberships, settings, databases, keys = databases, former = [] } = header;
+  const { roles, memberships, settings, databases, keys = databases, former = [] } = header;
+  const { maintenance } = server;
+  await within(server, maintenance, async (client) => {
     await refuseForeignPrepared(client, databases);
     for (const name of databases) await noteIndex(client, name, index);
-    for (const [at, name] of databases.entries()) {
+    for (const name of databases.filter((one) => one !== maintenance)) {
       await replace(server, client, name, time);
-      if (keys[at] !== name) await noteKey(client, { key: keys[at], name });
       faultPoint('copy.first-replaced');
     }
+  });
+  // In one transaction, because the next attempt begins by connecting to that database.
+  if (databases.includes(maintenance))
+    await within(server, databases[0], async (client) => {
+      await client.ask('BEGIN');
+      await replace(server, client, maintenance, time);
+      await client.ask('COMMIT');
+    });
+  await within(server, maintenance, async (client) => {
+    for (const [at, name] of databases.entries()) if (keys[at] !== name) await noteKey(client, { key: keys[at], name });
     // What was created here and dropped since is nobody's any more.
     for (const { key, name } of (await findDatabases(client)).present)
       if (key !== undefined && !databases.includes(name)) await retire(server, client, name, time);
@@ -124,11 +135,23 @@ async function replace(server: TargetServer, client: ControlClient, name: string
   await client.ask(`ALTER DATABASE ${quote(copy)} RENAME TO ${quote(name)}`);
 }
 
+const HAS_OBJECTS = `SELECT FROM pg_catalog.pg_depend WHERE objid >= 16384
+  UNION ALL SELECT FROM pg_catalog.pg_largeobject_metadata LIMIT 1`;
+/** The comment of a former database that is not worth keeping. */
+const EMPTY = 'pgmm: was empty';
+const WAS_EMPTY = `SELECT FROM pg_catalog.pg_database
+  WHERE datname = $1 AND pg_catalog.shobj_description(oid, 'pg_database') = ${literal(EMPTY)}`;
+
 async function retire(server: TargetServer, client: ControlClient, name: string, time: string): Promise<void> {
   const former = await find(client, name);
   if (former === undefined) return;
-  if (former.allowed) await within(server, name, rollBackPrepared);
-  await client.ask(`ALTER DATABASE ${quote(name)} WITH ALLOW_CONNECTIONS false`);
+  if (former.allowed)
+    await within(server, name, async (inside) => {
+      await rollBackPrepared(inside);
+      if ((await inside.ask(HAS_OBJECTS)).rowCount === 0)
+        await client.ask(`COMMENT ON DATABASE ${quote(name)} IS ${literal(EMPTY)}`);
+    });
+  await client.ask(`ALTER DATABASE ${quote(name)} WITH ALLOW_CONNECTIONS false IS_TEMPLATE false`);
   await endSessions(client, name);
   await dropSlots(client, name);
   await forgetKey(client, name);
@@ -169,6 +192,7 @@ async function dropSlots(client: ControlClient, database: string): Promise<void>
 async function endSessions(client: ControlClient, database: string): Promise<void> {
   const end = `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity WHERE datname = $1`;
   for (let waited = 0; ; waited += LOOK_EVERY) {
+    await client.ask('SELECT pg_catalog.pg_stat_clear_snapshot()');
     const { rowCount } = await client.ask(end, [database]);
     if (rowCount === 0) return;
     if (waited >= END_TIMEOUT) throw new Error(`could not terminate the sessions of database "${database}"`);
@@ -198,7 +222,7 @@ export async function dropFormer(
     for (const former of await named(client, suffix)) {
       const name = former.slice(0, -suffix.length);
       await client.ask(FORGET_SUBSCRIPTIONS, [former]);
-      if (keepOld)
+      if (keepOld && (await client.ask(WAS_EMPTY, [former])).rowCount === 0)
         left.push(`the former contents of database "${name}" are in "${former}", which accepts no connections`);
       else await client.ask(`DROP DATABASE ${quote(former)}`);
     }

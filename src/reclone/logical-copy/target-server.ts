@@ -6,7 +6,7 @@ export interface TargetServer {
   /** Without database and application name. */
   readonly server: Omit<ConnectionOptions, 'database' | 'applicationName'>;
   readonly databases: readonly string[];
-  /** A database that is not one of `databases`. */
+  /** See maintenanceDatabase. */
   readonly maintenance: string;
   readonly node: NodeId;
   readonly cluster: string;

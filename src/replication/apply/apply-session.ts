@@ -122,7 +122,8 @@ export class ApplySession {
 
   /** A session without an origin is a stand-in, and must get one by `takeOrigin` before it replays. */
   static async connect(options: ApplySessionOptions, origin?: string): Promise<ApplySession> {
-    const settings = { ...APPLY_SETTINGS, [SLOT]: slotOf(origin) };
+    // The script of an extension may read the value that search_path would be reset to, as that of PostGIS does.
+    const settings = { ...APPLY_SETTINGS, [SLOT]: slotOf(origin), search_path: undefined };
     const connection = await connectForText({ ...options.connection, settings });
     if (origin !== undefined) await options.holdOrigin(connection, origin);
     return new ApplySession(options, connection, origin);

@@ -1,8 +1,10 @@
 import { statedOrdinal } from '../../catalog/ddl-message.ts';
+import { CRON_JOBS } from '../../catalog/sql/extensions.ts';
 import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/writing-functions.ts';
 import {
   CHECKED_PREFIX,
   DDL_PREFIX,
+  DIGEST_PREFIX,
   END_PREFIX,
   GENERATED_PREFIX,
   GID_PREFIX,
@@ -30,6 +32,7 @@ import {
 import { decodeLocks, LOCKS_RECORD, type Locks, type RowLocks } from '../row-locks/lock-record.ts';
 import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES, PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
 import type { TakeRun } from './record-reader.ts';
+import { Refill } from './refill.ts';
 import { lockedRelation, lockTable } from './replayed-locks.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
 import type { TableSink } from './role-batch.ts';
@@ -44,6 +47,8 @@ import type { WaivedChecks } from './waived-checks.ts';
 
 const CHECK_NAMES = `SELECT multimaster.check_names(pg_catalog.convert_from($1::pg_catalog.bytea, 'UTF8')::pg_catalog.jsonb)`;
 const REFUSE_BESIDE_DETACH = 'SELECT multimaster.refuse_beside_detach()';
+const RELOAD_CRON_JOBS = 'SELECT multimaster.reload_cron_jobs()';
+const COMPARE_DIGEST = 'SELECT multimaster.compare_digest($1)';
 const COMPARE_CHECKSUMS = 'SELECT multimaster.compare_checksums($1)';
 
 const BEGIN: Statement = { key: 'begin', sql: 'BEGIN', parameters: [] };
@@ -132,8 +137,12 @@ export class TransactionReplay {
   readonly #scripts: ExtensionScripts;
   readonly #sent = new SentRows();
   readonly #views: FilledViews;
+  readonly #refill: Refill;
   #nextOrdinal = 0;
   #deferred = false;
+  #changesCronJobs = false;
+  /** The origin's digest of the objects that it has changed. */
+  #digest: Buffer | undefined;
   rows = 0;
   /** Some rows were changed by one statement that the origin has changed one after the other. */
   hasBulk = false;
@@ -147,6 +156,7 @@ export class TransactionReplay {
     this.#role = context.role;
     this.#scripts = new ExtensionScripts(context.role.catalog);
     this.#views = new FilledViews(context.role.asProxy);
+    this.#refill = new Refill(context.role.asProxy);
     this.#careful = careful;
     this.#large = large;
     this.#isDecided = isDecided;
@@ -167,6 +177,7 @@ export class TransactionReplay {
 
   /** Adds a record. A promise means that the caller has to wait for it before the next one. */
   record(bytes: Buffer): Promise<void> | undefined {
+    if (this.#refill.isEndedBy(bytes)) this.#endRefill();
     switch (bytes[0]) {
       case Message.relation:
         return this.#onRelation(bytes);
@@ -255,6 +266,7 @@ export class TransactionReplay {
   /** What was one statement at the origin comes row by row: keys may be there twice in between. */
   #use(id: number, table: TableStatements): void {
     this.#tables.set(id, table);
+    this.#changesCronJobs ||= table.name === CRON_JOBS;
     if (!table.info.deferrable || this.#deferred) return;
     this.#deferred = true;
     this.#role.asProxy.once(DEFER);
@@ -406,13 +418,25 @@ export class TransactionReplay {
       const relation = this.#described(id);
       if (await this.#isOfScript(relation)) continue;
       if (!this.#tables.has(id)) await this.#load(id);
-      if (this.#tables.get(id)?.info.isView === true) this.#views.open(tableName(relation));
+      const isView = this.#tables.get(id)?.info.isView === true;
+      if (isView) this.#views.open(tableName(relation));
       names.push(tableName(relation));
+      if (!this.#sent.isRewritten(this.#relations.get(id)?.key ?? '')) continue;
+      this.#refill.begin(id, tableName(relation), isView);
+      await this.#settled();
     }
     this.#checks.emptied(names);
+    if (this.#refill.isOpen) return;
     const tables = names.map((name) => ({ name, only: `ONLY ${name}` }));
     if (tables.length > 0)
       this.#role.asProxy.once(truncate(tables, { restartIdentity, cascade, ignoresReferences: true }));
+  }
+
+  #endRefill(): void {
+    this.#flushInserts();
+    this.#checkDeferred();
+    this.#role.resetSettings();
+    this.#refill.end();
   }
 
   /**
@@ -452,7 +476,8 @@ export class TransactionReplay {
 
   #onMessage(bytes: Buffer): Promise<void> | undefined {
     const { prefix, content } = readLogicalMessage(bytes);
-    if (prefix === GID_PREFIX) return undefined;
+    if (prefix === DIGEST_PREFIX) this.#digest = asBytea(content);
+    if (prefix === GID_PREFIX || prefix === DIGEST_PREFIX) return undefined;
     // A trigger may notify between any two rows, which then would be replayed one by one.
     if (prefix !== NOTIFY_PREFIX) this.#flushInserts();
     if (prefix === ROWS_PREFIX) {
@@ -522,6 +547,7 @@ export class TransactionReplay {
 
   /** Everything is in: the last checks, and the message that says in the WAL what the transaction is called. */
   async finish(names: string): Promise<void> {
+    if (this.#refill.isOpen) this.#endRefill();
     this.#flushInserts();
     this.#views.close();
     this.#sent.finish();
@@ -537,6 +563,8 @@ export class TransactionReplay {
       for (const check of this.#checks) role.findParent(check, this.#onParent);
     }
     waived.close();
+    if (this.#changesCronJobs) role.asProxy.once(RELOAD_CRON_JOBS);
+    if (this.#digest !== undefined && !this.#isDecided) role.asProxy.once(COMPARE_DIGEST, [this.#digest]);
     role.asProxy.prepared({ key: 'emit', sql: EMIT, parameters: [Buffer.from(GID_PREFIX), Buffer.from(names)] });
   }
 

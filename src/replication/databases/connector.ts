@@ -147,7 +147,8 @@ export class Connector {
       } catch (error) {
         // Once one connection is lost the others are closed, and fail by that.
         const { message } = (generation === this.#generation ? undefined : this.#lostBy) ?? (error as Error);
-        if (message !== reported) this.#options.log.warn(`could not connect to the local PostgreSQL yet: ${message}`);
+        const level = error instanceof AwaitsCopy ? 'info' : 'warn';
+        if (message !== reported) this.#options.log[level](`could not connect to the local PostgreSQL yet: ${message}`);
         reported = message;
         this.#problem = message;
         for (const database of this.#opening.values()) database.close();
@@ -297,5 +298,14 @@ export class Connector {
       if (entry.database === database.key) replica.onCommitting(entry.gid);
     this.#databases.set(database.key, replica);
     this.#user.readinessChanged();
+  }
+}
+
+/** The ordinary state of a node that joins. */
+export class AwaitsCopy extends Error {
+  override readonly name = 'AwaitsCopy';
+
+  constructor() {
+    super("this PostgreSQL has never been part of the cluster, and will receive a copy of another node's data");
   }
 }

@@ -118,8 +118,8 @@ export class MissingDatabase extends Error {
 
   constructor(database: string) {
     super(
-      `database "${database}" exists in the cluster, but not on this server: create it, or copy another node's ` +
-        'data with "pgmm reclone"',
+      `database "${database}" exists in the cluster, but not on this server: copy another node's data with ` +
+        '"pgmm reclone"',
     );
   }
 }

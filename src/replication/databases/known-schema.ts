@@ -75,6 +75,11 @@ export class KnownSchema {
   async committed(gid: Gid): Promise<void> {
     if (!this.#ddl.delete(gid)) return;
     this.#committingDdl.delete(gid);
+    await this.changed();
+  }
+
+  /** The schema has changed, by such a transaction or by a job. */
+  async changed(): Promise<void> {
     this.#options.changed(this.#committingDdl.size > 0);
     this.#changes += 1;
     this.#looking ??= this.#look().finally(() => {

@@ -63,6 +63,7 @@ export class DatabaseSlots {
   readonly #maker: SlotMaker;
   #history: HistorySlot | undefined;
   #unready: string | undefined;
+  #warned: string | undefined;
   #closed = false;
 
   constructor(options: DatabaseSlotsOptions) {
@@ -185,12 +186,18 @@ export class DatabaseSlots {
    * A client's transaction that began before the slot would reach the others incompletely. So it could not be committed
    * any more; while the slots are all that this node waits for it is rolled back.
    */
-  #onWaits({ pids, prepared }: SlotWaits): void {
+  #onWaits({ pids, own, prepared }: SlotWaits): void {
     if (this.#unready === undefined) return;
-    const strangers = pids.filter((pid) => !this.#options.user.inTheWay(pid)).map((pid) => `of process ${pid}`);
+    const strangers = pids
+      .filter((pid) => !this.#options.user.inTheWay(pid) && !own.includes(pid))
+      .map((pid) => `of process ${pid}`);
     const waits = [...strangers, ...prepared.map((gid) => `prepared as "${gid}"`)].join(' and the one ');
     const reason = waits === '' ? MAKING : `${MAKING}, which waits for the end of the transaction ${waits}`;
-    if (reason !== this.#unready && waits !== '') this.#options.log.warn(reason);
+    // A transaction that is found only once is no cause for a warning.
+    if (waits !== '' && reason === this.#unready && reason !== this.#warned) {
+      this.#warned = reason;
+      this.#options.log.warn(reason);
+    }
     this.#setUnready(reason);
   }
 

@@ -3,7 +3,7 @@ import { parseLsn, ZERO_LSN, type Lsn } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
-import { takeOver } from '../commit/origins.ts';
+import { APPLICATION_NAME, takeOver } from '../commit/origins.ts';
 
 /** A logical slot as pg_replication_slots shows it. */
 export interface FoundSlot {
@@ -56,6 +56,8 @@ export function judgeLiveSlot(
  */
 export interface SlotWaits {
   readonly pids: readonly number[];
+  /** Those of `pids` that do the proxy's own work, such as installing its schema in another database. */
+  readonly own: readonly number[];
   readonly prepared: readonly string[];
 }
 
@@ -106,15 +108,18 @@ export class SlotMaker {
 
   async #look({ pid }: ServerConnection, waits: (found: SlotWaits) => void): Promise<void> {
     try {
-      const { rows } = await this.#watch.ask<{ pid: number; prepared: string[] }>(
+      const { rows } = await this.#watch.ask<{ pid: number; prepared: string[]; own: boolean }>(
         `SELECT DISTINCT pid, CASE WHEN pid = 0 THEN ARRAY(
-           SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE gid NOT LIKE 'pgmm:%' ORDER BY gid) ELSE '{}' END AS prepared
+           SELECT gid FROM pg_catalog.pg_prepared_xacts WHERE gid NOT LIKE 'pgmm:%' ORDER BY gid) ELSE '{}' END AS prepared,
+           pid IN (SELECT a.pid FROM pg_catalog.pg_stat_activity a
+             WHERE a.usename = SESSION_USER AND a.application_name LIKE '${APPLICATION_NAME} %') AS own
          FROM pg_catalog.unnest(pg_catalog.pg_blocking_pids($1)) pid`,
         [pid],
       );
       if (rows.length === 0) return;
       waits({
         pids: rows.map((row) => row.pid).filter((one) => one !== 0),
+        own: rows.filter((row) => row.own).map((row) => row.pid),
         prepared: rows.flatMap((row) => row.prepared),
       });
     } catch (error) {

@@ -40,7 +40,11 @@ export async function adviseOnRules(connection: Queries, config: Settings, unlis
   const findings = examineRules({
     rules,
     applicants: await readApplicants(connection, config, rules),
-    proxy: { address: proxyAddress ?? undefined, encrypted: encryptsSessions(config), networks },
+    proxy: {
+      address: config.postgres.sessionHost ?? proxyAddress ?? undefined,
+      encrypted: encryptsSessions(config),
+      networks,
+    },
     reach: reachOf(config, networks),
     offersTls: config.listen.tls !== undefined,
     ownRole: config.postgres.user,

@@ -41,6 +41,8 @@ export interface DoorkeeperOptions {
   readonly ownRules?: () => readonly AccessRule[] | undefined;
   /** Whether sessions reach PostgreSQL by TLS, so that `hostssl` lines apply to them. */
   readonly encryptsSessions?: boolean;
+  /** The loopback address of sessions, if they do not connect as the proxy itself does. */
+  readonly sessionHost?: string | undefined;
   readonly log: Logger;
   /** PostgreSQL has read its rules again, and they are others now. */
   readonly changed?: () => void;
@@ -94,7 +96,8 @@ export class HbaDoorkeeper implements Doorkeeper {
       hostName: named && from !== undefined ? await hostNameOf(from) : undefined,
     });
     const client = await origin(address, caller.encrypted);
-    const proxy = await origin(known.proxyAddress ?? undefined, this.#options.encryptsSessions ?? false);
+    const { sessionHost = known.proxyAddress ?? undefined, encryptsSessions = false } = this.#options;
+    const proxy = await origin(sessionHost, encryptsSessions);
     const { applicant, readOnly, serializable } = facts;
     return {
       verdict: judgeClient(known.rules, { applicant, client, proxy }, this.#options.unlisted),

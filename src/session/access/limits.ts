@@ -2,7 +2,9 @@ import type { Socket } from 'node:net';
 import type { PgError } from '../../runtime/errors.ts';
 import { fatal } from '../frontend/startup.ts';
 
-export const TOO_MANY_CLIENTS: PgError = fatal('53300', 'sorry, too many clients already');
+export const TOO_MANY_CLIENTS: PgError = fatal('53300', 'sorry, too many clients already', {
+  hint: "The proxy's limit is session.max_connections.",
+});
 
 export const INPUT_TOO_LARGE: PgError = fatal('54000', 'terminating connection because a message is too large', {
   detail: 'The proxy buffers at most session.max_input for one client.',
@@ -20,6 +22,12 @@ export interface Places {
 /** No role has this name. */
 export const SESSIONS = '';
 
+const FROM = '\0';
+
+/** The name under which the sessions from an address are counted. No role has it. */
+export const placeOfAddress = ({ remoteAddress = '[local]' }: Socket): string =>
+  FROM + remoteAddress.replace(/^::ffff:/, '');
+
 export class CountedPlaces implements Places {
   readonly #open = new Map<string, number>();
   readonly #onSessions: ((open: number) => void) | undefined;
@@ -30,6 +38,12 @@ export class CountedPlaces implements Places {
 
   get sessions(): number {
     return this.#open.get(SESSIONS) ?? 0;
+  }
+
+  /** Those with the most sessions come first. */
+  get addresses(): [address: string, sessions: number][] {
+    const counted = [...this.#open].filter(([name]) => name.startsWith(FROM)).sort((a, b) => b[1] - a[1]);
+    return counted.map(([name, sessions]) => [name.slice(FROM.length), sessions]);
   }
 
   isFull(name: string, limit: number): boolean {

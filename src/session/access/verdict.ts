@@ -63,7 +63,7 @@ const unjudgeable = (own: HbaRule): PgError =>
 const tooLittle = (own: HbaRule, applied: HbaRule): PgError =>
   invalidAuthorization('PostgreSQL would request weaker authentication than required through pg-multimaster', {
     detail: `${capital(placeOf(own))} asks the client for ${demandOf(own)}, and ${placeOf(applied)}, which PostgreSQL applies to the proxy's connection, for ${demandOf(applied)}.`,
-    hint: 'Use the same method in both lines. "pgmm check" shows how.',
+    hint: 'Connect as another role, or use the same method in both lines.',
   });
 
 function noWay({ user, database }: Applicant, { address }: Origin, own: HbaRule, applied?: HbaRule): PgError {

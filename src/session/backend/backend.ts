@@ -5,6 +5,9 @@ import { Statements } from './statements.ts';
 /** What procedures may do to the socket. Only `Session` reads and writes it. */
 export type BackendControl = Pick<BackendSocket, 'destroy' | 'cancelWhile'>;
 
+/** 'writing': the query of one of them may write. */
+export type HoldableCursors = 'reading' | 'writing';
+
 /** The temporary tables of a backend; see session/features/temporary-tables.ts. */
 class TemporaryState {
   /** The statement that opened their schema. */
@@ -12,6 +15,8 @@ class TemporaryState {
   any = false;
   /** True if the session has made a temporary view, whose functions no other session knows. */
   hasViews = false;
+  /** True if the session has made a temporary object that may take advisory locks. */
+  definesLocks = false;
   /** True if some are dropped or emptied at COMMIT. */
   actsAtCommit = false;
   /** True if the schema statement in progress concerns one. */
@@ -36,8 +41,8 @@ export class Backend<Socket extends BackendControl = BackendControl> {
   key: CancelKey | undefined;
   /** The OID of multimaster.probe(), once the first probe has returned it. */
   probeOid: number | undefined;
-  /** True if a cursor WITH HOLD was ever declared, or a statement prepared that declares one. */
-  holdsCursors = false;
+  /** Set if a cursor WITH HOLD was ever declared, or a statement prepared that declares one. */
+  holdsCursors: HoldableCursors | undefined;
   /** True if LISTEN or UNLISTEN was ever run. */
   mayListen = false;
   /** The session's own cancel requests, which may hit whatever runs until they are done. */
@@ -56,6 +61,10 @@ export class Backend<Socket extends BackendControl = BackendControl> {
   /** Zero until the server has sent BackendKeyData. */
   get pid(): number {
     return this.key?.pid ?? 0;
+  }
+
+  noteCursors(cursors: HoldableCursors | undefined): void {
+    if (this.holdsCursors !== 'writing') this.holdsCursors = cursors ?? this.holdsCursors;
   }
 
   /** Cancels what the backend runs for as long as `needed`, and calls `wake` when `ownCancel` is done. */

@@ -33,6 +33,8 @@ export interface LinkEvents {
   error(segment: Segment | undefined, sqlstate: string, message: Buffer): Buffer | 'drop' | undefined;
   /** What the client gets for an Authentication message; undefined: it is not let in, and the session is over. */
   authentication(message: Buffer): Buffer | undefined;
+  /** Asked at login. */
+  refusesWrites(): boolean;
   /** The server's process id and cancel key, during startup. */
   key(pid: number, key: Buffer): void;
   segmentDone(segment: Segment): void;
@@ -220,7 +222,8 @@ export class ServerLink implements ServerSink {
     if (segment.failed === undefined) for (const forgets of segment.forgets) this.#forget(forgets);
     if (this.status === 'I') {
       this.idleAt = performance.now();
-      this.#statements.endTransaction();
+      // A portal that was bound behind a transaction of the proxy's own belongs to the next transaction.
+      if (segment.ofClient || this.queue.length === 0) this.#statements.endTransaction();
       // What is passed on ends a block by rolling it back, if at all.
       if (segment instanceof PassSegment) this.undoReadOnly();
     }
@@ -263,6 +266,11 @@ export class ServerLink implements ServerSink {
         this.reportReadOnly();
         return false;
       }
+      case 'in_hot_standby':
+        // With target_session_attrs=read-write, libpq then tries its next host.
+        if (!this.#events.refusesWrites()) return true;
+        this.toClient.push(parameterStatus(name, 'on'));
+        return false;
       case 'client_encoding':
         this.encoding = value;
         return true;

@@ -19,7 +19,7 @@ export interface Prepared {
   edition?: number;
   /** May lock rows or tables. */
   locks: boolean;
-  /** Only where the text itself is needed later: schema statements, jobs and calls. */
+  /** Only where the text itself is needed later: schema statements, temporary objects, jobs and calls. */
   readonly text: ClientText | undefined;
   /** Of a query that the lexer understands; none of BEGIN and COMMIT. */
   readonly words?: Words | undefined;

@@ -17,6 +17,7 @@ import { reportToken } from '../features/reads.ts';
 import { settleClaims } from '../features/sequences.ts';
 import { admitSerializable } from '../features/serializable.ts';
 import { tellSharedObjects } from '../features/shared-objects.ts';
+import { applyOnCommit, isOnCommitDue } from '../features/temporary-tables.ts';
 import { readProbe, sendFullProbe } from './probe.ts';
 import type { Probe, ProbeResult, Written } from './probe.ts';
 import { failureOf, abortWith, takeAbort } from './rollback.ts';
@@ -86,6 +87,7 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
   if (outcome.type === 'committed') {
     context.noteCommit();
     context.link.keepReadOnly();
+    if (isOnCommitDue(context)) yield* applyOnCommit(context, style);
     if (hasStepsAfterCommit(context)) yield* afterCommit(context, style, gid, outcome.index, listening);
   } else if (outcome.error.sqlstate === '40001') context.noteLoss();
   else if (showsRow(outcome.error)) outcome = { ...outcome, error: yield* checkDetail(context, style, outcome.error) };
@@ -111,8 +113,8 @@ function* commitRead(context: Context, style: Style): Procedure<CommitError> {
 }
 
 const WITH_HOLDABLE_CURSOR = refused(
-  'a cursor WITH HOLD is not supported in a transaction with savepoints in a coordinated database',
-  'Declare the cursor in a transaction without savepoints.',
+  'this cursor WITH HOLD is not supported in a transaction with savepoints in a coordinated database',
+  'Declare the cursor outside a function, or in a transaction without savepoints.',
 );
 
 /** Returns the reason, if any, why the write cannot be coordinated. */
@@ -131,7 +133,7 @@ function prepareError(context: Context, prepare: InjectedSegment): PgError | und
 
 const PREPARE_HINT =
   'The transaction did something that PREPARE TRANSACTION refuses, such as changing a foreign table of ' +
-  'postgres_fdw, or WITH HOLD outside a transaction block. Do that in a separate transaction that changes no ' +
+  'postgres_fdw, or WITH HOLD in a function. Do that in a separate transaction that changes no ' +
   'data. For NOTIFY in a function, use pg_notify().';
 
 /** Ends a transaction that the server refused to prepare. */

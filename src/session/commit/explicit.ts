@@ -7,9 +7,11 @@ import { queryMessage } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { PassSegment } from '../backend/segments.ts';
 import { settleLocks } from '../features/advisory-locks/taking.ts';
+import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
+import { mayDeferLocks } from '../features/last-look.ts';
 import { commitTransaction } from './commit.ts';
 import { keepCursors, restoreCursors } from '../features/kept-cursors.ts';
-import { sendProbe, readModes } from './probe.ts';
+import { sendProbe, readModes, type Probe } from './probe.ts';
 import { failureOf, abortWith } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
 
@@ -21,11 +23,18 @@ export function* commitExplicit(
 ): Procedure<{ error: CommitError; modes?: Modes }> {
   const cursors = yield* keepCursors(context, style);
   if (Buffer.isBuffer(cursors)) return { error: yield* abortWith(context, style, failureOf(context, cursors)) };
+  if (mayDeferLocks(context) && !context.advisory.isFollowed) yield* beginUnforeseen(context);
   const probe = sendProbe(context, style, chain);
   const error = yield* commitTransaction(context, style, probe);
   if (error !== undefined) return { error };
   yield* restoreCursors(context, style, cursors);
   return chain ? { error, modes: readModes(probe) } : { error };
+}
+
+/** Ends an implicit transaction in the same way. `probe` is the result of `sendProbeAhead`, if that was called. */
+export function* commitImplicit(context: Context, style: Style, probe?: Probe): Procedure<CommitError> {
+  if (probe !== undefined) return yield* commitTransaction(context, style, probe);
+  return (yield* commitExplicit(context, style, false)).error;
 }
 
 /** The new transaction of COMMIT AND CHAIN. */

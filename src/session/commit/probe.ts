@@ -1,5 +1,6 @@
 import { readClaims, type SequenceClaims } from '../../catalog/sequence-message.ts';
 import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
+import { MADE_VIEW } from '../../catalog/sql/session-marks.ts';
 import { commitLevel, type CommitLevel } from '../../ports/commit-level.ts';
 import type { HeldLock } from '../../ports/locks.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -10,9 +11,10 @@ import type { Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import type { Context, Modes } from '../context.ts';
 import { heldExpression, heldLocks } from '../features/advisory-locks/held.ts';
-import { lastLookExpression } from '../features/last-look.ts';
+import { fireLockingTriggers, lastLookExpression } from '../features/last-look.ts';
 import { claimExpression } from '../features/sequences.ts';
 import { sessionExpression } from '../features/session-state.ts';
+import { sendOnCommit } from '../features/temporary-tables.ts';
 
 /**
  * The statement that checks, before a commit, whether the transaction wrote. If it did, the probe leaves the gid in the
@@ -31,7 +33,7 @@ export interface Written {
   readonly isSerializable: boolean;
   /** True if there are signs that PREPARE TRANSACTION would fail (catalog/sql/held.ts). */
   readonly mayNotPrepare: boolean;
-  /** True if nothing is written yet, but the query of a cursor WITH HOLD may write at COMMIT. */
+  /** True if it has savepoints and a cursor WITH HOLD, whose query could write at COMMIT. */
   readonly hasHoldableCursor: boolean;
   /** The backend's advisory locks, if a trigger or function may have taken some. */
   readonly advisoryLocks: readonly HeldLock[] | undefined;
@@ -51,11 +53,14 @@ export type ProbeResult =
 
 /** Sends the probe that the open transaction needs. With `chain`, `readModes` can read the answer. */
 export function sendProbe(context: Context, style: Style, chain = false): Probe {
-  const { transaction } = context;
-  if (context.backend.temporary.actsAtCommit && transaction.parkAs === undefined)
-    transaction.onCommit = context.injectFixed(style, 'SELECT multimaster.end_temporary_tables()');
+  fireLockingTriggers(context, style);
+  sendOnCommit(context, style);
   return chain || needsFullProbe(context) ? sendFullProbe(context, style, { chain }) : sendShortProbe(context, style);
 }
+
+/** Sends it along with the client's statement, unless cursors must be attended to in between. */
+export const sendProbeAhead = (context: Context, style: Style): Probe | undefined =>
+  context.backend.holdsCursors === undefined ? sendProbe(context, style) : undefined;
 
 function needsFullProbe(context: Context): boolean {
   const { sharedRows, savepoints, maySkipChecks } = context.transaction;
@@ -65,8 +70,8 @@ function needsFullProbe(context: Context): boolean {
 }
 
 /** True if a trigger or function may have taken advisory locks. */
-const mayHoldHiddenLocks = ({ advisoryIfUsed, classifier }: Context): boolean =>
-  advisoryIfUsed?.isFollowed === true || classifier.hidesAdvisoryLocks;
+const mayHoldHiddenLocks = ({ advisoryIfUsed, classifier, doubtsLocks }: Context): boolean =>
+  advisoryIfUsed?.isFollowed === true || classifier.hidesAdvisoryLocks || doubtsLocks;
 
 /** Side-effect analysis does not cover temporary tables. */
 const isFastPath = ({ transaction, classifier, backend }: Context): boolean =>
@@ -129,6 +134,8 @@ class CallSegment extends InjectedSegment {
 const SHARED_OBJECTS = 'shared objects';
 const TEMPORARY_TABLES = 'temporary tables';
 const HOLDABLE_CURSOR = 'holdable cursor';
+/** A part of the second column. */
+const VIEW_MARK = 'view ';
 /** The prefix of the optional last column. */
 const LOCKS_MARK = 'advisory locks: ';
 
@@ -156,16 +163,18 @@ export function sendFullProbe(
     `multimaster.emit_message('pgmm:gid', ${literal(context.transactionName())})::pg_catalog.text`,
   ].join(', ');
   const cursor = savepoints ? `WHEN ${HAS_HOLDABLE_CURSOR} THEN ${literal(HOLDABLE_CURSOR)} ` : '';
+  const held = `multimaster.held_mark(${savepoints})`;
   const columns = [
-    `coalesce(${claims ?? 'NULL'}, CASE WHEN ${XID} IS NOT NULL THEN coalesce(${written}) ${cursor}END)`,
-    `pg_catalog.concat(multimaster.held_mark(${savepoints}), ${setting('synchronous_commit')})`,
+    `coalesce(${claims ?? 'NULL'}, CASE ${cursor}WHEN ${XID} IS NOT NULL THEN coalesce(${written}) END)`,
+    `pg_catalog.concat(${held}, CASE WHEN ${MADE_VIEW} THEN '${VIEW_MARK}' END, ${setting('synchronous_commit')})`,
     setting('transaction_isolation'),
-    ...(chain ? [setting('transaction_read_only'), setting('transaction_deferrable')] : []),
-    // This column must follow the one that reads the mode.
+    ...(chain ? ['was_read_only', setting('transaction_deferrable')] : []),
     SET_READ_ONLY,
     ...(mayHoldHiddenLocks(context) ? [`pg_catalog.concat(${literal(LOCKS_MARK)}, ${heldExpression()})`] : []),
   ];
-  return context.inject(style, `${PROXY_MARK}SELECT ${columns.join(', ')}`);
+  // The columns change the mode.
+  const from = chain ? ` FROM ${setting('transaction_read_only')} AS was_read_only` : '';
+  return context.inject(style, `${PROXY_MARK}SELECT ${columns.join(', ')}${from}`);
 }
 
 const READ_ONLY: ProbeResult = { type: 'read-only', advisoryLocks: undefined };
@@ -173,8 +182,9 @@ const READ_ONLY: ProbeResult = { type: 'read-only', advisoryLocks: undefined };
 /** Reads a probe that is done. */
 export function readProbe(context: Context, probe: Probe): ProbeResult {
   const row = probe.rows.at(0);
+  const { earlyTriggers, onCommit } = context.transaction;
   if (probe.failed !== undefined || row === undefined)
-    return { type: 'failed', error: context.transaction.onCommit?.failed ?? probe.failed };
+    return { type: 'failed', error: earlyTriggers?.failed ?? onCommit?.failed ?? probe.failed };
   return row.length === 1 ? readShort(context, row[0]) : readFull(context, row);
 }
 
@@ -196,6 +206,7 @@ function readShort(context: Context, commit: string | null): ProbeResult {
 
 function readFull(context: Context, row: readonly (string | null)[]): ProbeResult {
   const [finding, commit, isolation] = row;
+  if (commit?.includes(VIEW_MARK) === true) context.backend.temporary.hasViews = true;
   const claims = readClaims(finding);
   if (claims !== undefined) return { type: 'sequences', claims };
   if (finding === SHARED_OBJECTS) return { type: 'shared-objects' };

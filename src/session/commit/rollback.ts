@@ -28,6 +28,8 @@ export function* rollBack(context: Context, style: Style): Procedure {
   }
   // Until the transaction is rolled back it blocks the other one, and would be aborted again.
   if (lost) context.aborted = undefined;
+  // No rollback undoes what a function has done to the session's advisory locks.
+  if (context.advisoryIfUsed?.isFollowed === true && !context.backend.isLost) context.advisory.dirty = true;
   context.forgetTransaction();
 }
 

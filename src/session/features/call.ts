@@ -4,7 +4,7 @@ import { GrammarFailure } from '../../sql/grammar.ts';
 import { ProcedureText, type Gating } from '../../sql/procedure-text.ts';
 import { editError, errorResponse } from '../../wire/backend-messages.ts';
 import { settleLocks } from './advisory-locks/taking.ts';
-import { beginUnforeseen } from './advisory-locks/unforeseen.ts';
+import { beginUnforeseen, claimUnforeseen } from './advisory-locks/unforeseen.ts';
 import { answered, CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { Gate } from './gate.ts';
@@ -17,7 +17,7 @@ import type { CommitError } from '../commit/rollback.ts';
 import { rearm } from '../query/fail.ts';
 import { mayTakeHiddenLocks } from '../query/route.ts';
 import { leaseFor } from './lease.ts';
-import { MAYBE } from '../../sql/kinds.ts';
+import { MAYBE, type StatementKind } from '../../sql/kinds.ts';
 
 /** All procedures that one name may mean. */
 type Overloads = readonly { readonly id: string; readonly name: string; readonly text: ProcedureText }[];
@@ -33,7 +33,11 @@ export interface CommittingCall {
 }
 
 /** Undefined where a CALL or DO runs in one transaction, or has to: PostgreSQL refuses its COMMIT then. */
-export function* examineCall(context: Context, style: Style, sql: Buffer): Procedure<CommittingCall | undefined> {
+export function* examineCall(
+  context: Context,
+  style: Style,
+  { sql, kind }: { readonly sql: Buffer; readonly kind: StatementKind },
+): Procedure<CommittingCall | undefined> {
   const { ddl, link, database } = context;
   const { mailbox } = ddl;
   if (mailbox === undefined || !link.standardStrings) return undefined;
@@ -50,12 +54,26 @@ export function* examineCall(context: Context, style: Style, sql: Buffer): Proce
     }
     const texts = [statement, ...[...called.values()].flat().map(({ text }) => text)];
     if (!ends(statement) || !texts.every((text) => text.canBeGated)) return undefined;
+    if ('releases' in kind && !unlocksAtGates(context, statement, procedures)) return undefined;
     return { statement, procedures, openMailbox: () => mailbox(database) };
   } catch (error) {
     // PostgreSQL says what is wrong with the text.
     if (error instanceof GrammarFailure) return undefined;
     throw error;
   }
+}
+
+/** True if only the procedures that are copied release advisory locks, and each in a statement that has a gate. */
+function unlocksAtGates(
+  { classifier }: Context,
+  call: ProcedureText,
+  procedures: CommittingCall['procedures'],
+): boolean {
+  const copied = [...procedures.values()].flat();
+  const isUngated = (word: string): boolean =>
+    word.startsWith('pg_advisory_unlock') ||
+    (classifier.releasingFunctions.has(word) && !copied.some(({ name }) => name === word));
+  return ![call, ...copied.map(({ text }) => text)].some((text) => text.ungatedWords.some(isUngated));
 }
 
 function* findCalled(context: Context, style: Style, statement: ProcedureText): Procedure<Map<string, Overloads>> {
@@ -113,8 +131,8 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
     error = yield* attend(context, gate, options);
   }
   context.closeMailbox();
-  if (error === undefined) context.client.push(...gate.answer);
-  else context.client.push(withoutCopies(error));
+  context.client.push(...gate.answer);
+  if (error !== undefined) context.client.push(withoutCopies(error));
   // Copies that this fails to drop are dropped before the next call.
   yield* locally(context, style, [DROP_COPIES]);
   while (!context.link.netArmed) yield* rearm(context);
@@ -124,14 +142,15 @@ export function* runCall(context: Context, call: CommittingCall, options: CallOp
 
 const DROP_COPIES = 'SELECT multimaster.drop_copied_procedures()';
 
-/** A copy has the name of its original, by which its body may name its parameters, unless another copy has that. */
+/** A copy has the name of its original, by which its body may name its parameters, unless that is taken. */
 function nameCopies({ procedures }: CommittingCall, mailbox: number): { gating: Gating; copies: string[] } {
   const named = new Map<string, Overloads>();
   const copyNames = new Map<string, string>();
   const ids = (overloads: Overloads): string => overloads.map(({ id }) => id).join();
   for (const [written, overloads] of procedures) {
     const own = overloads[0].name;
-    const name = ids(named.get(own) ?? overloads) === ids(overloads) ? own : `${named.size} ${own}`;
+    const isFree = !/^"?pg_temp/i.test(written) && ids(named.get(own) ?? overloads) === ids(overloads);
+    const name = isFree ? own : `${named.size} ${own}`;
     named.set(name, overloads);
     copyNames.set(written, `pg_temp.${quote(name)}`);
   }
@@ -173,12 +192,23 @@ function* attend(context: Context, gate: Gate, options: CallOptions): Procedure<
     error = takeAbort(context) ?? (canceled && errorResponse(canceled));
     if (error !== undefined) break;
     if (gate.at === 'begins') gate.inject('COMMIT');
+    else if (gate.at === 'unlocks') error = yield* claimBeforeUnlock(context, gate, style);
     else error = yield* commitTransaction(context, style, sendProbe(context, style));
   }
   if (gate.failed !== undefined) error ??= takeAbort(context) ?? gate.failed;
   yield* rollBack(context, style);
   context.aborted = undefined;
   return error;
+}
+
+/** The cluster gets the lock back when the transaction has ended, so its next holder sees what was written. */
+function* claimBeforeUnlock(context: Context, gate: Gate, style: Style): Procedure<CommitError> {
+  const { advisory, classifier } = context;
+  const error = advisory.isFollowed ? yield* claimUnforeseen(context, style, classifier.hidesLocksByOid) : undefined;
+  if (error !== undefined) return errorResponse(error);
+  if (advisory.any) advisory.endWithTransaction();
+  gate.inject('COMMIT');
+  return undefined;
 }
 
 /** Positions count in the text that ran in the place of the client's. */

@@ -15,7 +15,13 @@ import { errorResponse } from '../../wire/backend-messages.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/rollback.ts';
 import { tellSharedObjects } from './shared-objects.ts';
-import { concernsTemporary, enterForSequence, leaveAfterSequence } from './temporary-tables.ts';
+import {
+  concernsTemporary,
+  enterForSequence,
+  leaveAfterSequence,
+  leaveUnannounced,
+  temporarySchemaUse,
+} from './temporary-tables.ts';
 
 /** The bytes of its UTF-8 in hexadecimal: independent of client_encoding. */
 export const inUtf8 = (text: string): string => `pg_catalog.encode(pg_catalog.convert_to(${text}, 'UTF8'), 'hex')`;
@@ -94,11 +100,19 @@ const TOO_DEEP = new PgError('54001', 'stack depth limit exceeded', {
   hint: 'Divide it into several, such as views that use one another.',
 });
 
+const CALLS_TEMPORARY = refused(
+  'a statement about permanent objects cannot call a temporary function in a coordinated database',
+  'Create the function in an ordinary schema, and drop it afterwards.',
+);
+
 function* announce(context: Context, style: Style, text: ClientText): Procedure<Buffer | undefined> {
   context.backend.temporary.isChanged = yield* concernsTemporary(context, style, text);
   if (context.backend.temporary.isChanged) return yield* enterForSequence(context, style, text);
   const ddl = yield* describeDdl(context, style, text);
   if (Buffer.isBuffer(ddl)) return ddl;
+  const use = temporarySchemaUse(ddl);
+  if (use === 'creates') return yield* leaveUnannounced(context, style);
+  if (use === 'calls') return errorResponse(CALLS_TEMPORARY);
   context.transaction.renames ||= renamesWithoutLock(ddl.statement);
   const { message, token } = context.ddl.announce(
     context.transactionName(),

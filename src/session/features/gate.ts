@@ -17,11 +17,11 @@ interface Injected {
  */
 export class Gate extends Segment {
   readonly ofClient = true;
-  /** Where the procedure waits: before a COMMIT, or at the beginning of the next transaction. */
-  at: 'commits' | 'begins' | undefined;
+  /** Where the procedure waits: before a COMMIT, at the beginning of the next transaction, or before an unlock. */
+  at: 'commits' | 'begins' | 'unlocks' | undefined;
   /** A cancel request or a timeout has hit it while it waited. */
   canceled: PgError | undefined;
-  /** Its OUT parameters and its tag, which are true only when the last transaction is committed. */
+  /** Its OUT parameters and its tag, which PostgreSQL can send before the last transaction commits or fails. */
   readonly answer: Buffer[] = [];
   readonly #mailbox: Mailbox;
   readonly #unreachable: (error: unknown) => void;
@@ -83,7 +83,7 @@ export class Gate extends Segment {
     if (event === 'canceled') this.canceled = new PgError('57014', said);
     if (event === 'canceled' || token === this.#token) return;
     this.#token = token;
-    if (event === 'commits' || event === 'begins') this.at = event;
+    if (event === 'commits' || event === 'begins' || event === 'unlocks') this.at = event;
     else this.#running?.segment.rows.push(readRecord(said));
     if (this.#running !== undefined) this.#running.segment.done = true;
     this.#running = undefined;

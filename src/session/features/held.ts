@@ -26,7 +26,8 @@ export function isToBeHeld({ gate, transaction, isSerializable, commits }: Conte
 
 /** Runs what is deferred, as PREPARE TRANSACTION would. Answers the transaction, or the error that has ended it. */
 export function* readyToHold(context: Context, style: Style): Procedure<HeldBySession | Buffer> {
-  const deferred = context.gate === undefined ? context.injectFixed(style, 'SET CONSTRAINTS ALL IMMEDIATE') : undefined;
+  const deferred =
+    context.gate === undefined ? context.injectFixed(style, 'SELECT multimaster.fire_deferred()') : undefined;
   const ready = context.injectFixed(style, 'SELECT multimaster.ready_to_hold()');
   yield* answered(ready);
   return deferred?.failed ?? ready.failed ?? new HeldBySession(context, style, BigInt(ready.rows[0][0] ?? 0));

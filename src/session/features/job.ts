@@ -1,12 +1,16 @@
 import { PgError } from '../../runtime/errors.ts';
 import { withoutConcurrently, type JobStatement } from '../../sql/jobs.ts';
+import { DDL } from '../../sql/kinds.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { answered, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { ClientText } from '../backend/statements.ts';
-import { failureOf } from '../commit/rollback.ts';
-import { describeDdl } from './ddl.ts';
+import { commitImplicit } from '../commit/explicit.ts';
+import { abortWith, failureOf } from '../commit/rollback.ts';
+import { announceDdl, describeDdl, endDdl } from './ddl.ts';
+import { checkEventTriggers } from './job-triggers.ts';
+import { leaseFor } from './lease.ts';
 import { vacuumInParallel } from './parallel-vacuum.ts';
 import { awaitJob } from './job-wait.ts';
 import { concernsTemporary } from './temporary-tables.ts';
@@ -40,6 +44,9 @@ export function* runJob(
   if (yield* concernsTemporary(context, style, text)) return yield* runAlone(context, style, job, text);
   if (context.ddl.jobs === undefined) return errorResponse(NO_JOBS);
   if (context.link.clientReadOnly) return errorResponse(READ_ONLY(job.tag));
+  const firing = yield* checkEventTriggers(context, style, job);
+  if (firing === 'in transaction') return yield* runInTransaction(context, style, text);
+  if (firing !== undefined) return firing;
   const ddl = yield* describeDdl(context, style, text);
   if (Buffer.isBuffer(ddl)) return ddl;
   const limits = context.injectFixed(style, LIMITS_SQL);
@@ -63,13 +70,27 @@ function* runAlone(
   { action }: JobStatement,
   text: ClientText,
 ): Procedure<Buffer | undefined> {
+  if (action === 'create-index' || action === 'drop-index') return yield* runInTransaction(context, style, text);
   const sql = context.decode(text.bytes, 0, text.bytes.length);
-  const inBlock = action === 'create-index' || action === 'drop-index';
-  if (inBlock) context.injectFixed(style, 'BEGIN READ WRITE');
-  const own = context.inject(style, inBlock || action === 'reindex' ? withoutConcurrently(sql) : sql);
-  const last = inBlock ? context.injectFixed(style, 'COMMIT') : own;
-  yield* answered(last);
+  const own = context.inject(style, action === 'reindex' ? withoutConcurrently(sql) : sql);
+  yield* answered(own);
   return own.failed === undefined ? undefined : failureOf(context, own.failed);
+}
+
+/** Runs the statement without CONCURRENTLY, as an ordinary schema change. */
+function* runInTransaction(context: Context, style: Style, { bytes }: ClientText): Procedure<Buffer | undefined> {
+  const sql = withoutConcurrently(context.decode(bytes, 0, bytes.length));
+  context.injectBegin(style);
+  const unleased = yield* leaseFor(context, style, { kind: DDL, locks: false });
+  if (unleased !== undefined) return yield* abortWith(context, style, errorResponse(unleased));
+  context.willRun(false);
+  let error = yield* announceDdl(context, style, context.clientText(sql));
+  if (error === undefined) {
+    const own = context.inject(style, sql);
+    yield* answered(own);
+    error = own.failed === undefined ? yield* endDdl(context, style) : failureOf(context, own.failed);
+  }
+  return yield* error === undefined ? commitImplicit(context, style) : abortWith(context, style, error);
 }
 
 /** PostgreSQL counted from the beginning of the statement. */

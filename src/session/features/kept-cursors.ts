@@ -1,8 +1,8 @@
 import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, quote } from '../../runtime/sql-text.ts';
-import { noticeResponse, readRowDescription } from '../../wire/backend-messages.ts';
-import { answered, answeredOrLost } from '../context.ts';
+import { errorResponse, noticeResponse, readRowDescription } from '../../wire/backend-messages.ts';
+import { answered, answeredOrLost, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { describePortal, type Style } from '../backend/injected.ts';
 import { DescribingSegment } from '../backend/segments.ts';
@@ -19,17 +19,34 @@ FROM pg_catalog.pg_cursors WHERE is_holdable AND creation_time OPERATOR(pg_catal
   AND NOT pg_catalog.current_setting('transaction_read_only')::pg_catalog.bool`;
 const HAS_WRITTEN =
   ' AND pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND NOT multimaster.changes_only_temporary()';
+/** Finds a row if the transaction has changed a table that has a deferrable trigger or constraint. */
+const MAY_HAVE_DEFERRED = `SELECT FROM pg_catalog.pg_locks l
+JOIN pg_catalog.pg_trigger t ON t.tgrelid OPERATOR(pg_catalog.=) l.relation
+WHERE l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) 'RowExclusiveLock'
+  AND t.tgdeferrable LIMIT 1`;
+/** PostgreSQL fires deferred triggers before it runs the cursor's query, which the proxy can run only earlier. */
+const AFTER_DEFERRED = refused(
+  'a cursor WITH HOLD whose query may write is not supported in a transaction with deferrable triggers or constraints',
+  'Close the cursor before COMMIT, or declare it in a separate transaction.',
+);
 
 /**
- * Before COMMIT of a block. PostgreSQL prepares no transaction with a cursor WITH HOLD: so its query runs to its end
- * now, as it would at COMMIT, and the cursor is declared anew afterwards. Or the error, which has ended the
- * transaction.
+ * Before COMMIT. PostgreSQL prepares no transaction with a cursor WITH HOLD, and the probe must see what its query
+ * writes. So the query runs to its end now, and the cursor is declared again afterwards. Returns the error, if any.
  */
 export function* keepCursors(context: Context, style: Style): Procedure<readonly KeptCursor[] | Buffer> {
-  if (!context.backend.holdsCursors || !context.backend.temporary.isOpen) return [];
-  // Behind savepoints nothing could keep such a query from writing at a plain COMMIT.
-  const asked = context.injectFixed(style, NEW_CURSORS + (context.transaction.savepoints ? '' : HAS_WRITTEN));
+  const { holdsCursors, temporary } = context.backend;
+  if (holdsCursors === undefined || !temporary.isOpen) return [];
+  // The end of a savepoint undoes the read-only mode that keeps other queries from writing.
+  const mayWrite = holdsCursors === 'writing' || context.transaction.savepoints;
+  const asked = context.injectFixed(style, NEW_CURSORS + (mayWrite ? '' : HAS_WRITTEN));
   yield* answered(asked);
+  if (asked.rows.length > 0 && holdsCursors === 'writing') {
+    const deferred = context.injectFixed(style, MAY_HAVE_DEFERRED);
+    yield* answered(deferred);
+    if (deferred.failed !== undefined || deferred.rows.length > 0)
+      return deferred.failed ?? errorResponse(AFTER_DEFERRED);
+  }
   const decode = (bytes: Buffer): string => context.decode(bytes, 0, bytes.length);
   const kept: KeptCursor[] = [];
   for (const [number, [hex, binary, scrolls]] of asked.rows.entries()) {

@@ -1,11 +1,16 @@
 import { LATE_SEQUENCES } from '../../catalog/sql/last-look.ts';
+import { HAS_HAD_TEMPORARY } from '../../catalog/sql/session-marks.ts';
+import { textOf } from '../../runtime/sql-text.ts';
 import { answeredOrLost, awaited } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 
-/** The transaction itself may have made the first such trigger. 2620 is pg_trigger. */
-const IF_MADE = `CASE WHEN pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0
-  OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' THEN multimaster.look_last(false) END`;
+const EXPECT_OWN_KIND = 'multimaster.expect_own_kind()';
+
+/** The transaction itself may have made a deferrable trigger, or a temporary table has one. 2620 is pg_trigger. */
+const HAS_UNKNOWN_TRIGGERS = `pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0
+  OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on'
+  OR ${HAS_HAD_TEMPORARY} AND multimaster.has_pending_triggers()`;
 
 /**
  * For the close look at COMMIT: has it repeated behind deferred triggers (catalog/sql/last-look.ts). Its value is null.
@@ -14,7 +19,23 @@ export function lastLookExpression({ classifier, gate }: Context): string {
   // They have run when a procedure comes to its gate.
   if (gate !== undefined) return 'NULL';
   const defers = classifier.defersTriggers;
-  return defers === false ? IF_MADE : `multimaster.look_last(${defers === true})`;
+  const check = `multimaster.look_last(${defers !== false && defers !== 'unknown'})`;
+  const withTemporary = `coalesce(${EXPECT_OWN_KIND}, ${check})`;
+  if (typeof defers !== 'boolean') return withTemporary;
+  return `CASE WHEN ${HAS_UNKNOWN_TRIGGERS} THEN ${withTemporary} ELSE ${defers ? check : 'NULL'} END`;
+}
+
+/** True if a deferred trigger may take advisory locks. Side-effect analysis does not cover temporary tables. */
+export const mayDeferLocks = ({ classifier, backend, gate, doubtsLocks }: Context): boolean =>
+  gate === undefined &&
+  (doubtsLocks || (classifier.hidesAdvisoryLocks && (classifier.defersTriggers !== false || backend.temporary.any)));
+
+/** Fires such triggers before the probe, which then finds their locks. */
+export function fireLockingTriggers(context: Context, style: Style): void {
+  if (!mayDeferLocks(context)) return;
+  const names = [...context.classifier.lockingFunctions].map(textOf).join(', ');
+  const sql = `SELECT multimaster.fire_locking_triggers(ARRAY[${names}]::pg_catalog.name[])`;
+  context.transaction.earlyTriggers = context.inject(style, sql);
 }
 
 const TAKE_LATE_SEQUENCES = `SELECT pg_catalog.current_setting('${LATE_SEQUENCES}', true), pg_catalog.set_config('${LATE_SEQUENCES}', '', false)`;
@@ -28,5 +49,5 @@ export function* claimLateSequences(context: Context, style: Style): Procedure {
   yield* answeredOrLost(context, asked);
   const late = asked.rows.at(0)?.[0] ?? '';
   for (const relation of late === '' ? [] : late.split(',').map(Number))
-    yield* awaited(context, ddl.sequences.claim(database, relation));
+    yield* awaited(context, ddl.sequences.claim(database, relation, false));
 }

@@ -1,9 +1,11 @@
 import { SENDER_CHANNEL } from '../../catalog/sql/notifications.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { quote } from '../../runtime/sql-text.ts';
+import type { Instead, StatementKind } from '../../sql/kinds.ts';
 import { channelIn, isListening, LISTENING } from '../../sql/listening.ts';
 import { answered, answeredOrLost, awaited } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
+import { resetsAll } from '../backend/check-setting.ts';
 import { SYNC, type Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 
@@ -20,6 +22,16 @@ export function* dueListening(context: Context, style: Style): Procedure<readonl
   if (asked.failed !== undefined) return asked.failed;
   return (asked.rows.at(0)?.at(0) ?? '').split(' ').filter(isListening).flatMap(statementsOf);
 }
+
+const RESET_ALL: Instead = {
+  sql: `DO $$ DECLARE due pg_catalog.text := pg_catalog.current_setting('${LISTENING}', true);
+    BEGIN RESET ALL; PERFORM pg_catalog.set_config('${LISTENING}', due, true); END $$`,
+  tag: 'RESET',
+};
+
+/** What to run in place of a RESET ALL that would make the transaction forget them. */
+export const keepListening = ({ transaction }: Context, kind: StatementKind): Instead | undefined =>
+  transaction.listens && resetsAll(kind) ? RESET_ALL : undefined;
 
 function statementsOf(change: string): string[] {
   const channel = channelIn(change);

@@ -35,8 +35,9 @@ export function* settleClaims(context: Context, style: Style, claims: SequenceCl
 /** Has the proxy claim the values that the transaction cannot claim itself. */
 function* claimApart(context: Context, claims: SequenceClaims): Procedure<SequenceClaims> {
   const { sequences } = context.ddl;
-  for (const { apart, sequence } of claims.apart) {
-    const isClaimed = sequences !== undefined && (yield* awaited(context, sequences.claim(context.database, apart)));
+  for (const { apart, sequence, set } of claims.apart) {
+    const isClaimed =
+      sequences !== undefined && (yield* awaited(context, sequences.claim(context.database, apart, set)));
     if (!isClaimed) return { ...claims, lost: sequence, due: [apart] };
   }
   return claims;

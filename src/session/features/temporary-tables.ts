@@ -1,10 +1,14 @@
+import type { AnnouncedDdl } from '../../ports/schema.ts';
 import { concernedRelations } from '../../sql/concerned-relations.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
-import { answered } from '../context.ts';
+import { parse } from '../../sql/parser.ts';
+import { callsTemporary, createsInPath } from '../../sql/temporary-tables.ts';
+import { answered, answeredOrLost } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import type { ClientText } from '../backend/statements.ts';
 import { failureOf } from '../commit/rollback.ts';
+import { noteDefinition } from './advisory-locks/unforeseen.ts';
 
 const OPEN = ['BEGIN READ WRITE', 'SELECT multimaster.open_temporary_schema()', 'COMMIT'];
 
@@ -18,14 +22,52 @@ export function openTemporarySchema(context: Context, style: Style): void {
   context.backend.temporary.opened = opened;
 }
 
+/** Before an implicit transaction. The rows of a cursor WITH HOLD may have to be kept in a table. */
+export function openIfNeeded(context: Context, style: Style, makesTemporary = false): void {
+  if (makesTemporary || context.backend.holdsCursors !== undefined) openTemporarySchema(context, style);
+}
+
+/** Before the probe. At a gate the deferred triggers have run. */
+export function sendOnCommit(context: Context, style: Style): void {
+  const { backend, transaction, gate } = context;
+  if (backend.temporary.actsAtCommit && transaction.parkAs === undefined)
+    transaction.onCommit = context.injectFixed(style, `SELECT multimaster.apply_on_commit(${gate !== undefined})`);
+}
+
+/** True if the ON COMMIT clauses have waited for deferred triggers. */
+export const isOnCommitDue = ({ transaction }: Context): boolean => transaction.onCommit?.rows.at(0)?.[0] === 'f';
+
+const LATE_ON_COMMIT = [
+  'BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE',
+  'SET LOCAL statement_timeout = 0',
+  'SET LOCAL synchronous_commit = off',
+  'SELECT multimaster.apply_on_commit(true)',
+  'COMMIT',
+];
+
+/** After the commit. A session whose tables keep their rows must not continue. */
+export function* applyOnCommit(context: Context, style: Style): Procedure {
+  const steps = LATE_ON_COMMIT.map((sql) => context.injectFixed(style, sql));
+  yield* answeredOrLost(context, ...steps);
+  const err = steps.find(({ failed }) => failed !== undefined)?.error;
+  if (err === undefined) return;
+  context.hooks.log.error({ err }, 'terminating a session: could not carry out ON COMMIT for its temporary tables');
+  context.backend.socket.destroy();
+}
+
 /** Such a statement comes next, which the end of the transaction has to attend to. */
-export function noteOfSession(context: Context, kind: Extract<StatementKind, { type: 'write' }>): void {
+export function* noteOfSession(
+  context: Context,
+  kind: Extract<StatementKind, { type: 'write' }>,
+  sql: Buffer,
+): Procedure {
   const { temporary } = context.backend;
   context.transaction.listens ||= kind.listens === true;
   if (kind.temporary === undefined) return;
   temporary.any = true;
   temporary.hasViews ||= kind.temporary.isView === true;
   temporary.actsAtCommit ||= kind.temporary.actsAtCommit;
+  yield* noteDefinition(context, sql, temporary);
 }
 
 const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()';
@@ -35,7 +77,6 @@ const IS_OWN = 'c.relnamespace OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_sche
  * it as it is written. What it makes that is permanent the event triggers describe to them (catalog/sql/ddl.ts).
  */
 export function* concernsTemporary(context: Context, style: Style, text: ClientText): Procedure<boolean> {
-  if (!context.backend.temporary.any && !context.backend.temporary.isOpen) return false;
   const relations = concernedRelations(context.decode(text.bytes, 0, text.bytes.length));
   if (relations.length === 0) return false;
   const asked = context.inject(
@@ -46,6 +87,25 @@ export function* concernsTemporary(context: Context, style: Style, text: ClientT
   const concerns = asked.rows.at(0)?.at(0) === 't';
   context.backend.temporary.hasViews ||= concerns && /\bview\b/i.test(text.bytes.toString('latin1'));
   return concerns;
+}
+
+/** What a schema statement that names no temporary relation does with their schema all the same. */
+export function temporarySchemaUse({ statement, settings }: AnnouncedDdl): 'creates' | 'calls' | undefined {
+  const isFirst = /^\s*"?pg_temp\b/.test(settings['search_path'] ?? '');
+  const only = isFirst || /pg_temp/i.test(statement) ? parse(statement)?.at(0) : undefined;
+  if (only === undefined) return undefined;
+  if (isFirst && createsInPath(only)) return 'creates';
+  return callsTemporary(only.node) ? 'calls' : undefined;
+}
+
+/** Leaves the next statement to the event triggers, which find that it has made something temporary. */
+export function* leaveUnannounced(context: Context, style: Style): Procedure<Buffer | undefined> {
+  const { temporary } = context.backend;
+  temporary.any = temporary.isChanged = true;
+  temporary.isEntered = false;
+  const cleared = context.injectFixed(style, `SET LOCAL multimaster.ddl = ''`);
+  yield* answered(cleared);
+  return cleared.failed && failureOf(context, cleared.failed);
 }
 
 const MAY_ADD_SEQUENCE = /\balter\s+table\b[^]*\badd\b[^]*\b((small|big)?serial[248]?|identity)\b/i;

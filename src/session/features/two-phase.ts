@@ -27,12 +27,14 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   if (twoPhase === undefined) return yield* abortWith(context, style, errorResponse(NO_CLUSTER));
   const refusal = commits.refusal() ?? twoPhase.refusal();
   if (refusal !== undefined) return yield* abortWith(context, style, errorResponse(refusal));
-  const ready = `multimaster.ready_to_park(${plainLiteral(name)}, ${twoPhase.known().length}, ${transaction.listens})`;
+  const ready = `multimaster.ready_to_park(${plainLiteral(name)}, ${twoPhase.known().length})`;
+  const refusing = context.injectFixed(style, `SELECT multimaster.refuse_parking(${transaction.listens})`);
   const asked = context.inject(style, `SELECT ${nameAndRole(name)}, ${ready}, multimaster.unclaimed_sequences()`);
   yield* answered(asked);
-  if (asked.error !== undefined) {
+  const error = refusing.error ?? asked.error;
+  if (error !== undefined) {
     // Without the CONTEXT of a function that the client has not called.
-    const { sqlstate, message, detail, hint } = asked.error;
+    const { sqlstate, message, detail, hint } = error;
     const failed = errorResponse(new PgError(sqlstate, message, { detail, hint }));
     return yield* abortWith(context, style, failureOf(context, failed));
   }
@@ -49,7 +51,7 @@ function* claimApart(context: Context, relations: readonly number[]): Procedure 
   if (sequences === undefined) return;
   const claimed: number[] = [];
   for (const relation of relations)
-    if (yield* awaited(context, sequences.claim(context.database, relation))) claimed.push(relation);
+    if (yield* awaited(context, sequences.claim(context.database, relation, false))) claimed.push(relation);
   context.transaction.claimedApart = claimed;
 }
 

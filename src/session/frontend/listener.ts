@@ -25,6 +25,7 @@ export interface Listener {
   /** Gives clients that connect from now on another certificate, or offers them no TLS. */
   renewTls(tls: ListenerTls | undefined): void;
   readonly sessions: number;
+  readonly addresses: CountedPlaces['addresses'];
   readonly traffic: Readonly<Traffic>;
 }
 
@@ -47,6 +48,9 @@ export function createListener(options: ListenerOptions): Listener {
     renewTls: (tls) => reception.renewTls(tls),
     get sessions() {
       return places.sessions;
+    },
+    get addresses() {
+      return places.addresses;
     },
     traffic: reception.traffic,
   };

@@ -11,7 +11,7 @@ import { startupMessage } from '../../wire/startup-packet.ts';
 import { Authentication } from '../access/authentication.ts';
 import { bindingPasses } from '../access/channel-binding.ts';
 import type { Doorkeeper } from '../access/doorkeeper.ts';
-import { INPUT_TOO_LARGE, SESSIONS, TOO_MANY_CLIENTS, enterAs } from '../access/limits.ts';
+import { INPUT_TOO_LARGE, SESSIONS, TOO_MANY_CLIENTS, enterAs, placeOfAddress } from '../access/limits.ts';
 import type { Places } from '../access/limits.ts';
 import { cancelOnServer } from '../backend/cancel.ts';
 import { certifiedName, secureContext, type ClientTls, type ListenerTls } from './client-tls.ts';
@@ -293,6 +293,8 @@ export class Reception {
   ): Session {
     const { commits, ddl, locks, registry, log, count, places, worker } = this.#options;
     const { database } = client;
+    const address = placeOfAddress(socket);
+    places.take(address, Number.MAX_SAFE_INTEGER);
     const backend = new Backend(new BackendSocket(server, this.#options.server));
     const session: Session = new Session(socket, {
       ...client,
@@ -327,6 +329,7 @@ export class Reception {
         this.#sessions.delete(session);
         this.#rounds.delete(session);
         places.leave(SESSIONS);
+        places.leave(address);
         if (backend.key === undefined) return;
         this.#keys.delete(keyOf(backend.pid, backend.key.key));
         registry.remove(backend.pid);

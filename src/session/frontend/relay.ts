@@ -6,7 +6,7 @@ import { ClientStream } from '../../wire/client-stream.ts';
 import { Backend, Frontend, lengthAt } from '../../wire/codes.ts';
 import { AUTHENTICATION_BYTES } from '../engine.ts';
 import type { Authentication } from '../access/authentication.ts';
-import { OwnChanges } from '../features/own-changes.ts';
+import { OwnChanges } from '../features/change-stream/own-changes.ts';
 
 const AUTHENTICATION_OK = 0;
 

@@ -1,5 +1,6 @@
-import type { JobStatement } from '../../sql/jobs.ts';
-import { insteadOf, isSetting, locksTables, mayCommit, needsTransaction } from '../../sql/kinds.ts';
+import { RELEASED } from '../../sql/advisory.ts';
+import { commitsOnItsWay, type JobStatement } from '../../sql/jobs.ts';
+import { insteadOf, isSetting, locksTables, MAYBE, mayCommit, needsTransaction } from '../../sql/kinds.ts';
 import type { LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { NO_TARGETS } from '../../sql/sequence-targets.ts';
 import { errorResponse, noticeResponse, readSqlState } from '../../wire/backend-messages.ts';
@@ -19,21 +20,29 @@ import type { ClientText, Prepared } from '../backend/statements.ts';
 import { ALREADY_IN_TRANSACTION, Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import type { Forward } from './block.ts';
 import { examineCall, runCall } from '../features/call.ts';
-import { commitTransaction } from '../commit/commit.ts';
-import { sendProbe } from '../commit/probe.ts';
+import { commitImplicit } from '../commit/explicit.ts';
+import { sendProbeAhead } from '../commit/probe.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
-import { poison } from './fail.ts';
+import { loseConflict, poison } from './fail.ts';
+import { keepListening } from '../features/listening.ts';
 import { attendReads } from '../features/reads.ts';
 import { tellBeforeExecute } from '../features/session-state.ts';
 import { KeptBatch } from './kept-batch.ts';
 import { becomeSerializable } from '../features/serializable.ts';
 import { repeated } from './repeated.ts';
-import { noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
+import { concernsTemporary, noteOfSession, openIfNeeded, openTemporarySchema } from '../features/temporary-tables.ts';
 import { recordDefaultLevel } from './effects.ts';
-import { makesSerializable, isTemporary, needsSettingsReport, mayTakeHiddenLocks } from './route.ts';
+import {
+  concernsSession,
+  makesSerializable,
+  isTemporary,
+  needsSettingsReport,
+  mayLockUnseen,
+  mayTakeHiddenLocks,
+} from './route.ts';
 import { awaitLease, leaseForSerializable, needsLease, noteModes, takeLease } from '../features/lease.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
-import { executesOnce } from './look-ahead.ts';
+import { continuesPipeline, executesOnce, isPreparatory, runsSomething } from './look-ahead.ts';
 
 /**
  * Extended-protocol messages up to a Sync, taken one by one ("Extended Query", "Pipelining"). Outside a block they form
@@ -50,6 +59,10 @@ export class Batch {
   #over = false;
   /** Something has run in the implicit transaction. */
   #hasExecuted = false;
+  /** True if the last statement left PostgreSQL's implicit transaction open, in which no job can run. */
+  #followsLocal = false;
+  /** True while the batch has only prepared, described and closed statements. */
+  #hasOnlyPrepared: boolean;
 
   /** `open`: messages of this batch that were passed on before it needed attention. `kept`: what is told of each. */
   constructor(context: Context, open: Segment | undefined, repetition?: Repetition, kept?: KeptBatch) {
@@ -57,6 +70,7 @@ export class Batch {
     this.#sender = new BatchSender(context, open, repetition?.skip);
     this.#repetition = repetition;
     this.#kept = kept;
+    this.#hasOnlyPrepared = open === undefined;
     this.#block = new Block(context, {
       style: 'extended',
       cut: () => this.#sender.cut(),
@@ -93,6 +107,7 @@ export class Batch {
 
   *#message(type: number, bytes: Buffer, start: number, end: number): Procedure {
     this.#sender.look();
+    this.#hasOnlyPrepared &&= isPreparatory(type);
     this.#kept?.take(type, bytes, start, end, this.#sender.failed);
     switch (type) {
       case Frontend.sync:
@@ -194,6 +209,7 @@ export class Batch {
     recordDefaultLevel(this.#context, kind);
     if (makesSerializable(prepared) && !(yield* this.#becomeSerializable())) return;
     this.#hasExecuted = true;
+    this.#followsLocal = kind.type === 'local' && kind.commits !== true && kind.forgets.what !== 'everything';
     this.#context.willRun(prepared.locks, isSetting(kind), prepared.words);
     if (prepared.setsReads) this.#context.reads.touch();
     else if (!needsTransaction(kind)) this.#context.reads.control();
@@ -217,6 +233,7 @@ export class Batch {
       case 'lock':
         return yield* this.#lock(prepared, kind.locks, readExecute(bytes, start, end), forward);
       case 'locking':
+        if (kind.releases === true) return yield* this.#block.refuse(refused(RELEASED.reason, RELEASED.hint));
         return yield* this.#block.locking(
           kind.byOid,
           this.#write({ type: 'write', certain: false, copyIn: false }, forward),
@@ -226,17 +243,22 @@ export class Batch {
       case 'set-read-only':
         return yield* this.#setReadOnly(kind);
       case 'write':
+        if (concernsSession(kind)) yield* noteOfSession(this.#context, kind, textOf(prepared).bytes);
         if (!this.#context.classifier.firesAdvisoryLocks) return yield* this.#write(kind, forward);
         return yield* this.#block.locking(false, this.#write(kind, forward));
       case 'local':
         this.#sender.open().forgets.push(kind.forgets);
-        if (kind.forgets.what === 'everything') this.#context.advisoryIfUsed?.discarded();
+        if (kind.forgets.what === 'everything') this.#context.advisoryIfUsed?.expectRelease();
         break;
       case 'savepoint':
         if (this.#block.state === 'implicit') return yield* this.#block.refuse(onlyInBlock(kind.command));
         this.#context.savepoint();
         break;
       case 'read':
+        if (!mayLockUnseen(this.#context, prepared)) break;
+        this.#context.advisory.expectRelease();
+        yield* beginUnforeseen(this.#context);
+        break;
       case 'show-read-only':
         break;
     }
@@ -262,8 +284,9 @@ export class Batch {
     if (this.#block.state !== 'implicit' || this.#hasExecuted) return false;
     const bind = context.backend.statements.boundBy(portal);
     if (!(yield* this.#sender.cut())) return true;
-    const call = yield* examineCall(context, 'extended', textOf(prepared).bytes);
-    if (call === undefined) return false;
+    const call = yield* examineCall(context, 'extended', { sql: textOf(prepared).bytes, kind: prepared.kind });
+    // PostgreSQL ends the procedure's last transaction with the pipeline, and a gate can end it only with the call.
+    if (call === undefined || (yield* continuesPipeline(context))) return false;
     this.#sender.releaseHeld();
     yield* rollBack(context, 'extended');
     this.#sender.failed = yield* runCall(context, call, {
@@ -289,14 +312,16 @@ export class Batch {
 
   /** Opens the implicit transaction before a message that may read or write. */
   *#ensureBlock(kind: StatementKind): Procedure {
-    if (this.#block.state !== 'none' || !needsTransaction(kind)) return;
+    if (this.#block.state !== 'none') return;
+    if (!needsTransaction(kind) && !(kind.type === 'job' && this.#followsLocal)) return;
     const context = this.#context;
     if (this.#sender.segment !== undefined) yield* this.#sender.cut();
     if (this.#sender.failed) return;
     const refusal = kind.type === 'write' && kind.certain ? context.commits.refusal() : undefined;
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     context.hooks.count('wrapped');
-    if (isTemporary(kind)) openTemporarySchema(context, 'extended');
+    // The later statements of a pipeline are not known yet.
+    openIfNeeded(context, 'extended', isTemporary(kind) || !executesOnce(context));
     if (mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
     this.#sender.begin = context.injectBegin('extended');
     this.#block.state = 'implicit';
@@ -325,7 +350,8 @@ export class Batch {
     const context = this.#context;
     const segment = this.#sender.close();
     // Sent along with the client's Sync: answered by an error when the batch failed.
-    const probe = this.#block.state === 'implicit' && !this.#sender.failed ? sendProbe(context, 'extended') : undefined;
+    const commits = this.#block.state === 'implicit' && !this.#sender.failed;
+    const probe = commits ? sendProbeAhead(context, 'extended') : undefined;
     if (segment !== undefined) {
       yield* answered(segment);
       this.#sender.finished(segment);
@@ -335,8 +361,8 @@ export class Batch {
       if (this.#block.state === 'implicit') yield* rollBack(context, 'extended');
       return;
     }
-    if (probe !== undefined) {
-      const error = yield* commitTransaction(context, 'extended', probe);
+    if (commits) {
+      const error = yield* commitImplicit(context, 'extended', probe);
       // PostgreSQL has completed the statements when a deferred constraint fails at the Sync.
       if (error !== undefined && isViolation(error)) this.#sender.releaseHeld();
       if (error !== undefined) this.#sender.held = [error];
@@ -386,9 +412,19 @@ export class Batch {
 
   /** Where anything stands in the same transaction, PostgreSQL has an error of its own for most of them. */
   *#job(prepared: Prepared, job: JobStatement, forward: Forward): Procedure {
-    if (this.#block.state === 'none') yield* this.#block.job(job, textOf(prepared), 0);
+    if (this.#block.state === 'none') yield* this.#jobOutsideBlock(job, textOf(prepared));
     else if (job.inBlocks) yield* this.#block.ddl(textOf(prepared), forward, job.prelude);
     else forward();
+  }
+
+  /** A statement that commits on its way leaves its last transaction open for the rest of the pipeline. */
+  *#jobOutsideBlock(job: JobStatement, text: ClientText): Procedure {
+    const context = this.#context;
+    yield* this.#block.job(job, text, 0);
+    if (this.#sender.failed || !commitsOnItsWay(job) || context.stream.peek() === Frontend.sync) return;
+    if (job.tag !== 'VACUUM' && (yield* concernsTemporary(context, 'extended', text))) return;
+    yield* this.#ensureBlock(MAYBE);
+    this.#hasExecuted = true;
   }
 
   #lock(prepared: Prepared, statement: LockStatement, portal: string, forward: Forward): Procedure {
@@ -414,7 +450,7 @@ export class Batch {
     if (!(yield* this.#sender.cut())) return;
     this.#sender.releaseHeld();
     if (kind.sql !== undefined) {
-      const step = context.inject('extended', kind.sql);
+      const step = context.inject('extended', keepListening(context, kind)?.sql ?? kind.sql);
       yield* answered(step);
       if (step.failed !== undefined) {
         context.client.push(failureOf(context, step.failed));
@@ -431,7 +467,6 @@ export class Batch {
     const refusal = kind.certain && link.status === 'T' ? commits.refusal() : undefined;
     if (refusal !== undefined) return yield* this.#block.refuse(refusal);
     if (locksTables(kind)) this.#context.stand();
-    if (kind.listens === true || isTemporary(kind)) noteOfSession(this.#context, kind);
     if (kind.prelude !== undefined && !(yield* this.#block.prelude(kind.prelude))) return;
     if (kind.instead !== undefined) yield* this.#alone(forward);
     else if (kind.asksReadOnly === true) yield* this.#block.withClientsDefault(this.#alone(forward));
@@ -476,7 +511,10 @@ export class Batch {
       yield* uncancelled(context);
       return;
     }
-    yield* this.#sender.cut();
+    const isSound = (yield* this.#sender.cut()) && this.#block.state === 'explicit';
+    // The client gets the error when it next runs something; see `Doomed.failed`.
+    if (isSound && this.#hasOnlyPrepared && !runsSomething(context, Frontend.parse))
+      return yield* loseConflict(context);
     if (!lost.told) {
       this.#sender.held = [];
       context.client.push(errorResponse(lost.error));
@@ -499,7 +537,7 @@ export class Batch {
 /**
  * Of the client's own constraints or triggers. After other errors no completion is told, which a client might believe.
  */
-const isViolation = (error: Buffer): boolean => /^(23|P0)/.test(readSqlState(error));
+const isViolation = (error: Buffer): boolean => /^(2[23]|42|P0)/.test(readSqlState(error));
 
 /** Other nodes are told it. */
 function textOf({ kind, text }: Prepared): ClientText {

@@ -3,7 +3,7 @@ import type { JobStatement } from '../../sql/jobs.ts';
 import type { FinishPrepared, LockStatement } from '../../sql/kinds.ts';
 import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { takeLocks } from '../features/advisory-locks/taking.ts';
-import { beginUnforeseen, claimUnforeseen } from '../features/advisory-locks/unforeseen.ts';
+import { beginUnforeseen, claimUnforeseen, noteDefinition } from '../features/advisory-locks/unforeseen.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
@@ -183,6 +183,7 @@ export class Block {
       forward();
       return;
     }
+    yield* noteDefinition(context, text.bytes, context.transaction);
     const error = yield* announceDdl(context, protocol.style, text);
     if (error !== undefined) return yield* this.#fail(error);
     forward();

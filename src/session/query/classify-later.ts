@@ -34,6 +34,6 @@ export function* classifyLater(context: Context, bytes: Buffer, start: number, e
   }
   if (found.statements === undefined) return notUnderstood(text);
   const query = classifyStatements(context, found.statements, text);
-  if (query.holdsCursor === true) context.backend.holdsCursors = true;
+  context.backend.noteCursors(query.holdsCursor);
   return query;
 }

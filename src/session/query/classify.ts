@@ -19,13 +19,14 @@ import {
 import { readable } from '../../sql/reading.ts';
 import type { Reading } from '../../sql/reading.ts';
 import { split } from '../../sql/split.ts';
+import type { HoldableCursors } from '../backend/backend.ts';
 import type { Statements } from '../backend/statements.ts';
 import { refused } from '../context.ts';
 
 /** What a query text is to the session. */
 export type Classification = Outline & {
-  /** True if one of its statements declares a cursor WITH HOLD. */
-  readonly holdsCursor?: true;
+  /** Set if one of its statements declares a cursor WITH HOLD. */
+  readonly holdsCursor?: HoldableCursors;
 };
 
 type Outline =
@@ -75,6 +76,8 @@ export interface ClassifyState {
   readonly classifier: Pick<Classifier, 'examine' | 'classify'>;
   readonly link: Reading;
   readonly backend: { readonly statements: Pick<Statements, 'find'> };
+  readonly doubtsReads?: boolean;
+  readonly doubtsLocks?: boolean;
 }
 
 /** Classifies the text of a Query or Parse. */
@@ -95,7 +98,7 @@ function classifyReadable(
   end: number,
   own?: Buffer,
 ): Classification {
-  const verdict = state.classifier.examine(bytes, start, end);
+  const verdict = state.doubtsLocks === true ? 'parse' : state.classifier.examine(bytes, start, end);
   if (verdict === 'read') return READING;
   if (verdict !== 'parse') {
     const certain = isCertain(bytes, start, end);
@@ -128,22 +131,27 @@ export function classifyStatements(state: ClassifyState, statements: readonly St
   if (!statements.every((statement) => isExecutable(state, statement)))
     return { type: 'refused', error: NOT_BY_EXECUTE };
   if (statements.some((statement) => isMisread(state, statement, text))) return { type: 'refused', error: MISREAD };
-  const holdsCursor = statements.some(({ kind }) => kind.type === 'local' && kind.holdsCursor === true);
-  const summary = summarise(
-    statements.map((statement) => judgedByNames(state, statement, text)),
-    text,
-  );
-  return holdsCursor ? { ...summary, holdsCursor } : summary;
+  const judged = statements.map((statement) => judgedByNames(state, statement, text));
+  const summary = summarise(judged, text);
+  const cursors = judged.filter((_, i) => holdsCursor(statements[i].kind));
+  if (cursors.length === 0) return summary;
+  return { ...summary, holdsCursor: cursors.every(({ kind }) => holdsCursor(kind)) ? 'reading' : 'writing' };
 }
 
-const SELECT = Buffer.from('SELECT ');
+const holdsCursor = (kind: StatementKind): boolean => kind.type === 'local' && kind.holdsCursor === true;
 
-/** The lexer judges the names of a COPY as it would those of a SELECT. */
-function judgedByNames({ classifier, link }: ClassifyState, statement: Statement, text: Buffer): Statement {
+/** The lexer judges the names of a COPY, or of a cursor that COMMIT will run, as it would those of a SELECT. */
+function judgedByNames(state: ClassifyState, statement: Statement, text: Buffer): Statement {
   const { kind, start, end } = statement;
-  if (kind.type !== 'read' || kind.runsQuery !== true) return statement;
-  const query = Buffer.concat([SELECT, readable(text.subarray(start, end), link)]);
-  return classifier.examine(query, 0, query.length) === 'read' ? statement : { ...statement, kind: MAYBE };
+  if (state.doubtsLocks === true && (kind.type === 'read' || (statement.query && isPlainWrite(kind))))
+    return { ...statement, kind: { type: 'locking', byOid: false } };
+  const isCursor = holdsCursor(kind);
+  if (!isCursor && (kind.type !== 'read' || kind.runsQuery !== true)) return statement;
+  const sql = asBuffer(readable(text.subarray(start, end), state.link)).toString('latin1');
+  // FOR would begin a locking clause.
+  const query = Buffer.from(`SELECT ${isCursor ? sql.replace(/\bfor\b/i, ' ') : sql}`, 'latin1');
+  const isRead = state.classifier.examine(query, 0, query.length) === 'read';
+  return isRead && !(isCursor && state.doubtsReads === true) ? statement : { ...statement, kind: MAYBE };
 }
 
 const MISREAD = refused(

@@ -255,11 +255,14 @@ export class Dispatcher {
         this.#passQuery({ implicit: true, retain: !context.link.clientReadOnly });
         return 'passed';
       case 'doubtful read':
+        context.advisoryIfUsed?.expectRelease();
+        if (context.link.status !== 'I') return this.#wholeQuery({ type: 'read' }, { locks: false, query: true });
         return wrapped(context, { ...DOUBTFUL_READ, message: this.#message });
       case 'pass': {
         const segment = this.#passQuery(route);
         if (route.forgets !== undefined) segment.forgets.push(route.forgets);
-        if (route.forgets?.what === 'everything' && context.link.status === 'I') context.advisoryIfUsed?.discarded();
+        if (route.forgets?.what === 'everything' && context.link.status === 'I')
+          context.advisoryIfUsed?.expectRelease();
         return 'passed';
       }
       case 'wrap':
@@ -280,7 +283,7 @@ export class Dispatcher {
       case 'serializable':
         return this.#serializable(this.#sql, route.statements);
       case 'locking':
-        return this.#lockingQuery(route.write);
+        return this.#wholeQuery({ type: 'locking', byOid: false }, route.write);
       case 'check':
         return checkOnly(context, parseOnly(this.#sql));
       case 'refuse':
@@ -347,9 +350,12 @@ export class Dispatcher {
   }
 
   /** Triggers and the like may take advisory locks. */
-  #lockingQuery({ locks, query, setsReads = false }: Plain): Procedure {
+  /** Runs the exposed Query as a script of one statement. */
+  #wholeQuery(
+    kind: StatementKind,
+    { locks, query, setsReads = false }: Pick<Plain, 'locks' | 'query' | 'setsReads'>,
+  ): Procedure {
     const text = this.#sql;
-    const kind = { type: 'locking', byOid: false } as const;
     return new Script(this.#context, text, [
       { kind, locks, query, setsReads, start: 0, end: text.length, before: 0 },
     ]).run();

@@ -11,7 +11,7 @@ const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 export function recordText(context: Context, query: Classification, bytes: Buffer, start: number, end: number): void {
   if (context.link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0)
     context.transaction.mustBeHeld = true;
-  if (query.holdsCursor === true) context.backend.holdsCursors = true;
+  context.backend.noteCursors(query.holdsCursor);
 }
 
 /** Records the settings that a Query may change. A `Script` does so for the read level statement by statement. */

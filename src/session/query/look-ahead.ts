@@ -2,7 +2,7 @@ import { MAYBE, takesSnapshot } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { readBind, readParse } from '../../wire/frontend-fields.ts';
-import type { Context } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
 import { asParsed, classify, showsData } from './classify.ts';
 
 /**
@@ -53,10 +53,13 @@ export function runsSomething(context: Context, next: number): boolean {
   let prepares = false;
   context.stream.lookAhead((type) => {
     prepares = type === Frontend.sync;
-    return type !== Frontend.parse && type !== Frontend.describe && type !== Frontend.close;
+    return !isPreparatory(type);
   });
   return !prepares;
 }
+
+export const isPreparatory = (type: number): boolean =>
+  type === Frontend.parse || type === Frontend.describe || type === Frontend.close;
 
 /** True if the next batch has arrived up to its Sync, and has at most one Execute and no Flush. */
 export function executesOnce({ stream }: Context): boolean {
@@ -67,6 +70,23 @@ export function executesOnce({ stream }: Context): boolean {
     return !isExtended(type) || type === Frontend.flush || found.executes > 1;
   });
   return found.last === Frontend.sync;
+}
+
+/** So many bytes behind an Execute must belong to another statement. The proxy reads more than that ahead. */
+const MOST_BEFORE_SYNC = 32 * 1024;
+
+/** Waits for the client's next Execute, Sync or Flush. Returns true if it is an Execute. */
+export function* continuesPipeline(context: Context): Procedure<boolean> {
+  const next = { type: 0 };
+  const isDecisive = (type: number): boolean => {
+    next.type = type;
+    return type !== Frontend.bind && !isPreparatory(type);
+  };
+  while (!context.stream.lookAhead(isDecisive)) {
+    if (context.stream.buffered > MOST_BEFORE_SYNC) return true;
+    yield;
+  }
+  return next.type === Frontend.execute;
 }
 
 /** Begins something that the server answers. */

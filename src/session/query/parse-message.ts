@@ -1,6 +1,7 @@
 import type { Context, Procedure } from '../context.ts';
 import { asParsed, classify } from './classify.ts';
 import type { ParsedText } from './classify.ts';
+import { concernsSession } from './route.ts';
 import { parseMessage } from '../backend/injected.ts';
 import { isPersistent, isPersistentText, isRepeatable } from './repeatable.ts';
 import { asksPrepared } from './prepared-view.ts';
@@ -54,11 +55,12 @@ function announce(
   const { name, nameEnd, textStart, textEnd } = fields;
   // The other nodes run what this one does.
   const kept = kind.type === 'ddl' ? (kind.instead?.sql ?? text) : text;
+  const needsText = kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) || concernsSession(kind);
   // Without spreads, which would make a class of its own for each object: some clients parse every statement.
   const prepared: Prepared = {
     name,
     kind,
-    text: kind.type === 'ddl' || kind.type === 'job' || mayCommit(kind) ? context.clientText(kept ?? '') : undefined,
+    text: needsText ? context.clientText(kept ?? '') : undefined,
     edition: context.classifier.unsafeSince.edition,
     locks,
     words: isBeginOrCommit(kind) ? [] : context.classifier.words(bytes, textStart, textEnd, context.link),

@@ -12,12 +12,16 @@ import type { Classified, Plain } from './classify.ts';
 /** The state on which a route depends. `Context` provides it; no function in this file changes it. */
 export interface RouteState {
   readonly link: Readonly<Pick<Context['link'], 'status' | 'clientReadOnly'>>;
-  readonly classifier: Pick<Context['classifier'], 'firesAdvisoryLocks' | 'hidesAdvisoryLocks' | 'dependsOnSession'>;
+  readonly classifier: Pick<
+    Context['classifier'],
+    'firesAdvisoryLocks' | 'hidesAdvisoryLocks' | 'dependsOnSession' | 'changingSince' | 'unsafeSince'
+  >;
   readonly commits: Pick<Context['commits'], 'refusal' | 'advisoryLocks'>;
   readonly transaction: { readonly hasRun: boolean };
-  readonly advisoryIfUsed: { readonly any: boolean } | undefined;
+  readonly advisoryIfUsed: { readonly any: boolean; readonly isFollowed: boolean } | undefined;
   readonly isSerializable: boolean;
   readonly doubtsReads?: boolean;
+  readonly doubtsLocks?: boolean;
 }
 
 export type Begin = Extract<StatementKind, { type: 'begin' }>;
@@ -26,7 +30,7 @@ export type Begin = Extract<StatementKind, { type: 'begin' }>;
 export type Route =
   /** Nothing: outside a block it runs read-only, and is repeated as a write if it turns out to be one. */
   | { readonly type: 'read' }
-  /** A transaction block of the session's own, but not the write lease: it will hardly write. */
+  /** A transaction block and a check for advisory locks at its end, but not the write lease: it will hardly write. */
   | { readonly type: 'doubtful read' }
   /** Nothing. With `control`, later messages wait for its answer, which may change the transaction status. */
   | { readonly type: 'pass'; readonly control: boolean; readonly forgets?: Forgets }
@@ -67,7 +71,7 @@ export function routeQuery(state: RouteState, query: Classified): Route {
   const inBlock = state.link.status !== 'I';
   switch (query.type) {
     case 'read':
-      if (inBlock) return PASS;
+      if (inBlock) return mayLockUnseen(state) ? DOUBTFUL_READ : PASS;
       return state.doubtsReads === true ? DOUBTFUL_READ : READ;
     case 'plain':
       return inBlock ? routeWriteInBlock(state, query) : { type: 'wrap', write: query };
@@ -158,6 +162,7 @@ export function routeFunctionCall({ link, commits }: RouteState, oid: number): C
 
 /** Whether an Execute in a block is passed on, or the rest of its batch is taken message by message. */
 export function routeExecute(state: RouteState, prepared: Prepared): 'pass' | 'batch' {
+  if (prepared.kind.type === 'read' && mayLockUnseen(state, prepared)) return 'batch';
   return needsAttention(state, prepared.kind) || needsSettingsReport(state, prepared) ? 'batch' : 'pass';
 }
 
@@ -187,8 +192,16 @@ export function needsSettingsReport({ classifier, transaction }: RouteState, { k
 }
 
 /** True if a statement may run a trigger or function that takes advisory locks, whatever its text says. */
-export const mayTakeHiddenLocks = ({ classifier, link }: RouteState): boolean =>
-  classifier.hidesAdvisoryLocks && !link.clientReadOnly;
+export const mayTakeHiddenLocks = ({ classifier, link, doubtsLocks }: RouteState): boolean =>
+  (classifier.hidesAdvisoryLocks || doubtsLocks === true) && !link.clientReadOnly;
+
+/** True if a read in a block may take or release advisory locks through an object that has changed lately. */
+export function mayLockUnseen({ classifier, advisoryIfUsed, link }: RouteState, prepared?: Prepared): boolean {
+  if (!classifier.hidesAdvisoryLocks || link.status === 'E') return false;
+  if (advisoryIfUsed?.isFollowed === true && !advisoryIfUsed.any) return false;
+  if (classifier.changingSince !== undefined) return true;
+  return prepared !== undefined && classifier.unsafeSince.affects(prepared.edition ?? 0, prepared.words);
+}
 
 /** True if a statement makes the open transaction SERIALIZABLE. */
 export const makesSerializable = ({ kind }: { readonly kind: StatementKind }): boolean =>
@@ -196,3 +209,7 @@ export const makesSerializable = ({ kind }: { readonly kind: StatementKind }): b
 
 /** True if a statement creates a temporary table. */
 export const isTemporary = (kind: StatementKind): boolean => kind.type === 'write' && kind.temporary !== undefined;
+
+/** True if a statement creates a temporary object, or is LISTEN or UNLISTEN. */
+export const concernsSession = (kind: StatementKind): boolean =>
+  isTemporary(kind) || (kind.type === 'write' && kind.listens === true);

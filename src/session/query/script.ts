@@ -1,5 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
-import { withoutCalls } from '../../sql/advisory.ts';
+import { RELEASED, withoutCalls } from '../../sql/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { countCharacters } from '../../sql/encodings.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
@@ -24,15 +24,15 @@ import { queryMessage, queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
 import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import { examineCall, runCall } from '../features/call.ts';
-import { commitTransaction } from '../commit/commit.ts';
-import { sendProbe } from '../commit/probe.ts';
+import { commitImplicit } from '../commit/explicit.ts';
 import { rollBack, takeOwnFailure } from '../commit/rollback.ts';
 import { exclusive } from '../features/exclusive.ts';
 import { failTransaction } from './fail.ts';
+import { keepListening } from '../features/listening.ts';
 import { attendReads } from '../features/reads.ts';
 import { withCopyData } from './wrapped.ts';
 import { noteSkippedChecks, tellBeforeChange, tellBeforeReset } from '../features/session-state.ts';
-import { noteOfSession, openTemporarySchema } from '../features/temporary-tables.ts';
+import { noteOfSession, openIfNeeded } from '../features/temporary-tables.ts';
 import { isTemporary, mayTakeHiddenLocks } from './route.ts';
 import { leaseFor, leaseForSerializable, needsLease, noteModes } from '../features/lease.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
@@ -101,8 +101,8 @@ export class Script {
     yield* settled(context);
     if (mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
     this.#block.followServer();
-    if (this.#block.state === 'none' && this.#parts.some(({ kind }) => kind.type === 'begin' || isTemporary(kind)))
-      openTemporarySchema(context, 'simple');
+    const mayMakeTemporary = this.#parts.some(({ kind }) => kind.type === 'begin' || isTemporary(kind));
+    if (this.#block.state === 'none') openIfNeeded(context, 'simple', mayMakeTemporary);
     if (this.#isExclusive) {
       const [part] = this.#parts;
       const { kind, locks } = part;
@@ -119,7 +119,7 @@ export class Script {
   *#committingCall(): Procedure<boolean> {
     const [part] = this.#parts;
     if (this.#block.state !== 'none' || !this.#isSingle || !mayCommit(part.kind)) return false;
-    const call = yield* examineCall(this.#context, 'simple', this.#sql(part));
+    const call = yield* examineCall(this.#context, 'simple', { sql: this.#sql(part), kind: part.kind });
     if (call === undefined) return false;
     const takesLocks = part.kind.type === 'locking';
     yield* runCall(this.#context, call, { style: 'simple', messages: queryMessage, locks: part.locks, takesLocks });
@@ -161,7 +161,7 @@ export class Script {
       yield* settleLocks(context, 'simple');
       return;
     }
-    const error = yield* commitTransaction(context, 'simple', sendProbe(context, 'simple'));
+    const error = yield* commitImplicit(context, 'simple');
     yield* settleLocks(context, 'simple');
     if (error === undefined) this.#last?.release();
     else context.client.push(error);
@@ -222,6 +222,7 @@ export class Script {
       case 'lock':
         return yield* this.#lock(part, kind.locks);
       case 'locking':
+        if (kind.releases === true) return yield* this.#block.refuse(refused(RELEASED.reason, RELEASED.hint));
         return yield* this.#locking(part, kind.byOid);
       case 'write':
         return yield* this.#context.classifier.firesAdvisoryLocks ? this.#locking(part, false) : this.#plain(part);
@@ -264,12 +265,12 @@ export class Script {
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;
     const segment = this.#segment(part);
-    if (part.kind.type === 'write') noteOfSession(this.#context, part.kind);
+    if (part.kind.type === 'write') yield* noteOfSession(this.#context, part.kind, this.#sql(part));
     const run = this.#send(segment, this.#sqlToRun(part));
     yield* 'asksReadOnly' in part.kind ? this.#block.withClientsDefault(run) : run;
     if (part.kind.type !== 'local') return;
     this.#context.backend.statements.forget(part.kind.forgets);
-    if (part.kind.forgets.what === 'everything') this.#context.advisory.discarded();
+    if (part.kind.forgets.what === 'everything') this.#context.advisory.expectRelease();
   }
 
   *#lock(part: Part, statement: LockStatement): Procedure {
@@ -366,7 +367,8 @@ export class Script {
     tellBeforeReset(this.#context, kind);
     if (kind.sql !== undefined) {
       const segment = this.#context.clientSegment();
-      yield* this.#send(segment, kind.sql);
+      segment.instead = keepListening(this.#context, kind);
+      yield* this.#send(segment, segment.instead?.sql ?? kind.sql);
       if (this.#failed) return;
       segment.release();
       this.#last = undefined;

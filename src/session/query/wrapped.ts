@@ -9,12 +9,13 @@ import type { Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import type { ClientSegment, Skip } from '../backend/segments.ts';
 import { settleLocks } from '../features/advisory-locks/taking.ts';
-import { commitTransaction } from '../commit/commit.ts';
-import { sendProbe } from '../commit/probe.ts';
+import { commitImplicit } from '../commit/explicit.ts';
+import { sendProbeAhead } from '../commit/probe.ts';
 import type { Probe } from '../commit/probe.ts';
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { undo } from './fail.ts';
 import { noteSkippedChecks } from '../features/session-state.ts';
+import { openIfNeeded } from '../features/temporary-tables.ts';
 import { mayTakeHiddenLocks } from './route.ts';
 import { leaseFor } from '../features/lease.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
@@ -52,6 +53,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   }
   context.hooks.count('wrapped');
   if (parts.takesLocks === true || mayTakeHiddenLocks(context)) yield* beginUnforeseen(context);
+  openIfNeeded(context, style);
   const begin = context.injectBegin(style);
   const isQuery = message[0] === Frontend.query;
   const kind = certain ? WRITE : parts.isRead === true ? READ : MAYBE;
@@ -71,9 +73,10 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   statement.closed = true;
   context.link.add(statement, message);
   // While it waits for CopyData the server would take the probe for a protocol violation.
-  const probe = copyIn ? undefined : sendProbe(context, style);
+  const probe = copyIn ? undefined : sendProbeAhead(context, style);
   yield* withCopyData(context, statement);
   yield* concludeImplicit(context, style, { begin, statement, probe });
+  if (context.hasLocksToSettle && !context.backend.isLost) yield* settleLocks(context, style);
   context.sendReady();
 }
 
@@ -115,7 +118,7 @@ function* concludeImplicit(
     // Nothing that is wrapped can end a transaction block; if something does, it must not go unnoticed.
     context.hooks.log.error({ database: context.database }, 'a statement ended the transaction it was wrapped in');
   }
-  const error = yield* commitTransaction(context, style, probe ?? sendProbe(context, style));
+  const error = yield* commitImplicit(context, style, probe);
   if (error === undefined) statement?.release();
   else context.client.push(error);
 }

@@ -32,7 +32,7 @@ export function remoteSchema(
       get nodes() {
         return mirror.settings.nodes;
       },
-      claim: (database, relation) => core.request('claimSequence', database, relation),
+      claim: (database, relation, wasSet) => core.request('claimSequence', database, relation, wasSet),
       extend: (database, relation) => core.request('extendSequence', database, relation),
       suspect: (database, schema, table) => core.request('suspectSequences', database, schema, table),
     },

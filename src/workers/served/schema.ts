@@ -16,7 +16,7 @@ export class ServedSchema {
       if (job.result !== undefined) this.#jobs.delete(number);
     };
     this.calls = {
-      claimSequence: (database, relation) => sequences.claim(database, relation),
+      claimSequence: (database, relation, wasSet) => sequences.claim(database, relation, wasSet),
       extendSequence: (database, relation) => sequences.extend(database, relation),
       suspectSequences: (database, schema, table) => sequences.suspect(database, schema, table),
       fetchFronts: (database, targets) => fronts.fetch(database, targets),

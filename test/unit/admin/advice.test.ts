@@ -82,7 +82,7 @@ describe('advice', () => {
 
   it('tells how to replace data that are too old', () => {
     const reclone = { state: 'held', method: null, donor: null, bytes: 0, total: 0, problem: 'reclone.mode is manual' };
-    expect(advise({ ...HEALTHY, ...REFUSES, reclone } as ClusterStatus)[0]).toContain('pgmm reclone --config FILE');
+    expect(advise({ ...HEALTHY, ...REFUSES, reclone } as ClusterStatus)[0]).toContain('"pgmm reclone" here');
   });
 
   it('says what old transactions in doubt wait for', () => {

@@ -19,7 +19,14 @@ describe('metrics', () => {
         'pgmm_catch_up_entries',
         'pgmm_catch_up_seconds',
       ],
-      ...['pgmm_client_connections', 'pgmm_committed_index', 'pgmm_conflicts_total', 'pgmm_event_loop_lag_seconds'],
+      ...[
+        'pgmm_client_connections',
+        'pgmm_committed_index',
+        'pgmm_compared_timestamp_seconds',
+        'pgmm_conflicts_total',
+        'pgmm_differences',
+        'pgmm_event_loop_lag_seconds',
+      ],
       ...[
         'pgmm_group_transactions',
         'pgmm_in_doubt_seconds',

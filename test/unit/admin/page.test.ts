@@ -49,10 +49,10 @@ describe('the status page', () => {
     expect({ ...samples[0].lag }).toEqual({ 'node 1': 0, 'node 2': null });
   });
 
-  it('keeps one minute', () => {
+  it('keeps five minutes', () => {
     const { samples, remember } = load();
     for (let second = 1; second <= 1000; second++) remember(at(second), second * 1000);
-    expect(samples).toHaveLength(61);
+    expect(samples).toHaveLength(301);
   });
 
   it('leaves a gap for a restart and for polls that failed', () => {

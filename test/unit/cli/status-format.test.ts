@@ -52,5 +52,8 @@ it('does not call the PostgreSQL down that a witness does not have', () => {
 
 it('names a node whose older proxy has security gaps', () => {
   const added = formatStatus({ ...STATUS, insecurePeers: [2] }).filter((line) => !formatStatus(STATUS).includes(line));
-  expect(added).toEqual(['  security       node 2 runs an older proxy with known gaps: upgrade it']);
+  expect(added).toEqual([
+    '  security       node 2 runs an older proxy with known gaps: upgrade it',
+    expect.stringContaining('to do          Upgrade pgmm on node 2.'),
+  ]);
 });

@@ -66,6 +66,7 @@ async function pair(): Promise<(self: NodeId, mode: Mode, own: CertificateFiles)
       onBulk: (_from, message) => heard.push(`${'bytes' in message ? message.bytes.length : 0} bytes`),
       onUp: () => undefined,
       onDown: () => undefined,
+      onStopped: () => undefined,
       onWentBack: () => undefined,
     });
     open.push(links);

@@ -1,7 +1,7 @@
 import net from 'node:net';
 import { once } from 'node:events';
 import pino from 'pino';
-import { afterEach, describe, expect, it } from 'vitest';
+import { afterEach, describe, expect, it, vi } from 'vitest';
 import { greet, receive, type LinkKind } from '../../../src/cluster/links/handshake.ts';
 import { PeerLinks, type Address } from '../../../src/cluster/links/peer-links.ts';
 import { PeerLogs, type ShownLog } from '../../../src/cluster/identity/peer-logs.ts';
@@ -41,6 +41,7 @@ describe('the links between two nodes', () => {
     return async (self, log, peerLogs, { secret = 'secret', port } = {}) => {
       const wentBack: LogIndex[] = [];
       const heard: string[] = [];
+      const stopped: NodeId[] = [];
       const warnings: string[] = [];
       const listen = port === undefined ? peers.get(nodeId(self))! : address(port);
       const links = new PeerLinks({
@@ -58,11 +59,12 @@ describe('the links between two nodes', () => {
         onBulk: () => undefined,
         onUp: () => undefined,
         onDown: () => undefined,
+        onStopped: (peer) => stopped.push(peer),
         onWentBack: (had) => wentBack.push(had),
       });
       open.push(links);
       await links.start();
-      return { links, peers, port: listen.port, wentBack, heard, warnings };
+      return { links, peers, port: listen.port, wentBack, heard, stopped, warnings };
     };
   }
 
@@ -81,6 +83,30 @@ describe('the links between two nodes', () => {
     await waitFor('node 2 hears node 1', () => second.heard.includes('committed'));
     expect(first.heard).toEqual([]);
     expect(first.wentBack).toEqual([]);
+  });
+
+  it('report a peer as stopped only when its connection has ended and its port refuses', async () => {
+    const start = await pair();
+    const first = await start(1, { name: 'a', last: logIndex(0) }, new PeerLogs());
+    const second = await start(2, { name: 'b', last: logIndex(0) }, new PeerLogs());
+    await waitFor('both links are up', () => first.links.isUp(two) && second.links.isUp(one));
+    expect(first.stopped).toEqual([]);
+
+    const closed = { host: '127.0.0.1', port: await freePort() };
+    const dialled = vi.spyOn(net, 'connect');
+    const attempts = () => dialled.mock.calls.filter(([to]) => (to as unknown as Address).port === closed.port).length;
+    await open.pop()!.stop();
+    await waitFor('node 2 is reported again and again', () => first.stopped.length > 1);
+    expect(new Set(first.stopped)).toEqual(new Set([two]));
+    // Only the direction from node 1 is refused.
+    const socket = await connectTo(first, 'control');
+    first.links.follow([{ id: two, peer: closed }]);
+    await waitFor('node 1 is refused', () => attempts() > 2);
+    const reported = first.stopped.length;
+    await waitFor('node 1 is refused further', () => attempts() > 8);
+    expect(first.stopped).toHaveLength(reported);
+    socket.destroy();
+    await waitFor('node 2 is reported again', () => first.stopped.length > reported);
   });
 
   it('note down the log of whoever has proven that it knows the secret', async () => {
@@ -133,7 +159,7 @@ describe('the links between two nodes', () => {
 
   it('tell whether a message got away, also when the other one resets the connection instead of reading it', async () => {
     const start = await pair();
-    const { links, peers } = await start(2, { name: 'b', last: logIndex(0) }, new PeerLogs());
+    const { links, peers, warnings } = await start(2, { name: 'b', last: logIndex(0) }, new PeerLogs());
     const accepted: net.Socket[] = [];
     const deaf = net.createServer((socket) => {
       socket.on('error', () => undefined);
@@ -152,6 +178,9 @@ describe('the links between two nodes', () => {
     const sent = links.sendBulk(one, piece);
     for (const socket of accepted) socket.resetAndDestroy();
     expect(await sent).toBe(false);
+    // Only the caller knows whether the peer is a member, and so whether its end deserves a warning.
+    await waitFor('the link is down', () => !links.isUp(one));
+    expect(warnings).toEqual([]);
   });
 
   it.each([
@@ -176,5 +205,6 @@ interface End {
   readonly port: number;
   readonly wentBack: LogIndex[];
   readonly heard: string[];
+  readonly stopped: NodeId[];
   readonly warnings: string[];
 }

@@ -23,9 +23,9 @@ describe('config.example.yaml', () => {
     expect(() => parseConfig(read(FILE), FILE)).toThrow('at least 16 characters');
   });
 
-  it('has the default values, except for the databases and the admin port', () => {
-    const { node, cluster, nodes, databases, admin } = parse(exampleConfig()) as Record<string, unknown>;
-    const chosen = JSON.stringify({ node, cluster, nodes, databases, admin });
+  it('has the default values, except for the databases, the admin port, the guard and the log', () => {
+    const { node, cluster, nodes, databases, admin, guard, log } = parse(exampleConfig()) as Record<string, unknown>;
+    const chosen = JSON.stringify({ node, cluster, nodes, databases, admin, guard, log });
     expect(parseConfig(exampleConfig(), FILE)).toEqual(parseConfig(chosen, FILE));
   });
 
@@ -42,6 +42,7 @@ describe('config.example.yaml', () => {
       postgres: { host: postgres.host, port: postgres.port, user: postgres.user },
       passwordFile: undefined,
       peerTls: undefined,
+      guard: 'on',
       admin: { access: admin.access, join: admin.join },
       nodes: [{ id: node, peer: own.peer, postgres: { host: own.peer.host, port: 5432 }, client: own.client }],
     });

@@ -301,14 +301,9 @@ describe('how data are replaced by a copy', () => {
     expect(missing('reclone: { data_directory: d, start: s }')).toEqual([`reclone.stop: ${needed}`]);
   });
 
-  it('needs a database to work from where it is a logical one', () => {
-    const [problem, ...others] = problemsOf(
-      `${MINIMAL}databases: [postgres, template1]\nreclone: { method: logical }\n`,
-    );
-    expect(others).toEqual([]);
-    expect(problem).toContain(
-      'reclone.method: expected another method, or a database that is not listed under "databases"',
-    );
+  it('can be a logical one where all databases are replicated', () => {
+    const text = `${MINIMAL}databases: [postgres, template1]\nreclone: { method: logical }\n`;
+    expect(parseConfig(text, 'pgmm.yaml').reclone.method).toBe('logical');
   });
 });
 

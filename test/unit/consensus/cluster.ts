@@ -208,6 +208,7 @@ export class Cluster {
     else if (dice < 934) this.#restart(node);
     else if (dice < 938) this.#partition();
     else if (dice < 942) this.#cut.clear();
+    else if (dice < 943) this.#step(node, { type: 'stopped', voter: this.#pick(this.#nodes).id });
     else if (dice < 945) this.#step(node, { type: 'campaign' });
     else if (dice < 950) this.#step(node, { type: 'transferLeadership', to: this.#pick(this.#nodes).id });
     else if (dice < 980) this.#maintain(node);

@@ -141,3 +141,32 @@ test('a voter whose log was lost makes the leader that counts on it begin a new 
     { type: 'appendRejected', hintIndex: 0 },
   ]);
 });
+
+/** The ticks after which a follower of node 2 asks for pre-votes, if it is told that this voter has stopped. */
+function ticksToCampaign(id: number, stopped: number): number {
+  const state = { hardState: { term: 5, votedFor: null }, snapshot: null, entries: [] };
+  const core = new RaftCore({ ...config, id: nodeId(id) }, state);
+  receive(core, append(0, 0, [], 0));
+  for (let ticks = 1; ; ticks++) {
+    core.step({ type: 'stopped', voter: nodeId(stopped) });
+    if (core.step({ type: 'tick' }).messages.some(({ message }) => message.type === 'preVote')) return ticks;
+  }
+}
+
+test('followers campaign one after the other when their leader has stopped, and not when another voter has', () => {
+  expect([ticksToCampaign(1, 2), ticksToCampaign(3, 2)]).toEqual([1, 4]);
+  expect(ticksToCampaign(1, 3)).toBeGreaterThanOrEqual(config.electionTicks);
+});
+
+test('reports of a stopped leader do not cut short the election that follows', () => {
+  const core = restored(5, []);
+  receive(core, append(0, 0, [], 0));
+  core.step({ type: 'stopped', voter: nodeId(2) });
+  core.step({ type: 'tick' });
+  receive(core, { type: 'preVoteReply', term: 5, forTerm: 6, granted: true }, 3);
+  for (let tick = 1; tick < config.electionTicks; tick++) {
+    core.step({ type: 'stopped', voter: nodeId(2) });
+    core.step({ type: 'tick' });
+  }
+  expect([core.role, core.term]).toEqual(['candidate', 6]);
+});

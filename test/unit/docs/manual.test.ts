@@ -86,7 +86,7 @@ describe('the manual', () => {
     const files = [
       ...['src', 'test', 'bench'].flatMap((folder) => filesIn(folder, '.ts')),
       ...['.json', '.yaml', '.yml', 'Dockerfile'].flatMap((ending) => filesIn('docker', ending)),
-      ...filesIn('packaging', ''),
+      ...['.service', '.yaml'].flatMap((ending) => filesIn('packaging', ending)),
       ...['config.example.yaml', 'CONTRIBUTING.md', ...PAGES],
     ];
     const mentions = files.flatMap((file) =>

@@ -106,7 +106,7 @@ describe('when a copy is made', () => {
 
   it('is not of data that have what no other node has, unless somebody asks for it and there are no others', async () => {
     start({ donors: () => [{ node: TWO, committed: STANDS_AT, bypassed: true }] });
-    await held('bypassed the proxy of node 2');
+    await held('may have bypassed the proxy of node 2');
     request();
     await isAsked(TWO);
   });

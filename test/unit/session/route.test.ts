@@ -8,6 +8,8 @@ import type { RouteState } from '../../../src/session/query/route.ts';
 import { Classifier } from '../../../src/sql/classifier.ts';
 import { loadParser } from '../../../src/sql/parser.ts';
 import type { TransactionStatus } from '../../../src/wire/codes.ts';
+import type { Lsn } from '../../../src/runtime/ids.ts';
+import { UnsafeSince } from '../../../src/sql/unsafe-since.ts';
 
 beforeAll(loadParser);
 
@@ -31,11 +33,19 @@ function classified(sql: string): Classified {
   return query;
 }
 
+const CLASSIFIER = {
+  firesAdvisoryLocks: false,
+  hidesAdvisoryLocks: false,
+  dependsOnSession: undefined,
+  changingSince: undefined,
+  unsafeSince: new UnsafeSince(),
+};
+
 /** Frozen, so that a route that changes it throws. */
 const stateOf = (status: TransactionStatus, more: Partial<RouteState> = {}): RouteState =>
   Object.freeze({
     link: Object.freeze({ status, clientReadOnly: false }),
-    classifier: { firesAdvisoryLocks: false, hidesAdvisoryLocks: false, dependsOnSession: undefined },
+    classifier: CLASSIFIER,
     commits: { refusal: () => undefined },
     transaction: Object.freeze({ hasRun: true }),
     advisoryIfUsed: undefined,
@@ -44,7 +54,8 @@ const stateOf = (status: TransactionStatus, more: Partial<RouteState> = {}): Rou
   });
 
 const REFUSING = { commits: { refusal: () => NO_QUORUM } };
-const TRIGGERS = { classifier: { firesAdvisoryLocks: true, hidesAdvisoryLocks: true, dependsOnSession: undefined } };
+const TRIGGERS = { classifier: { ...CLASSIFIER, firesAdvisoryLocks: true, hidesAdvisoryLocks: true } };
+const NEW_SCHEMA = { classifier: { ...TRIGGERS.classifier, changingSince: 1n as Lsn } };
 
 describe('what a Query needs before it runs', () => {
   it.each<[TransactionStatus, string, object, Partial<RouteState>?]>([
@@ -61,6 +72,9 @@ describe('what a Query needs before it runs', () => {
     ['I', 'FROBNICATE t', { type: 'wrap', write: { certain: false, locks: true, query: false } }],
     ['I', 'FROBNICATE t; COMMIT', { type: 'check' }],
     ['T', 'SELECT 1', { type: 'pass', control: false }],
+    ['T', 'SELECT 1', { type: 'pass', control: false }, TRIGGERS],
+    ['T', 'SELECT 1', { type: 'doubtful read' }, NEW_SCHEMA],
+    ['T', 'SELECT 1', { type: 'doubtful read' }, { ...NEW_SCHEMA, advisoryIfUsed: { any: true, isFollowed: true } }],
     ['T', UPDATE, { type: 'pass', control: false }],
     ['T', UPDATE, { type: 'refuse', error: NO_QUORUM }, REFUSING],
     ['T', UPDATE, { type: 'locking' }, TRIGGERS],
@@ -70,7 +84,7 @@ describe('what a Query needs before it runs', () => {
     ['T', 'COMMIT', { type: 'commit' }],
     ['T', 'COMMIT AND CHAIN', { type: 'script' }],
     ['T', 'ROLLBACK', { type: 'pass', control: true }],
-    ['T', 'ROLLBACK', { type: 'script' }, { advisoryIfUsed: { any: true } }],
+    ['T', 'ROLLBACK', { type: 'script' }, { advisoryIfUsed: { any: true, isFollowed: false } }],
     ['E', UPDATE, { type: 'pass' }, REFUSING],
     ['E', 'CREATE TABLE u (n int)', { type: 'pass' }],
   ])('in status %s, %s: %j', (status, sql, route, more = {}) => {

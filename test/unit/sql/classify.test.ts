@@ -136,11 +136,7 @@ const REPLAYED = [
 ];
 
 /** Refused with 0A000. */
-const REFUSED = [
-  "declare c cursor with hold for select lo_put(1, 0, 'b')",
-  "security label on large object 1 is 'x'",
-  'create event trigger e on login execute function f()',
-];
+const REFUSED = ["security label on large object 1 is 'x'", 'create event trigger e on login execute function f()'];
 
 /** What they do in detail stands in jobs.test.ts. */
 const JOBS = [

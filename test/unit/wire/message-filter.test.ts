@@ -20,7 +20,10 @@ it('passes on exactly the messages that it is told to, however they are cut', as
     const bytes = Buffer.concat(all);
     const cuts = [0, ...places.toSorted((a, b) => a - b)];
     const heads: Buffer[] = [];
-    const filter = new MessageFilter(HEAD, (head) => heads.push(head) > 0 && head[0] === 1);
+    const filter = new MessageFilter(
+      () => HEAD,
+      (head) => heads.push(head) > 0 && head[0] === 1,
+    );
     const passed = await buffer(Readable.from(cuts.map((from, i) => bytes.subarray(from, cuts[i + 1]))).pipe(filter));
     expect(passed).toEqual(Buffer.concat(all.filter(([type]) => type === 1)));
     expect(heads).toEqual(all.map((one) => one.subarray(0, HEAD)));
@@ -28,6 +31,9 @@ it('passes on exactly the messages that it is told to, however they are cut', as
 });
 
 it('fails at a length that no message has', async () => {
-  const filter = new MessageFilter(HEAD, () => true);
+  const filter = new MessageFilter(
+    () => HEAD,
+    () => true,
+  );
   await expect(buffer(filter.end(Buffer.from([1, 0, 0, 0, 3])))).rejects.toThrow('invalid length');
 });

@@ -50,6 +50,7 @@ test("PostgreSQL's errors, sets and large numbers arrive as what they are", asyn
   const error = new PgError('40001', 'lost', { severity: 'FATAL', detail: 'd', position: 3, fields: { t: 'table' } });
   const value = { outcome: [{ error }], names: new Set(['a']), position: 2n ** 60n, limit: Infinity };
   expect(await near.request('echo', value)).toStrictEqual(value);
+  expect(value.outcome[0].error).toBe(error);
   await expect(near.request('fail', error)).rejects.toStrictEqual(error);
 });
 

@@ -43,6 +43,8 @@ export class SessionLocks {
   /** A statement was undone for want of a lock, and may be run again. */
   #undone = false;
   #excused: string | undefined;
+  /** True if the cluster has granted all locks that the followed statements have taken. */
+  #isClaimed = false;
 
   constructor(cluster: ClusterLocks | undefined, database: string, lost: (error: PgError) => void) {
     this.#open = () => cluster?.open(database, lost);
@@ -89,7 +91,7 @@ export class SessionLocks {
   /** Before a statement that may take locks of its own accord; see unforeseen.ts. */
   follow(options: Omit<UnforeseenOptions, 'took'>): void {
     this.#session ??= this.#open();
-    this.#undone = false;
+    this.#undone = this.#isClaimed = false;
     this.#unforeseen = this.#session?.unforeseen({
       ...options,
       took: (lock) => {
@@ -114,9 +116,13 @@ export class SessionLocks {
     return this.#unforeseen?.claim(lock, wake);
   }
 
+  noteClaimed(): void {
+    this.#isClaimed = true;
+  }
+
   /** Whether a failure may come of a lock that another node had at the same time. Never the same one twice in a row. */
   excuses(failure: string): boolean {
-    if (failure === this.#excused || this.#unforeseen?.isContested() !== true) return false;
+    if (this.#isClaimed || failure === this.#excused || this.#unforeseen?.isContested() !== true) return false;
     this.#excused = failure;
     this.#undone = true;
     return true;
@@ -194,8 +200,8 @@ export class SessionLocks {
     if (this.#untilEnd) this.dirty = true;
   }
 
-  /** DISCARD ALL is about to run. */
-  discarded(): void {
+  /** A statement that may release locks is about to run, such as DISCARD ALL. */
+  expectRelease(): void {
     if (this.#held.size > 0) this.dirty = true;
   }
 

@@ -1,4 +1,5 @@
 import { PgError } from '../../../runtime/errors.ts';
+import { reachesLocks } from '../../../sql/advisory.ts';
 import { answered, refused } from '../../context.ts';
 import type { Context, Procedure } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
@@ -22,6 +23,20 @@ export function* beginUnforeseen(context: Context): Procedure {
   while (!advisory.isReady && context.aborted === undefined) yield;
 }
 
+/**
+ * Before a statement that defines an object. Side-effect analysis sees neither uncommitted nor temporary objects, so
+ * the session itself records that one may take advisory locks, for as long as `scope` lasts.
+ */
+export function* noteDefinition(context: Context, sql: Buffer, scope: { definesLocks: boolean }): Procedure {
+  const { advisoryIfUsed, classifier, commits } = context;
+  if (commits.advisoryLocks === undefined) return;
+  // The definition may also name a function that has not been analyzed yet.
+  const mayRelease = classifier.changingSince !== undefined && advisoryIfUsed?.any === true;
+  if (!mayRelease && !reachesLocks(context.decode(sql, 0, sql.length), classifier.lockingFunctions)) return;
+  scope.definesLocks = true;
+  if (!context.advisory.isFollowed) yield* beginUnforeseen(context);
+}
+
 /** After the statement. Answers why it must not have happened. */
 export function* claimUnforeseen(context: Context, style: Style, byOid: boolean): Procedure<PgError | undefined> {
   const asked = context.injectFixed(style, HELD_SQL);
@@ -41,6 +56,8 @@ export function* claimLocks(
 ): Procedure<PgError | undefined> {
   const { advisory } = context;
   const news = held.filter((lock) => !advisory.has(lock));
+  const hasReleased = held.length - news.length < advisory.held.length;
+  if (hasReleased) advisory.dirty = true;
   let error = byOid && news.length > 0 ? yield* namedByOid(context, style, news) : undefined;
   for (const lock of news) {
     if (error !== undefined) break;
@@ -50,7 +67,8 @@ export function* claimLocks(
     advisory.endWithTransaction();
     advisory.dirty = true;
   }
-  if (error !== undefined) advisory.disown(news);
+  if (error === undefined) advisory.noteClaimed();
+  else advisory.disown(news);
   return error;
 }
 

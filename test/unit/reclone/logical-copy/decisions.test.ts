@@ -113,10 +113,11 @@ describe('names', () => {
     expect(() => copyName('ü'.repeat(27))).toThrow('leaves no room');
   });
 
-  it('of databases to work from are of one that is not replaced', () => {
+  it('of databases to work from are of one that is not replaced, or at least not the first', () => {
     expect(maintenanceDatabase(['app'], 'admin')).toBe('admin');
     expect(maintenanceDatabase(['app', 'postgres'], 'postgres')).toBe('template1');
-    expect(() => maintenanceDatabase(['postgres', 'template1'], 'postgres')).toThrow('must connect to a database');
+    expect(maintenanceDatabase(['postgres', 'template1'], 'postgres')).toBe('template1');
+    expect(maintenanceDatabase(['app', 'postgres', 'template1'], 'postgres')).toBe('postgres');
   });
 });
 

@@ -1,0 +1,92 @@
+# Three nodes. Not tried on a real cluster; see docs/tools/kubernetes.md.
+apiVersion: v1
+kind: ConfigMap
+metadata: { name: pgmm }
+data:
+  # Each pod puts its own `node` in front.
+  common.yaml: |
+    cluster: { name: app, secret_file: /secrets/secret }
+    data_dir: /var/lib/pgmm/data
+    admin: { host: 0.0.0.0, access: token }
+    postgres: { host: 127.0.0.1, password_file: /secrets/password }
+    databases: [app]
+    guard: 'on'
+    nodes:
+      - { id: 1, peer: { host: pgmm-0.pgmm-peers, port: 6433 }, postgres: { host: pgmm-0.pgmm-peers, port: 5432 } }
+      - { id: 2, peer: { host: pgmm-1.pgmm-peers, port: 6433 }, postgres: { host: pgmm-1.pgmm-peers, port: 5432 } }
+      - { id: 3, peer: { host: pgmm-2.pgmm-peers, port: 6433 }, postgres: { host: pgmm-2.pgmm-peers, port: 5432 } }
+---
+# Nodes must find each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata: { name: pgmm-peers }
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { app: pgmm }
+  ports: [{ name: peers, port: 6433 }, { name: admin, port: 6434 }]
+---
+apiVersion: v1
+kind: Service
+metadata: { name: pgmm }
+spec:
+  selector: { app: pgmm }
+  ports: [{ name: postgresql, port: 5432, targetPort: 6432 }]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: { name: pgmm }
+spec:
+  maxUnavailable: 1
+  selector: { matchLabels: { app: pgmm } }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: { name: pgmm }
+spec:
+  replicas: 3
+  serviceName: pgmm-peers
+  podManagementPolicy: Parallel
+  selector: { matchLabels: { app: pgmm } }
+  template:
+    metadata: { labels: { app: pgmm } }
+    spec:
+      securityContext: { fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch }
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - { topologyKey: kubernetes.io/hostname, labelSelector: { matchLabels: { app: pgmm } } }
+      containers:
+        - name: postgres
+          image: postgres:18
+          args: [-c, wal_level=logical, -c, max_prepared_transactions=240]
+          env:
+            - { name: POSTGRES_DB, value: app }
+            - { name: POSTGRES_PASSWORD_FILE, value: /secrets/password }
+            # The proxy's connections for its clients must not be trusted.
+            - { name: POSTGRES_INITDB_ARGS, value: --auth-host=scram-sha-256 }
+          volumeMounts:
+            - { name: postgres, mountPath: /var/lib/postgresql }
+            - { name: secrets, mountPath: /secrets, readOnly: true }
+        - name: pgmm
+          image: pg-multimaster
+          command:
+            - sh
+            - -ec
+            - |
+              echo "node: $(expr "${HOSTNAME##*-}" + 1)" | cat - /config/common.yaml >/tmp/pgmm.yaml
+              exec pgmm run --config /tmp/pgmm.yaml
+          readinessProbe: { httpGet: { path: /readyz, port: 6434 }, periodSeconds: 2 }
+          livenessProbe: { httpGet: { path: /healthz, port: 6434 }, periodSeconds: 10, failureThreshold: 30 }
+          volumeMounts:
+            - { name: pgmm, mountPath: /var/lib/pgmm }
+            - { name: config, mountPath: /config }
+            - { name: secrets, mountPath: /secrets, readOnly: true }
+      volumes:
+        - { name: config, configMap: { name: pgmm } }
+        - { name: secrets, secret: { secretName: pgmm } }
+  volumeClaimTemplates:
+    - metadata: { name: postgres }
+      spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 20Gi } } }
+    - metadata: { name: pgmm }
+      spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 5Gi } } }

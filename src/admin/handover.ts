@@ -1,0 +1,56 @@
+import { createCipheriv, createDecipheriv, createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
+import type { NamedValues } from '../postgres/server-profile.ts';
+
+/** What a member tells a new node in confidence. */
+export interface Handover {
+  readonly secret: string;
+  readonly settings: NamedValues;
+  /** The lines of pg_hba.conf for TCP connections. */
+  readonly hostLines: readonly string[];
+}
+
+export interface SealedHandover {
+  readonly iv: string;
+  readonly content: string;
+  readonly tag: string;
+}
+
+/** Seconds. */
+const TOKEN_LIFETIME = 24 * 3600;
+const CIPHER = 'aes-256-gcm';
+
+const mac = (key: string, ...parts: string[]): Buffer => createHmac('sha256', key).update(parts.join('\n')).digest();
+const tokenUntil = (secret: string, expiry: string): string =>
+  `${expiry}.${mac(secret, 'pgmm join token', expiry).toString('hex').slice(0, 32)}`;
+
+/** Until it expires, a join token gives the cluster's secret. Any node can check it, so none has to store it. */
+export const joinToken = (secret: string, now: number = Date.now()): string =>
+  tokenUntil(secret, String(Math.floor(now / 1000) + TOKEN_LIFETIME));
+
+/** The query with which a new node shows that it has a token, which does not travel. */
+export const askForHandover = (token: string): string =>
+  new URLSearchParams({ expiry: token.split('.')[0], proof: mac(token, 'proof').toString('hex') }).toString();
+
+/** The token that a query proves; undefined if it is wrong or has expired. */
+export function provenToken(secret: string, query: string, now: number = Date.now()): string | undefined {
+  const asked = new URLSearchParams(query);
+  const expiry = asked.get('expiry') ?? '';
+  const token = tokenUntil(secret, expiry);
+  const [given, expected] = [Buffer.from(asked.get('proof') ?? '', 'hex'), mac(token, 'proof')];
+  const isRight = given.length === expected.length && timingSafeEqual(given, expected);
+  return isRight && Number(expiry) * 1000 > now ? token : undefined;
+}
+
+export function seal(token: string, handover: Handover): SealedHandover {
+  const iv = randomBytes(12);
+  const cipher = createCipheriv(CIPHER, mac(token, 'key'), iv);
+  const content = Buffer.concat([cipher.update(JSON.stringify(handover)), cipher.final()]);
+  return { iv: iv.toString('hex'), content: content.toString('hex'), tag: cipher.getAuthTag().toString('hex') };
+}
+
+/** Throws unless the answer comes from a node that knows the secret. */
+export function unseal(token: string, { iv, content, tag }: SealedHandover): Handover {
+  const cipher = createDecipheriv(CIPHER, mac(token, 'key'), Buffer.from(iv, 'hex'), { authTagLength: 16 });
+  cipher.setAuthTag(Buffer.from(tag, 'hex'));
+  return JSON.parse(Buffer.concat([cipher.update(content, 'hex'), cipher.final()]).toString()) as Handover;
+}

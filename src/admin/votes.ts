@@ -1,0 +1,22 @@
+import type { ClusterStatus } from './status.ts';
+
+/** The votes that the cluster can depend on without this node, and the names of the voters that give none. */
+export function otherVotes(status: ClusterStatus): { votes: number; missing: string[] } {
+  const { node, nodes, witnesses = [], referee, voicelessPeers } = status;
+  const voters = [
+    // A node in maintenance may be stopped at any time.
+    ...nodes.map((one) => ({ ...one, isFit: one.state === 'member' && (one.report?.maintenance ?? null) === null })),
+    ...witnesses.map((one) => ({ ...one, isFit: true })),
+  ].filter(({ id }) => id !== node);
+  const missing = voters
+    .filter(({ id, reachable, isFit }) => !reachable || !isFit || voicelessPeers.includes(id))
+    .map(({ id }) => `node ${id}`);
+  if (referee !== null && referee.state !== 'active') missing.push('the referee');
+  return { votes: voters.length + Number(referee !== null) - missing.length, missing };
+}
+
+/** `2 of 3 nodes`: the members that this node reaches, itself included. */
+export function headcount({ nodes }: Pick<ClusterStatus, 'nodes'>): string {
+  const present = nodes.filter(({ state, reachable }) => state === 'member' && reachable);
+  return `${present.length} of ${nodes.length} ${nodes.length === 1 ? 'node' : 'nodes'}`;
+}

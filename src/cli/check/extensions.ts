@@ -1,0 +1,41 @@
+import type pg from 'pg';
+import type { Config } from '../../config/schema.ts';
+import { warning } from './result.ts';
+import type { CheckResult } from './result.ts';
+
+const MANUAL = 'See docs/reference/extensions.md.';
+
+/** Libraries whose background workers write to tables directly, and what to do about each. */
+const WORKERS: Readonly<Partial<Record<string, string>>> = {
+  pg_cron: `Let each job connect to a proxy and claim its run. ${MANUAL}`,
+  pg_partman_bgw: `Remove it from shared_preload_libraries, and schedule run_maintenance_proc() instead. ${MANUAL}`,
+  ...Object.fromEntries(
+    ['timescaledb', 'pg_squeeze', 'pg_net', 'pglogical', 'citus', 'pg_task', 'powa'].map((name) => [
+      name,
+      'Remove it from shared_preload_libraries, or keep its data in a database outside the cluster.',
+    ]),
+  ),
+};
+
+/** Work that starts inside the server bypasses the proxy. */
+export async function checkWorkers(client: pg.Client, { guard }: Config): Promise<CheckResult[]> {
+  const { rows } = await client.query<{ setting: string }>(
+    `SELECT setting FROM pg_catalog.pg_settings WHERE name = 'shared_preload_libraries'`,
+  );
+  const libraries = (rows.at(0)?.setting ?? '').split(',').map((one) => /(\w+)(?:\.so)?["\s]*$/.exec(one)?.[1] ?? '');
+  return libraries.flatMap((name) => {
+    const fix = Object.hasOwn(WORKERS, name) ? WORKERS[name] : undefined;
+    if (fix === undefined) return [];
+    const effect = guard === 'on' ? 'are refused' : 'would reach only this node';
+    const first = guard === 'on' ? '' : 'Set "guard: on" on every node.\n';
+    return [warning(`extension ${name}`, `its writes bypass the proxy, and ${effect}`, first + fix)];
+  });
+}
+
+/** Extensions of one database that a cluster cannot run. */
+export async function checkExtensions(client: pg.Client, database: string): Promise<CheckResult[]> {
+  const { rowCount } = await client.query(`SELECT FROM pg_catalog.pg_extension WHERE extname = 'pg_repack'`);
+  if (rowCount === 0) return [];
+  const fix = `Use VACUUM FULL, CLUSTER or REINDEX CONCURRENTLY instead. ${MANUAL}`;
+  return [warning(`extension pg_repack in ${database}`, 'is refused, as it would replace a table on one node', fix)];
+}

@@ -1,0 +1,137 @@
+import { randomBytes } from 'node:crypto';
+import { Command } from 'commander';
+import { isMap, type YAMLSeq } from 'yaml';
+import { adminToken } from '../admin/token.ts';
+import { loadConfig } from '../config/load.ts';
+import { isWitness, type Config } from '../config/schema.ts';
+import { editedConfig, rewriteConfig } from '../proxy/operations/config-file.ts';
+import { dropOwnSlots } from '../proxy/operations/leave.ts';
+import { inDatabase } from '../proxy/operations/own-connection.ts';
+import { endPrepared, findPrepared } from '../proxy/operations/prepared.ts';
+import { FENCED } from '../runtime/command-text.ts';
+import { lockDirectory, lockHolder } from '../runtime/directory-lock.ts';
+import { configOption } from './config-option.ts';
+import { archiveDecision, readDecision, recordDecision, type Decision } from './force-quorum/note.ts';
+import { examineSurvivor, type Salvage } from './force-quorum/survivor.ts';
+import { joinLine } from './join/token.ts';
+import { startProxy } from './join/watch.ts';
+import { ask, type Print } from './progress.ts';
+import { majorityOf, runningOthers } from './quorum.ts';
+import { forgetLog } from './restore/new-cluster.ts';
+import { familyOf, putLogAside } from './restore/note.ts';
+import { controlService, requireRoot } from './service.ts';
+import { adminOf, askStatus, askUnlessSilent } from './status/ask.ts';
+
+interface Options {
+  readonly config: string;
+  readonly commit?: readonly string[];
+  readonly pointInTime?: true;
+  readonly confirm?: string;
+  readonly force?: true;
+  readonly start?: true;
+  readonly dryRun?: true;
+}
+
+/** More lines would not be read. The recorded decision has them all. */
+const MOST_LINES = 200;
+
+/** `pgmm force-quorum`: this node founds a new cluster with its data, which supersedes the one without a majority. */
+export function forceQuorumCommand(print: Print = console.log): Command {
+  return new Command('force-quorum')
+    .description('continue with this node alone after the majority is lost permanently, and fence the other nodes')
+    .addOption(configOption('configuration file, which gets a new cluster.name and loses the other nodes'))
+    .option('--commit <gid...>', 'commit these in-doubt transactions instead of rolling them back')
+    .option('--point-in-time', 'the server was restored to a target: roll back all that was only prepared there')
+    .option('--confirm <cluster>', 'confirm with the name of the cluster, instead of at a prompt')
+    .option('--force', 'continue although another node may have newer data')
+    .option('--start', 'as root: stop the service first, and start it afterwards')
+    .option('--dry-run', 'show what would be done, but change nothing')
+    .action((options: Options) => forceQuorum(loadConfig(options.config), options, print));
+}
+
+async function forceQuorum(config: Config, options: Options, print: Print): Promise<void> {
+  const { node, dataDir } = config;
+  const { config: file, dryRun = false, start = false } = options;
+  if (isWitness(config)) throw new Error(`node ${node} is a witness: run this command on a node with data`);
+  if (start) requireRoot();
+  const unfinished = readDecision(dataDir);
+  const decision = unfinished ?? (await decide(config, options));
+  const { former, cluster, lines } = decision;
+  const text = aloneIn(file, config, decision);
+  for (const line of lines.length > MOST_LINES && !dryRun ? [...lines.slice(0, MOST_LINES), '…', lines.at(-1)!] : lines)
+    print(line);
+  print(`node ${node} would continue alone, and fence all other nodes of cluster "${former}"`);
+  if (dryRun) return;
+  const isRunning = lockHolder(dataDir) !== undefined;
+  if (isRunning && !start) throw new Error('the proxy is running: stop it first, or use sudo and --start');
+  if (unfinished === undefined) await confirm(former, options);
+  if (isRunning) await controlService({ action: 'stop' });
+  const release = lockDirectory(dataDir);
+  try {
+    if (unfinished === undefined && (await decide(config, options)).lines.join() !== lines.join())
+      throw new Error('the transactions have changed meanwhile, and the proxy is stopped: run this command again');
+    await recordDecision(dataDir, decision);
+    await endPrepared(config, await findPrepared(config, former), decision.toCommit);
+    // Those commits would look like writes that have bypassed the proxy.
+    await inDatabase(config, config.postgres.database, dropOwnSlots);
+    await forgetLog(config, [node]);
+    const aside = await putLogAside(dataDir);
+    await rewriteConfig(file, text);
+    print(`this list is kept in ${await archiveDecision(dataDir, aside)}`);
+  } finally {
+    release();
+  }
+  const alone = loadConfig(file);
+  print(`node ${node} is the only node of cluster "${cluster}"`);
+  if (start) await startProxy(alone, print);
+  else print('start the proxy now');
+  print(`take a new backup, and run this on each further machine, one after the other:\n  ${joinLine(alone)}`);
+}
+
+async function decide(config: Config, { commit = [], pointInTime, force }: Options): Promise<Decision> {
+  const running = lockHolder(config.dataDir) === undefined ? undefined : await askUnlessSilent(config);
+  const others = await runningOthers(config);
+  if ((running?.leader ?? null) !== null || others.length + 1 >= majorityOf(config)) {
+    const ids = [config.node, ...others.map(({ id }) => id)].join(', ');
+    throw new Error(`the quorum is not lost (running: node ${ids}): use "pgmm replace" or "pgmm nodes remove"`);
+  }
+  const salvage = await examineSurvivor(config, commit, pointInTime === true);
+  const objection = salvage.isFenced ? FENCED : await betterSurvivor(config, others, salvage);
+  if (objection !== undefined && force !== true) throw new Error(`${objection} (--force overrides this)`);
+  const { name } = config.cluster;
+  const { toCommit, lines } = salvage;
+  return { former: name, cluster: `${familyOf(name)}-r${randomBytes(4).toString('hex')}`, toCommit, lines };
+}
+
+/** Of several survivors, the one with the newest data continues. The others then copy it. */
+async function betterSurvivor(config: Config, others: Config['nodes'], own: Salvage): Promise<string | undefined> {
+  for (const other of others.filter(({ witness }) => !witness)) {
+    const status = await askStatus(adminOf(other), adminToken(config.cluster.secret)).catch(
+      (error: unknown) => error as Error,
+    );
+    if (status instanceof Error) return `node ${other.id} is running, but its admin port ${status.message}`;
+    if (status.cluster !== config.cluster.name) return `node ${other.id} belongs to cluster "${status.cluster}" by now`;
+    const committed = status.nodes.find(({ id }) => id === other.id)?.committed ?? 0;
+    const isAhead = committed >= own.committed && status.log.last > own.lastIndex;
+    if (isAhead || committed > own.committedThrough) return `node ${other.id} has newer data: run this command there`;
+  }
+  return undefined;
+}
+
+function aloneIn(file: string, { node, cluster: before }: Config, { former, cluster }: Decision): string {
+  return editedConfig(file, (document) => {
+    document.setIn(['cluster', 'name'], cluster);
+    document.setIn(['cluster', 'supersedes'], [...new Set([...(before.supersedes ?? []), former])]);
+    document.delete('referee');
+    const nodes = document.get('nodes') as YAMLSeq;
+    nodes.items = nodes.items.filter((item) => isMap(item) && item.get('id') === node);
+  });
+}
+
+async function confirm(cluster: string, options: Options): Promise<void> {
+  const question =
+    'Lost nodes that return and cannot reach this one would form a second cluster. Make sure that they stay off.\n' +
+    'Type the name of the cluster to continue: ';
+  if ((options.confirm ?? (await ask(question))) !== cluster)
+    throw new Error(`nothing was changed: once the lost nodes are certain to stay off, add --confirm ${cluster}`);
+}

@@ -1,0 +1,37 @@
+import { existsSync } from 'node:fs';
+import { rename } from 'node:fs/promises';
+import { join } from 'node:path';
+import { z } from 'zod';
+import { sync } from '../../reclone/files.ts';
+import { commandText } from '../../runtime/command-text.ts';
+import { replaceDurably } from '../../runtime/durable-file.ts';
+import { readNoted } from '../../runtime/noted.ts';
+
+/** In `data_dir` from the confirmation on, so that an interrupted command repeats the same decisions. */
+const FILE = 'force-quorum.json';
+
+const DECISION = z.object({
+  former: z.string(),
+  cluster: z.string(),
+  toCommit: z.array(z.string()).readonly(),
+  lines: z.array(z.string()).readonly(),
+});
+
+export type Decision = z.infer<typeof DECISION>;
+
+export const readDecision = (dataDir: string): Decision | undefined => readNoted(join(dataDir, FILE), DECISION);
+
+export const recordDecision = (dataDir: string, decision: Decision): Promise<void> =>
+  replaceDurably(join(dataDir, FILE), `${JSON.stringify(decision, null, 2)}\n`);
+
+/** Moves the finished decision to a directory, and returns its new path. */
+export async function archiveDecision(dataDir: string, directory: string): Promise<string> {
+  await rename(join(dataDir, FILE), join(directory, FILE));
+  for (const one of [directory, dataDir]) await sync(one);
+  return join(directory, FILE);
+}
+
+export function refuseUnfinishedDecision(dataDir: string): void {
+  if (existsSync(join(dataDir, FILE)))
+    throw new Error(`"${commandText('force-quorum')}" has not finished: run it again`);
+}

@@ -1,0 +1,135 @@
+import { join } from 'node:path';
+import { IdentityFile } from '../../cluster/identity/identity.ts';
+import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
+import { CommitProgress } from '../../commit/core/commit-progress.ts';
+import { planSalvage, type Resolution } from '../../commit/core/salvage.ts';
+import type { LogEntry } from '../../commit/core/types.ts';
+import { parseGid } from '../../commit/gid.ts';
+import { decodeCommand, decodeSnapshot } from '../../commit/log-codec.ts';
+import { homeDatabase } from '../../config/databases.ts';
+import type { Config } from '../../config/schema.ts';
+import { nodeDisk } from '../../consensus/disk.ts';
+import { recover } from '../../consensus/log-recovery.ts';
+import { readSnapshot } from '../../consensus/snapshot-file.ts';
+import { inDatabase } from '../../proxy/operations/own-connection.ts';
+import { findPrepared } from '../../proxy/operations/prepared.ts';
+import { readCommitPositions, furthest } from '../../replication/commit/commit-origins.ts';
+import { readPostgresIdentity } from '../../replication/postgres-identity.ts';
+import { logIndex, type Gid, type LogIndex } from '../../runtime/ids.ts';
+
+export interface Salvage {
+  /** The highest entry that PostgreSQL has committed. */
+  readonly committed: LogIndex;
+  /** The last entry before the first commit that it lacks. */
+  readonly committedThrough: LogIndex;
+  readonly lastIndex: LogIndex;
+  readonly isFenced: boolean;
+  /** The prepared transactions to commit. All others are rolled back. */
+  readonly toCommit: readonly string[];
+  /** What becomes of each transaction, for the operator. */
+  readonly lines: readonly string[];
+}
+
+const WRITTEN_TABLES = `
+SELECT p.gid, p.prepared, (
+  SELECT pg_catalog.string_agg(DISTINCT c.oid::pg_catalog.regclass::pg_catalog.text, ', ')
+  FROM pg_catalog.pg_locks x JOIN pg_catalog.pg_locks l USING (virtualtransaction)
+  JOIN pg_catalog.pg_class c ON c.oid = l.relation AND c.relkind = 'r'
+  WHERE x.transactionid = p.transaction AND x.pid IS NULL AND l.mode <> 'AccessShareLock' AND c.oid >= 16384
+    AND c.relnamespace::pg_catalog.regnamespace::pg_catalog.text <> 'multimaster') AS tables
+FROM pg_catalog.pg_prepared_xacts p WHERE p.database = pg_catalog.current_database()`;
+
+/**
+ * Reads this node's decision log and PostgreSQL, and changes neither. `wanted`: in-doubt transactions to commit.
+ * `isAtTarget`: the server was restored to a point in time, so the log's later commits are unwanted.
+ */
+export async function examineSurvivor(
+  config: Config,
+  wanted: readonly string[],
+  isAtTarget: boolean,
+): Promise<Salvage> {
+  const directory = join(config.dataDir, 'raft');
+  const identity = new IdentityFile(config.dataDir).current;
+  const { mark, positions } = await inDatabase(config, homeDatabase(config), async (client) => ({
+    mark: (await readPostgresIdentity(client)).mark,
+    positions: await readCommitPositions(client),
+  }));
+  if (identity === undefined || mark?.log !== identity.log)
+    throw new Error(`PostgreSQL does not belong to a decision log in ${config.dataDir}: this node has no usable data`);
+  const snapshot = await readSnapshot(nodeDisk, directory);
+  const { entries: stored } = await recover(nodeDisk, directory, snapshot);
+  const entries = stored.map(({ index, payload }) => ({ index, command: decodeCommand(payload) }));
+  const state = snapshot === null ? undefined : decodeSnapshot(snapshot.state);
+  const progress = new CommitProgress(furthest([positions]));
+  const prepared = await findPrepared(config, config.cluster.name);
+  const isFenced = identity.decided === SUPERSEDED;
+  const planned = planSalvage({
+    entries,
+    parked: state?.parked?.transactions ?? [],
+    decided: isFenced ? progress.highest : identity.decided,
+    hasCommitted: (index) => progress.has(index),
+    prepared: prepared.map(({ gid }) => gid as Gid),
+  });
+  const plan = withChoices(isAtTarget ? planned.map(withoutCommit) : planned, wanted);
+  const details = await describePrepared(config, new Set(prepared.map(({ database }) => database)));
+  const skipped = state !== undefined && state.lastCommit > progress.highest;
+  const lastIndex = entries.at(-1)?.index ?? snapshot?.index ?? logIndex(0);
+  const lacking = entries.find(({ index, command }) => command?.type === 'commit' && !progress.has(index));
+  return {
+    committed: progress.highest,
+    committedThrough: skipped ? progress.highest : logIndex((lacking?.index ?? lastIndex + 1) - 1),
+    lastIndex,
+    isFenced,
+    toCommit: plan.filter(({ action }) => action === 'commit').map(({ gid }) => gid),
+    lines: [
+      ...(skipped ? [`LOST       all commits from entry ${progress.highest + 1} to entry ${state.lastCommit}`] : []),
+      ...plan.map((one) => describe(one, details.get(one.gid))),
+      ...(plan.length === 0 && !skipped ? ['no transaction is in doubt'] : []),
+      describeHorizon(config, entries),
+    ],
+  };
+}
+
+const withoutCommit = (one: Resolution): Resolution =>
+  one.action === 'commit' ? { ...one, action: 'roll back' } : one;
+
+function withChoices(plan: readonly Resolution[], wanted: readonly string[]): Resolution[] {
+  const open = plan.filter(({ action, isInDoubt }) => action === 'roll back' && isInDoubt);
+  const unknown = wanted.find((name) => !open.some(({ gid }) => gid === name));
+  if (unknown !== undefined) throw new Error(`--commit: ${unknown} is not among the transactions in doubt`);
+  return plan.map((one) => (wanted.includes(one.gid) ? { ...one, action: 'commit' } : one));
+}
+
+async function describePrepared(config: Config, databases: ReadonlySet<string>): Promise<Map<string, string>> {
+  const details = new Map<string, string>();
+  for (const database of databases) {
+    const { rows } = await inDatabase(config, database, (client) =>
+      client.ask<{ gid: string; prepared: Date; tables: string | null }>(WRITTEN_TABLES),
+    );
+    for (const { gid, prepared, tables } of rows)
+      details.set(gid, `prepared at ${prepared.toISOString()} in database ${database}, on ${tables ?? 'no table'}`);
+  }
+  return details;
+}
+
+function describe({ gid, action, isInDoubt, index, name }: Resolution, details = 'its changes are not here'): string {
+  const decision =
+    index !== undefined
+      ? `log entry ${index} commits it${isInDoubt ? ', but may not have been decided' : ''}`
+      : isInDoubt
+        ? 'IN DOUBT, the lost nodes may have committed it'
+        : 'the log has ended it';
+  const origin = `from node ${parseGid(gid)?.node ?? '?'}${name === undefined ? '' : ` as ${JSON.stringify(name)}`}`;
+  return `${action.toUpperCase().padEnd(9)}  ${gid}: ${decision}; ${origin}; ${details}`;
+}
+
+/** A node that was cut off cannot know whether the others have excluded it. */
+function describeHorizon({ node }: Config, entries: readonly LogEntry[]): string {
+  const commands = entries.flatMap(({ command }) => (command !== undefined && 'time' in command ? [command] : []));
+  const own = commands.findLast((one) => (one.type === 'admit' || one.type === 'exclude') && one.node === node);
+  const last = own?.type === 'exclude' ? own : commands.at(-1);
+  const since = last === undefined ? '' : ` after ${new Date(last.time).toISOString()}`;
+  return own?.type === 'exclude'
+    ? `node ${node} is not a member: whatever the other nodes have committed${since} may be lost too`
+    : `if the other nodes have continued without node ${node}${since}, those commits are lost too`;
+}

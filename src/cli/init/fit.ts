@@ -1,0 +1,54 @@
+import { accessSync, constants } from 'node:fs';
+import { resolve } from 'node:path';
+import { parseConfig } from '../../config/load.ts';
+import type { PostgresConfig } from '../../config/schema.ts';
+import { connect } from '../../postgres/connect.ts';
+import { adviseOnAccess } from '../../proxy/doorkeeper.ts';
+import { configText, type WrittenConfig } from './config-text.ts';
+
+/**
+ * Completes a configuration with the server's certificate, its number of clients, and a way for sessions to reach it.
+ */
+export async function fitToServer(written: WrittenConfig, postgres: PostgresConfig): Promise<string> {
+  const client = await connect({ postgres }, postgres.database, 'pgmm command');
+  const { rows } = await client
+    .ask<{ name: string; setting: string }>('SELECT name, setting FROM pg_catalog.pg_settings')
+    .finally(() => client.end());
+  const settings = new Map(rows.map(({ name, setting }) => [name, setting]));
+  const number = (name: string): number => Number(settings.get(name) ?? 0);
+  const clients = number('max_connections') - number('superuser_reserved_connections') - number('reserved_connections');
+  const fitted = { ...written, tls: certificateOf(settings), maxConnections: written.maxConnections ?? clients };
+
+  // Debian lets only system users in at the socket. A client's password is accepted at the loopback address.
+  const loopback = { session_host: '127.0.0.1' };
+  const hasLoopback =
+    postgres.host.startsWith('/') &&
+    /\*|localhost|127\.0\.0\.1|0\.0\.0\.0/.test(settings.get('listen_addresses') ?? '');
+  const encrypted = settings.get('ssl') === 'on' ? [{ ...loopback, session_ssl: 'require' }] : [];
+  let best = { text: '', problems: Infinity };
+  for (const sessions of [{}, ...(hasLoopback ? [loopback, ...encrypted] : [])]) {
+    const text = configText({ ...fitted, sessions });
+    const advice = await adviseOnAccess(parseConfig(text, 'the new configuration'));
+    const problems = advice.reduce((sum, { status }) => sum + (status === 'failed' ? 100 : 1), 0);
+    if (problems < best.problems) best = { text, problems };
+  }
+  return best.text;
+}
+
+/** Undefined if the server has none that the proxy can use, which "pgmm check" reports. */
+function certificateOf(settings: ReadonlyMap<string, string>): object | undefined {
+  if (settings.get('ssl') !== 'on' || settings.get('ssl_passphrase_command') !== '') return undefined;
+  const directory = settings.get('data_directory') ?? '';
+  const [cert, key] = ['ssl_cert_file', 'ssl_key_file'].map((name) => resolve(directory, settings.get(name) ?? ''));
+  return [cert, key].every(isReadable) ? { cert_file: cert, key_file: key } : undefined;
+}
+
+function isReadable(file: string): boolean {
+  try {
+    accessSync(file, constants.R_OK);
+    return true;
+  } catch (error) {
+    if (['ENOENT', 'EACCES'].includes((error as NodeJS.ErrnoException).code ?? '')) return false;
+    throw error;
+  }
+}

@@ -1,0 +1,61 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Option } from 'commander';
+import { otherVotes } from '../admin/votes.ts';
+import type { Config, NodeConfig } from '../config/schema.ts';
+import { commandText } from '../runtime/command-text.ts';
+import { lockHolder } from '../runtime/directory-lock.ts';
+import { whyUnreachable } from './check/machine.ts';
+import { askUnlessSilent } from './status/ask.ts';
+
+export interface ForceOptions {
+  readonly force?: true;
+}
+
+export const forceOption = (): Option => new Option('--force', 'continue even if the other nodes are not a quorum');
+
+export const majorityOf = ({ nodes, referee }: Config): number =>
+  Math.floor((nodes.length + Number(referee !== undefined)) / 2) + 1;
+
+/** The other nodes and witnesses whose peer ports accept connections. */
+export async function runningOthers({ node, nodes }: Config): Promise<NodeConfig[]> {
+  const others = nodes.filter(({ id }) => id !== node);
+  const problems = await Promise.all(others.map(({ peer }) => whyUnreachable(peer)));
+  return others.filter((_, at) => problems[at] === undefined);
+}
+
+/** Milliseconds in which this node learns that a peer has returned, which that peer may have reported already. */
+const NEWS_DELAY = 5000;
+const ASK_EVERY = 200;
+
+/** Throws if writes would stop when this node's running proxy does. */
+export async function refuseToBreakQuorum(config: Config, { force }: ForceOptions): Promise<void> {
+  if (force === true || config.nodes.length === 1 || lockHolder(config.dataDir) === undefined) return;
+  const deadline = performance.now() + NEWS_DELAY;
+  for (;;) {
+    const status = await askUnlessSilent(config);
+    // Without a leader, there is no quorum to lose.
+    if (status === undefined || status.leader === null) return;
+    const { votes, missing } = otherVotes(status);
+    if (votes >= majorityOf(config)) return;
+    if (missing.length === 0 || performance.now() >= deadline) {
+      const cure = missing.length === 0 ? 'add a third node' : `bring ${missing.join(' and ')} back`;
+      throw new Error(`${shortfall(config, votes)}, so all writes would stop with it: ${cure} first, or use --force`);
+    }
+    await sleep(ASK_EVERY);
+  }
+}
+
+/** Throws if other nodes are running that need this one, whose proxy is stopped, for their quorum. */
+export async function refuseToAbandonQuorum(config: Config, { force }: ForceOptions): Promise<void> {
+  if (force === true) return;
+  const running = (await runningOthers(config)).length;
+  const votes = running + Number(config.referee !== undefined);
+  if (running === 0 || votes >= majorityOf(config)) return;
+  throw new Error(
+    `${shortfall(config, votes)}: start the missing nodes, run "${commandText('force-quorum')}" on the survivor if ` +
+      'they are lost permanently, or use --force',
+  );
+}
+
+const shortfall = (config: Config, votes: number): string =>
+  `without node ${config.node} the cluster has ${votes} of the ${majorityOf(config)} votes that a quorum needs`;

@@ -1,0 +1,82 @@
+import { execFile, fork } from 'node:child_process';
+import { once } from 'node:events';
+import { promisify } from 'node:util';
+import { findDebianServer } from './debian-server.ts';
+
+/**
+ * A command that root runs with --start needs two users. Files and connections are the service user's, and only root
+ * controls services. So the command runs in a child process without root's privileges, and its parent carries out
+ * these requests and nothing else.
+ */
+type Request = { readonly action: 'start' | 'stop' } | { readonly action: 'restart-postgres'; readonly port: number };
+
+interface Answer {
+  readonly error?: string;
+}
+
+const run = promisify(execFile);
+/** Marks the child process. */
+const IS_CHILD = 'PGMM_HAS_ROOT_PARENT';
+
+/**
+ * Runs a command. If root has started it, it runs as the user in PGMM_USER, which the Debian package sets; with --start
+ * that user is postgres by default.
+ */
+export async function asServiceUser<T>(load: () => Promise<T>, work: (loaded: T) => Promise<unknown>): Promise<void> {
+  const controlsServices = process.argv.includes('--start') && process.argv[2] !== 'restore';
+  const user = process.env['PGMM_USER'] ?? (controlsServices ? 'postgres' : undefined);
+  const isRoot = process.getuid?.() === 0;
+  if (isRoot && controlsServices && process.env[IS_CHILD] === undefined) return serveChild();
+  // The service user may be unable to read the program.
+  const loaded = await load();
+  if (isRoot && user !== undefined) await become(user);
+  await work(loaded);
+}
+
+async function become(user: string): Promise<void> {
+  const { stdout } = await run('getent', ['passwd', user]).catch((error: unknown) => {
+    throw new Error(`system user "${user}" does not exist: set PGMM_USER to the user of the proxy`, { cause: error });
+  });
+  const [, , uid, gid, , home] = stdout.split(':');
+  (process as unknown as { initgroups(user: string, group: number): void }).initgroups(user, Number(gid));
+  process.setgid?.(Number(gid));
+  process.setuid?.(Number(uid));
+  Object.assign(process.env, { HOME: home, USER: user });
+}
+
+async function serveChild(): Promise<void> {
+  const child = fork(process.argv[1], process.argv.slice(2), { env: { ...process.env, [IS_CHILD]: '1' } });
+  child.on('message', (request: Request) => {
+    void carryOut(request)
+      .then(
+        (): Answer => ({}),
+        (error: unknown): Answer => ({ error: (error as Error).message }),
+      )
+      .then((answer) => child.connected && child.send(answer));
+  });
+  const [code] = (await once(child, 'exit')) as [number | null];
+  process.exitCode = code ?? 1;
+}
+
+async function carryOut(request: Request): Promise<void> {
+  if (request.action !== 'restart-postgres') {
+    await run('systemctl', request.action === 'start' ? ['enable', '--now', 'pgmm'] : ['stop', 'pgmm']);
+    return;
+  }
+  const server = await findDebianServer(request.port);
+  if (server === undefined) throw new Error('could not restart PostgreSQL: restart it, and run this command again');
+  await run('pg_ctlcluster', [...server.names, 'restart']);
+}
+
+/** Throws unless `controlService` can work. */
+export function requireRoot(): void {
+  if (process.env[IS_CHILD] === undefined) throw new Error('--start controls services: run this command with sudo');
+}
+
+/** Has root start or stop the proxy, or restart PostgreSQL. */
+export async function controlService(request: Request): Promise<void> {
+  const answered = once(process, 'message') as Promise<[Answer]>;
+  process.send?.(request);
+  const [{ error }] = await answered;
+  if (error !== undefined) throw new Error(error.trim());
+}

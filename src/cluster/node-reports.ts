@@ -1,0 +1,68 @@
+import { isDeepStrictEqual } from 'node:util';
+import type { NamedValues } from '../postgres/server-profile.ts';
+import type { NodeId } from '../runtime/ids.ts';
+import type { Logger } from '../runtime/log.ts';
+import type { NodeReport } from './messages.ts';
+
+export interface NodeReportsOptions {
+  readonly describe: () => Omit<NodeReport, 't' | 'profile'>;
+  /** Undefined while PostgreSQL is down. */
+  readonly readProfile: () => Promise<NamedValues> | undefined;
+  /** The reachable nodes that can read a report. */
+  readonly peers: () => readonly NodeId[];
+  readonly send: (to: NodeId, report: NodeReport) => void;
+  readonly log: Logger;
+}
+
+/** Milliseconds after which the profile is read again, and a report is repeated. */
+const REFRESH = 10_000;
+
+/** Exchanges what the status shows of other nodes. The protocol does not depend on it. */
+export class NodeReports {
+  readonly #options: NodeReportsOptions;
+  readonly #received = new Map<NodeId, NodeReport>();
+  #sent = new Map<NodeId, NodeReport>();
+  #profile: NamedValues = [];
+  #refreshedAt = -Infinity;
+  #isReading = false;
+
+  constructor(options: NodeReportsOptions) {
+    this.#options = options;
+  }
+
+  get own(): NodeReport {
+    return { t: 'report', ...this.#options.describe(), profile: this.#profile };
+  }
+
+  of(node: NodeId): NodeReport | undefined {
+    return this.#options.peers().includes(node) ? this.#received.get(node) : undefined;
+  }
+
+  receive(from: NodeId, report: NodeReport): void {
+    this.#received.set(from, report);
+  }
+
+  /** Sends what has changed. To be called often. */
+  publish(): void {
+    const now = performance.now();
+    if (now - this.#refreshedAt >= REFRESH) this.#refresh(now);
+    const { own } = this;
+    const peers = this.#options.peers();
+    for (const peer of peers) if (!isDeepStrictEqual(this.#sent.get(peer), own)) this.#options.send(peer, own);
+    this.#sent = new Map(peers.map((peer) => [peer, own]));
+  }
+
+  #refresh(now: number): void {
+    const reading = this.#isReading ? undefined : this.#options.readProfile();
+    if (reading === undefined) return;
+    this.#refreshedAt = now;
+    this.#isReading = true;
+    this.#sent.clear();
+    void reading
+      .then(
+        (profile) => (this.#profile = profile),
+        (error: unknown) => this.#options.log.info({ err: error }, 'could not read the settings of PostgreSQL'),
+      )
+      .finally(() => (this.#isReading = false));
+  }
+}

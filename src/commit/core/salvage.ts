@@ -1,0 +1,53 @@
+import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import { namesIn } from './commit-queue.ts';
+import type { Parked } from './parked.ts';
+import type { LogEntry } from './types.ts';
+
+/** What a node has on disk when the majority of its cluster is lost. */
+export interface Survivor {
+  /** The decision log after its snapshot, including entries that may not be decided. */
+  readonly entries: readonly LogEntry[];
+  /** The client-prepared transactions of that snapshot. */
+  readonly parked: readonly Pick<Parked, 'gid' | 'name'>[];
+  /** The last entry that the node knew to be decided. */
+  readonly decided: LogIndex;
+  /** Whether its PostgreSQL has committed the whole entry. */
+  readonly hasCommitted: (index: LogIndex) => boolean;
+  readonly prepared: readonly Gid[];
+}
+
+export interface Resolution {
+  readonly gid: Gid;
+  /** `lost`: the log commits the transaction, but its changes are not on this node. */
+  readonly action: 'commit' | 'roll back' | 'lost';
+  /** True if the lost nodes may have decided otherwise, and have told a client so. */
+  readonly isInDoubt: boolean;
+  /** Of the entry that commits it. */
+  readonly index?: LogIndex;
+  /** The name that a client has given it in PREPARE TRANSACTION. */
+  readonly name?: string | undefined;
+}
+
+/**
+ * Decides every unfinished transaction of a survivor, in log order. A commit needs the vote of every member, so
+ * whatever was acknowledged while this node was a member is committed here, or is in the result.
+ */
+export function planSalvage({ entries, parked, decided, hasCommitted, prepared }: Survivor): Resolution[] {
+  const open = new Set(prepared);
+  const names = new Map(parked.map(({ gid, name }) => [gid, name]));
+  const plan: Resolution[] = [];
+  for (const { index, command } of entries) {
+    const isInDoubt = index > decided;
+    if (command?.type === 'park') names.set(command.gid, command.name);
+    if (command?.type === 'rollback' && open.delete(command.gid))
+      plan.push({ gid: command.gid, action: 'roll back', isInDoubt });
+    if (command?.type !== 'commit') continue;
+    const here = namesIn(command).filter((gid) => open.delete(gid));
+    // A late announcement can leave a second copy of what is committed.
+    if (hasCommitted(index)) plan.push(...here.map((gid) => ({ gid, action: 'roll back' as const, isInDoubt: false })));
+    else if (here.length === 0) plan.push({ gid: command.gid, action: 'lost', isInDoubt, index });
+    else plan.push(...here.map((gid) => ({ gid, action: 'commit' as const, isInDoubt, index })));
+  }
+  for (const gid of open) plan.push({ gid, action: 'roll back', isInDoubt: true, name: names.get(gid) });
+  return plan;
+}

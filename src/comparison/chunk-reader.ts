@@ -1,0 +1,64 @@
+import type { ServerObjects } from '../jobs/server-objects.ts';
+import type { Reads } from '../ports/reads.ts';
+import type { ControlClient } from '../postgres/control-client.ts';
+import type { Chunk, Range } from './chunk.ts';
+
+export interface ChunkReaderOptions {
+  readonly connect: (database: string) => Promise<ControlClient>;
+  readonly objects: Pick<ServerObjects, 'ownWrite'>;
+  readonly reads: Pick<Reads, 'wait'>;
+}
+
+/** Milliseconds for which a reading may keep a schema statement waiting. */
+const READ_TIMEOUT = 2000;
+
+const BEGIN = `BEGIN; SET LOCAL statement_timeout = ${READ_TIMEOUT}; SET LOCAL lock_timeout = '100ms'`;
+const ROWS = 'SELECT multimaster.digest_rows($4, $1, $2, $3) AS chunk';
+const SCHEMA = 'SELECT multimaster.digest_schema($1, $2, $3) AS chunk';
+
+/** Reads this node's data for its own comparison and for those of others. It keeps no connection between readings. */
+export class ChunkReader {
+  readonly #options: ChunkReaderOptions;
+  #last: Promise<unknown> = Promise.resolve();
+
+  constructor(options: ChunkReaderOptions) {
+    this.#options = options;
+  }
+
+  async tables(database: string): Promise<string[]> {
+    const sql = 'SELECT multimaster.compared_tables() AS name';
+    const { rows } = await this.#inTurn(database, (client) => client.ask<{ name: string }>(sql));
+    return rows.map(({ name }) => name);
+  }
+
+  /** Shows every commit that any node had made before the call. With `most`, the range ends after so many rows. */
+  async read({ database, table, after, through }: Range, most: number | null = null): Promise<Chunk | null> {
+    await this.#awaitCommits();
+    const values = [after, through, most, ...(table === null ? [] : [table])];
+    const { rows } = await this.#inTurn(database, async (client) => {
+      await client.ask(BEGIN);
+      return await client.ask<{ chunk: Chunk | null }>(table === null ? SCHEMA : ROWS, values);
+    });
+    return rows[0].chunk;
+  }
+
+  async #awaitCommits(): Promise<void> {
+    let wake = (): void => undefined;
+    const woken = new Promise<void>((resolve) => (wake = resolve));
+    const wait = this.#options.reads.wait({ strict: true, after: undefined }, wake);
+    await woken;
+    if (wait.result instanceof Error) throw wait.result;
+  }
+
+  /** One connection at a time. Its end rolls back the transaction. */
+  #inTurn<Result>(database: string, work: (client: ControlClient) => Promise<Result>): Promise<Result> {
+    const { objects, connect } = this.#options;
+    const run = async (): Promise<Result> => {
+      const client = await connect(database);
+      return await work(client).finally(() => client.end());
+    };
+    const result = this.#last.then(() => objects.ownWrite(database, run));
+    this.#last = Promise.allSettled([result]);
+    return result;
+  }
+}

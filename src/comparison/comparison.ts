@@ -1,0 +1,183 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Config } from '../config/schema.ts';
+import type { NodeId } from '../runtime/ids.ts';
+import type { Logger } from '../runtime/log.ts';
+import type { Chunk, Range } from './chunk.ts';
+import type { ChunkReader } from './chunk-reader.ts';
+import { compareChunk, type Readings } from './compare-chunk.ts';
+import type { PeerDigests } from './peer-digests.ts';
+
+/** An object in which another node differs from this one. */
+export interface Difference {
+  readonly database: string;
+  /** Such as `table public.t` or `function public.f()`. */
+  readonly object: string;
+  readonly node: number;
+  /** Of a table: the first range of keys that differs. */
+  readonly keys: Pick<Range, 'after' | 'through'> | null;
+  readonly at: string;
+}
+
+export interface ComparisonStatus {
+  readonly differences: readonly Difference[];
+  /** What the last pass could not read, and why. */
+  readonly skipped: readonly { readonly database: string; readonly object: string; readonly reason: string }[];
+  /** When the last pass over all databases ended; null before the first. */
+  readonly completedAt: string | null;
+}
+
+export interface ComparisonOptions {
+  readonly settings: () => Config['comparison'];
+  readonly databases: () => readonly string[];
+  readonly nameOf: (database: string) => string;
+  /** The other members; none while this node is no member, or while a proxy is too old to answer. */
+  readonly peers: () => readonly NodeId[];
+  readonly reader: Pick<ChunkReader, 'tables' | 'read'>;
+  readonly digests: Pick<PeerDigests, 'ask'>;
+  readonly log: Logger;
+}
+
+/** Rows or definitions in a chunk, and by how much a chunk that takes too long is divided. */
+const [ROWS, DEFINITIONS, DIVISOR] = [5000, 500, 16];
+/** Milliseconds between two checks of the settings while nothing is compared. */
+const POLL = 1000;
+/** Entries of each list in the status. */
+const MOST_SHOWN = 100;
+
+/** Compares this node's data and schema with those of the other members, a chunk at a time and with long pauses. */
+export class Comparison {
+  readonly #options: ComparisonOptions;
+  readonly #readings: Readings;
+  readonly #stop = new AbortController();
+  /** By database and table: what its last complete comparison has found. */
+  readonly #found = new Map<string, readonly Difference[]>();
+  #last: Omit<ComparisonStatus, 'differences'> = { skipped: [], completedAt: null };
+  /** When the work since the last pause began. */
+  #resumed = 0;
+
+  constructor(options: ComparisonOptions) {
+    this.#options = options;
+    this.#readings = {
+      own: (range) => options.reader.read(range),
+      other: (node, range) => options.digests.ask(node, range),
+    };
+  }
+
+  get status(): ComparisonStatus {
+    return { differences: [...this.#found.values()].flat().slice(0, MOST_SHOWN), ...this.#last };
+  }
+
+  start(): void {
+    this.#run().catch((err: unknown) => {
+      if (!this.#stop.signal.aborted) this.#options.log.error({ err }, 'the comparison of the nodes has stopped');
+    });
+  }
+
+  stop(): void {
+    this.#stop.abort();
+  }
+
+  async #run(): Promise<never> {
+    for (;;) {
+      const since = performance.now();
+      await this.#waitUntil(() => performance.now() - since >= this.#options.settings().interval);
+      await this.#pass();
+    }
+  }
+
+  async #pass(): Promise<void> {
+    const { databases, reader, nameOf } = this.#options;
+    const skipped: ComparisonStatus['skipped'][number][] = [];
+    const gone = new Set(this.#found.keys());
+    for (const database of databases()) {
+      const skip = (table: string | null, error: unknown): [] => {
+        this.#stop.signal.throwIfAborted();
+        skipped.push({ database: nameOf(database), object: objectOf(table), reason: (error as Error).message });
+        return [];
+      };
+      for (const table of [null, ...(await reader.tables(database).catch((error: unknown) => skip(null, error)))]) {
+        const key = JSON.stringify([database, table]);
+        gone.delete(key);
+        await this.#compare(key, { database, table, after: null, through: null }).catch((error: unknown) =>
+          skip(table, error),
+        );
+      }
+    }
+    for (const key of gone) this.#found.delete(key);
+    this.#last = { skipped: skipped.slice(0, MOST_SHOWN), completedAt: new Date().toISOString() };
+  }
+
+  /** A difference is shown at once, and forgotten only when all of the table has been compared with that node again. */
+  async #compare(key: string, whole: Range): Promise<void> {
+    const known = this.#found.get(key) ?? [];
+    const found: Difference[] = [];
+    const compared = new Set<number>(this.#options.peers());
+    let after: Range['after'] = null;
+    do {
+      await this.#pause();
+      const chunk = await this.#readNext({ ...whole, after });
+      if (chunk === null) return;
+      const range = { ...whole, after, through: chunk.through };
+      const peers: readonly NodeId[] = this.#options.peers();
+      for (const node of compared) if (!peers.includes(node as NodeId)) compared.delete(node);
+      for (const one of await this.#differences(peers, range, chunk)) {
+        if (found.some((other) => isSame(one, other))) continue;
+        const earlier = known.find((other) => isSame(one, other));
+        found.push({ ...one, at: earlier?.at ?? one.at });
+        if (earlier !== undefined) continue;
+        this.#options.log.error(one, `${one.object} of database ${one.database} differs from that of node ${one.node}`);
+        this.#found.set(key, [...(this.#found.get(key) ?? []), one]);
+      }
+      after = chunk.through;
+    } while (after !== null);
+    const left = [
+      ...found,
+      ...known.filter(({ node }) => !compared.has(node) && !found.some((one) => one.node === node)),
+    ];
+    if (left.length === 0) this.#found.delete(key);
+    else this.#found.set(key, left);
+  }
+
+  async #differences(peers: readonly NodeId[], range: Range, chunk: Chunk): Promise<Difference[]> {
+    const { database, table, after, through } = range;
+    const differences: Difference[] = [];
+    for (const node of peers) {
+      const buckets = await compareChunk(this.#readings, node, range, chunk);
+      const common = { database: this.#options.nameOf(database), node, at: new Date().toISOString() };
+      if (table === null) differences.push(...buckets.map((object) => ({ ...common, object, keys: null })));
+      else if (buckets.length > 0) differences.push({ ...common, object: objectOf(table), keys: { after, through } });
+    }
+    return differences;
+  }
+
+  /** Wide rows, a lock or a lost connection may get in the way of one reading. */
+  async #readNext(range: Range): Promise<Chunk | null> {
+    for (let most = range.table === null ? DEFINITIONS : ROWS; ; most = Math.ceil(most / DIVISOR)) {
+      try {
+        return await this.#options.reader.read(range, most);
+      } catch (error) {
+        if (most < 2 * DIVISOR) throw error;
+        await this.#pause();
+      }
+    }
+  }
+
+  /** Rests for so long that the work since the last pause has had its share of the time. */
+  async #pause(): Promise<void> {
+    const [worked, since] = [performance.now() - this.#resumed, performance.now()];
+    await this.#waitUntil(() => performance.now() - since >= worked * (100 / this.#options.settings().share - 1));
+  }
+
+  async #waitUntil(isDue: () => boolean): Promise<void> {
+    const { settings, peers } = this.#options;
+    const { signal } = this.#stop;
+    for (let wait = 1; !(isDue() && settings().share > 0 && peers().length > 0); wait = Math.min(2 * wait, POLL))
+      await sleep(wait, undefined, { signal, ref: false });
+    signal.throwIfAborted();
+    this.#resumed = performance.now();
+  }
+}
+
+const objectOf = (table: string | null): string => (table === null ? 'the schema' : `table ${table}`);
+
+const isSame = (a: Difference, b: Difference): boolean => a.node === b.node && a.object === b.object;

@@ -1,0 +1,42 @@
+import type { PeerLinks } from '../cluster/links/peer-links.ts';
+import { COMPARISON_SINCE } from '../commit/core/protocol-version.ts';
+import { ChunkReader } from '../comparison/chunk-reader.ts';
+import { Comparison } from '../comparison/comparison.ts';
+import { PeerDigests } from '../comparison/peer-digests.ts';
+import type { Config } from '../config/schema.ts';
+import { connect } from '../postgres/connect.ts';
+import { APPLICATION_NAME } from '../replication/commit/origins.ts';
+import type { LocalReplica } from '../replication/local-replica.ts';
+import type { JobParts } from './job-parts.ts';
+
+export interface ComparisonParts {
+  readonly comparison: Comparison;
+  readonly digests: PeerDigests;
+}
+
+export function createComparison(
+  config: Config,
+  { node, commits, databases, log, links, replica }: JobParts & { links: PeerLinks; replica: LocalReplica },
+): ComparisonParts {
+  const nameOf = (key: string): string => databases.nameOf(key);
+  const reader = new ChunkReader({
+    connect: (database) => connect(config, nameOf(database), `${APPLICATION_NAME} comparison`),
+    objects: databases,
+    reads: commits.reads,
+  });
+  const digests = new PeerDigests(reader, (to, message) => links.send(to, message));
+  const comparison = new Comparison({
+    reader,
+    digests,
+    nameOf,
+    log,
+    settings: () => config.comparison,
+    databases: () => replica.databases,
+    peers: () => {
+      const { members, version } = node.core.logState;
+      if (node.core.refusal !== undefined || version < COMPARISON_SINCE) return [];
+      return [...members.keys()].filter((id) => id !== config.node && links.isUp(id));
+    },
+  });
+  return { comparison, digests };
+}

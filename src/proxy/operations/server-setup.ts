@@ -1,0 +1,45 @@
+import type { Handover } from '../../admin/handover.ts';
+import type { Config } from '../../config/schema.ts';
+import { connect } from '../../postgres/connect.ts';
+import { readPortableSettings } from '../../postgres/server-profile.ts';
+
+interface HostRule {
+  readonly type: string;
+  readonly database: readonly string[];
+  readonly user_name: readonly string[];
+  readonly address: string;
+  readonly netmask: string | null;
+  readonly auth_method: string;
+  readonly options: readonly string[] | null;
+}
+
+const HOST_RULES = `SELECT type, database, user_name, address, netmask, auth_method, options
+  FROM pg_catalog.pg_hba_file_rules WHERE type <> 'local' AND error IS NULL`;
+
+const word = (text: string): string => (/^[\w+.=-]+$/.test(text) ? text : `"${text.replaceAll('"', '""')}"`);
+
+function lineOf({
+  type,
+  database,
+  user_name: users,
+  address,
+  netmask,
+  auth_method: method,
+  options,
+}: HostRule): string {
+  const names = [database, users].map((list) => list.map(word).join(','));
+  return [type, ...names, address, ...(netmask === null ? [] : [netmask]), method, ...(options ?? []).map(word)].join(
+    ' ',
+  );
+}
+
+/** The part of a server's configuration that a new node adopts. */
+export async function readServerSetup(config: Pick<Config, 'postgres'>): Promise<Omit<Handover, 'secret'>> {
+  const client = await connect(config, config.postgres.database, 'pgmm command');
+  try {
+    const { rows } = await client.ask<HostRule>(HOST_RULES);
+    return { settings: await readPortableSettings(client), hostLines: rows.map(lineOf) };
+  } finally {
+    await client.end();
+  }
+}

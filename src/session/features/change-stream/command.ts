@@ -1,0 +1,50 @@
+import { plainLiteral, quote } from '../../../runtime/sql-text.ts';
+
+/** A START_REPLICATION for a logical slot ("Streaming Replication Protocol"). */
+export interface StartCommand {
+  readonly slot: string;
+  /** The text up to the options. */
+  readonly head: string;
+  /** Names and values in turn. A name without a value is followed by null. */
+  readonly options: readonly (string | null)[];
+}
+
+const NAME = String.raw`"(?:[^"]|"")*"|[^\s"',()]+`;
+const START = new RegExp(String.raw`^\s*START_REPLICATION\s*SLOT\s*(${NAME})\s*LOGICAL\s*[\dA-Fa-f]+/[\dA-Fa-f]+`);
+const OPTION = new RegExp(String.raw`\s*[(,]\s*(${NAME})\s*(?:'((?:[^']|'')*)')?`, 'gy');
+
+const identifier = (name: string): string =>
+  name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name.toLowerCase();
+
+/** Undefined for any other command, and for one that PostgreSQL will refuse. */
+export function readStartCommand(sql: string): StartCommand | undefined {
+  const found = START.exec(sql);
+  if (found === null) return undefined;
+  const rest = sql.slice(found[0].length);
+  const matches = [...rest.matchAll(OPTION)];
+  const read = matches.reduce((length, [text]) => length + text.length, 0);
+  if (!(read === 0 ? /^\s*;?\s*$/ : /^\s*\)\s*;?\s*$/).test(rest.slice(read))) return undefined;
+  const options = matches.flatMap((match) => [identifier(match[1]), match.at(2)?.replaceAll("''", "'") ?? null]);
+  return { slot: identifier(found[1]), head: found[0], options };
+}
+
+/** The answer of multimaster.plan_stream(). */
+export interface StreamPlan {
+  readonly plugin: string | null;
+  readonly options: StartCommand['options'];
+  readonly wants: readonly ('messages' | 'empty' | 'subscribed')[] | null;
+}
+
+/** Its only column is a StreamPlan in JSON. */
+export function planSql({ slot, options }: StartCommand): string {
+  const list = options.map((one) => (one === null ? 'NULL' : plainLiteral(one))).join(', ');
+  return `SELECT pg_catalog.to_json(multimaster.plan_stream(${plainLiteral(slot)}, ARRAY[${list}]::pg_catalog.text[]))`;
+}
+
+export function withOptions({ head }: StartCommand, options: StartCommand['options']): string {
+  const pairs = options.flatMap((name, at) => {
+    const value = options[at + 1];
+    return at % 2 === 1 ? [] : [`${quote(name ?? '')}${value === null ? '' : ` '${value.replaceAll("'", "''")}'`}`];
+  });
+  return pairs.length === 0 ? head : `${head} (${pairs.join(', ')})`;
+}

@@ -1,0 +1,98 @@
+import { readDataRowBytes, readSqlState } from '../../../wire/backend-messages.ts';
+import { Backend, Frontend, lengthAt } from '../../../wire/codes.ts';
+import { MessageFilter, type Verdict } from '../../../wire/message-filter.ts';
+import { queryMessage } from '../../backend/injected.ts';
+import { ChangeFilter } from './change-filter.ts';
+import { planSql, readStartCommand, withOptions, type StartCommand, type StreamPlan } from './command.ts';
+import { readerFor } from './plugins.ts';
+
+/** What the answer up to one ReadyForQuery is. */
+type Asked =
+  | { readonly type: 'tables' | 'other' }
+  /** The proxy's own question, in place of the command. */
+  | { readonly type: 'plan'; readonly command: StartCommand; plan: StreamPlan | undefined }
+  | { readonly type: 'changes'; readonly filter: ChangeFilter | undefined };
+
+const ASKS_FOR_TABLES = /\bpg_(get_)?publication_tables\b/;
+
+/** Bytes that are read of a command or a plan, and of any other answer. */
+const COMMAND_BYTES = 1024 * 1024;
+const ANSWER_BYTES = 110;
+
+const FIRST_COLUMN = 7;
+const OWN_SCHEMA_COLUMN = Buffer.from('\0\0\0\x0bmultimaster');
+/** A database outside the cluster has no schema multimaster. */
+const UNDEFINED_SCHEMA = '3F000';
+
+/**
+ * Keeps the tables of schema `multimaster` and the proxies' logical messages from one consumer of changes. A
+ * publication FOR ALL TABLES holds those tables, and PostgreSQL has no way to leave them out.
+ */
+export class OwnChanges {
+  readonly fromClient = new MessageFilter(
+    () => COMMAND_BYTES,
+    (head) => this.#onRequest(head),
+  );
+  readonly fromServer = new MessageFilter(
+    () => (this.#asked.at(0)?.type === 'plan' ? 2 * COMMAND_BYTES : ANSWER_BYTES),
+    (head) => this.#onAnswer(head),
+  );
+  /** One for each ReadyForQuery that is to come; the first one ends the startup. */
+  readonly #asked: Asked[] = [{ type: 'other' }];
+
+  #onRequest(head: Buffer): Verdict {
+    if (head[0] === Frontend.sync || head[0] === Frontend.functionCall) this.#asked.push({ type: 'other' });
+    if (head[0] !== Frontend.query) return true;
+    const sql = head.toString('latin1', 5, head.length - 1);
+    if (head.length <= lengthAt(head, 1) && /^\s*START_REPLICATION/.test(sql))
+      throw new Error('START_REPLICATION is too long');
+    const command = readStartCommand(sql);
+    if (command === undefined) {
+      this.#asked.push({ type: ASKS_FOR_TABLES.test(sql) ? 'tables' : 'other' });
+      return true;
+    }
+    this.#asked.push({ type: 'plan', command, plan: undefined });
+    return { before: query(planSql(command)), passes: false };
+  }
+
+  #onAnswer(head: Buffer): Verdict {
+    const [type] = head;
+    const asked = type === Backend.ready ? this.#asked.shift() : this.#asked.at(0);
+    switch (asked?.type) {
+      case 'plan':
+        return this.#onPlan(asked, head);
+      case 'tables':
+        return type !== Backend.dataRow || !OWN_SCHEMA_COLUMN.equals(head.subarray(FIRST_COLUMN, FIRST_COLUMN + 15));
+      case 'changes':
+        return type !== Backend.copyData || (asked.filter?.judge(head) ?? true);
+      default:
+        return true;
+    }
+  }
+
+  /** An error and its ReadyForQuery are the answer to the client's command. Otherwise the command follows. */
+  #onPlan(asked: Extract<Asked, { type: 'plan' }>, message: Buffer): Verdict {
+    const { command, plan } = asked;
+    switch (message[0]) {
+      case Backend.dataRow:
+        asked.plan = JSON.parse(readDataRowBytes(message)[0]?.toString('latin1') ?? '') as StreamPlan;
+        return false;
+      case Backend.error:
+        if (readSqlState(message) !== UNDEFINED_SCHEMA) return true;
+        asked.plan = { plugin: null, options: command.options, wants: null };
+        return false;
+      case Backend.ready: {
+        if (plan === undefined) return true;
+        const read = readerFor(plan.plugin);
+        this.#asked.unshift({ type: 'changes', filter: read && new ChangeFilter(read, plan) });
+        this.fromClient.push(query(withOptions(command, plan.options)));
+        return false;
+      }
+      default:
+        return message[0] !== Backend.rowDescription && message[0] !== Backend.commandComplete;
+    }
+  }
+}
+
+/** Texts are read and written byte by byte, whatever client_encoding is. */
+const query = (sql: string): Buffer => queryMessage(Buffer.from(sql, 'latin1'));

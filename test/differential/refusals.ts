@@ -1,0 +1,78 @@
+import type { Request } from './program.ts';
+
+/** A statement that a cluster may refuse although one server runs it. */
+export interface Refusal {
+  /** Matches the SQLSTATE and the message. */
+  readonly error: RegExp;
+  readonly isAbout?: (request: Request) => boolean;
+  /** The SQLSTATE with which one server must have failed. */
+  readonly inPlaceOf?: string;
+  /** The page of docs/reference that lists it, and words from there; a test looks them up. */
+  readonly page: string;
+  readonly words: string;
+}
+
+export const REFUSALS: readonly Refusal[] = [
+  {
+    error: /^0A000 a statement cannot take an advisory lock for the session and release it/,
+    page: 'advisory-locks.md',
+    words: 'taking and releasing a session lock within one statement or function',
+  },
+  {
+    error: /^0A000 PREPARE and cursors cannot take advisory locks/,
+    page: 'advisory-locks.md',
+    words: 'SQL-level PREPARE of a locking statement, and cursors over one',
+  },
+  {
+    error: /^0A000 cannot PREPARE while holding both session-level and transaction-level locks/,
+    page: 'advisory-locks.md',
+    words: 'holds one key at both session and transaction level',
+  },
+  {
+    error: /^0A000 cannot PREPARE a transaction that holds advisory locks/,
+    page: 'two-phase.md',
+    words: 'advisory lock',
+  },
+  {
+    error: /^0A000 a permanent object cannot depend on a temporary one/,
+    page: 'limits.md',
+    words: 'A permanent object cannot depend on a temporary one',
+  },
+  {
+    error: /^0A000 a cursor WITH HOLD whose query may write is not supported/,
+    page: 'procedures.md',
+    words: 'the transaction has changed a table with a deferrable trigger or constraint',
+  },
+  {
+    error: /^40001 could not serialize access due to concurrent use of an advisory lock/,
+    inPlaceOf: '23505',
+    page: 'advisory-locks.md',
+    words: 'A duplicate key in such a statement is treated the same way',
+  },
+  {
+    error: /^40001 could not serialize access due to concurrent use of a sequence/,
+    isAbout: (request) => /\b(COMMIT|PREPARE TRANSACTION)\b/.test(JSON.stringify(request)),
+    page: 'sequences.md',
+    words: 'rolls back a `setval()` to a savepoint',
+  },
+  {
+    error: /^42(883|P01) .*pg_temp\./,
+    inPlaceOf: '3F000',
+    page: 'limits.md',
+    words: 'The temporary schema exists earlier than on one server',
+  },
+  {
+    error: /^2D000/,
+    isAbout: (request) =>
+      'pipeline' in request && request.pipeline.length > 1 && request.pipeline.some((sql) => sql.startsWith('CALL')),
+    page: 'procedures.md',
+    words: 'its pipeline has another statement before the next Sync',
+  },
+];
+
+/** `wanted` is the error of one server, if any. */
+export const isListed = (request: Request, error: string, wanted = ''): boolean =>
+  REFUSALS.some(
+    (refusal) =>
+      refusal.error.test(error) && refusal.isAbout?.(request) !== false && wanted.startsWith(refusal.inPlaceOf ?? ''),
+  );

@@ -1,0 +1,33 @@
+import { afterEach, expect, test, vi } from 'vitest';
+import type { ClusterStatus } from '../../src/admin/status.ts';
+import { refuseToBreakQuorum } from '../../src/cli/quorum.ts';
+import { askUnlessSilent } from '../../src/cli/status/ask.ts';
+import type { Config } from '../../src/config/schema.ts';
+
+vi.mock('../../src/cli/status/ask.ts');
+vi.mock('../../src/runtime/directory-lock.ts', () => ({ lockHolder: () => 1 }));
+afterEach(() => vi.restoreAllMocks());
+
+const config = { node: 3, nodes: [{ id: 1 }, { id: 2 }, { id: 3 }] } as unknown as Config;
+
+/** What node 3 knows: whether node 2 is in maintenance. */
+function status(maintenance: string | null): ClusterStatus {
+  const nodes = [1, 2, 3].map((id) => ({
+    id,
+    state: 'member',
+    reachable: true,
+    report: { maintenance: id === 2 ? maintenance : null },
+  }));
+  return { node: 3, leader: 1, nodes, referee: null, voicelessPeers: [] } as unknown as ClusterStatus;
+}
+
+test("a node may stop when the end of a peer's maintenance is reported late", async () => {
+  vi.mocked(askUnlessSilent).mockResolvedValueOnce(status('2026-01-01')).mockResolvedValue(status(null));
+  await expect(refuseToBreakQuorum(config, {})).resolves.toBeUndefined();
+});
+
+test('a node may not stop while a peer remains in maintenance', async () => {
+  vi.mocked(askUnlessSilent).mockResolvedValue(status('2026-01-01'));
+  vi.spyOn(performance, 'now').mockReturnValueOnce(0).mockReturnValue(60_000);
+  await expect(refuseToBreakQuorum(config, {})).rejects.toThrow('bring node 2 back first');
+});

@@ -1,0 +1,27 @@
+/** "pgmm nodes remove" on one node, with the product's own list of nodes. */
+import { nodeNames, type Beat } from '../../src/cluster/messages.ts';
+import { NodeList } from '../../src/cluster/node-list.ts';
+import type { NodeId } from '../../src/runtime/ids.ts';
+import type { Logger } from '../../src/runtime/log.ts';
+import type { SimNode } from './node.ts';
+
+export function nodeListOf(node: SimNode): NodeList {
+  const other = (id: NodeId): SimNode => node.world.nodes[id - 1];
+  return new NodeList({
+    self: node.id,
+    configured: () => node.configured,
+    voters: node.configured,
+    heardOf: (id) => {
+      const { configured, core } = other(id);
+      const nodes = nodeNames(configured);
+      return { nodes, voters: nodes, votes: true, decided: core.logState.index } as Beat;
+    },
+    isUp: (id) => other(id).process.alive,
+    hasArrived: () => true,
+    isExcluded: (id) => !node.core.logState.members.has(id),
+    decided: () => node.core.logState.index,
+    raft: { changeVoters: (voters, observers) => void node.stepRaft({ type: 'voters', voters, observers }) },
+    connect: () => undefined,
+    log: console as unknown as Logger,
+  });
+}

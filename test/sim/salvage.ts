@@ -1,0 +1,45 @@
+/** What "pgmm force-quorum" would do if all nodes but one were lost at this moment. */
+import { planSalvage } from '../../src/commit/core/salvage.ts';
+import type { LogCommand } from '../../src/commit/core/types.ts';
+import { parseGid } from '../../src/commit/gid.ts';
+import { logIndex, type Gid } from '../../src/runtime/ids.ts';
+import type { SimNode } from './node.ts';
+import type { Oracle } from './oracle.ts';
+import { Violation } from './trace.ts';
+
+const decoder = new TextDecoder();
+/** Older entries were checked before. */
+const RECENT = 30;
+
+export function checkSalvage(node: SimNode, oracle: Oracle): void {
+  const { id, postgres, storage, core } = node;
+  if (postgres.prepared.size === 0) return;
+  const entries = storage.durable.entries.map(({ index, payload }) => ({
+    index,
+    command: payload.length === 0 ? undefined : (JSON.parse(decoder.decode(payload)) as LogCommand),
+  }));
+  const plan = planSalvage({
+    entries,
+    parked: [],
+    decided: core.logState.index,
+    hasCommitted: (index) => postgres.has(index),
+    prepared: [...postgres.prepared.keys()],
+  });
+  const broken = (what: string): Violation => new Violation('salvage', `as the survivor, node ${id} would ${what}`);
+  for (const { gid, action, isInDoubt, index = logIndex(0) } of plan) {
+    if (action !== 'commit') continue;
+    if (postgres.has(index)) throw broken(`commit ${gid} twice`);
+    if (!isInDoubt && !oracle.commits.has(gid)) throw broken(`commit ${gid}, which the log does not commit`);
+  }
+  // What the cluster has committed with this node's vote is committed here, or listed as in doubt.
+  const first = Math.max(storage.durable.snapshot?.index ?? 0, oracle.log.length - RECENT);
+  for (const [offset, { command }] of oracle.log.slice(first).entries()) {
+    if (command?.type !== 'commit' || postgres.has(logIndex(first + offset + 1))) continue;
+    const names: readonly Gid[] =
+      parseGid(command.gid)?.node === id ? (command.members ?? [command.gid]) : [command.gid];
+    for (const name of names.filter((one) => postgres.prepared.has(one))) {
+      const found = plan.find(({ gid }) => gid === name);
+      if (found?.action !== 'commit' && found?.isInDoubt !== true) throw broken(`drop ${name} in silence`);
+    }
+  }
+}
