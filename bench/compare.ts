@@ -17,8 +17,7 @@ import { inTwoPhases, workload } from './workloads.ts';
 import type { Workload, WorkloadName } from './workloads.ts';
 
 export interface CompareOptions {
-  readonly workloads: readonly WorkloadName[];
-  readonly clients: readonly number[];
+  readonly workloads: readonly { readonly name: WorkloadName; readonly clients: readonly number[] }[];
   readonly seconds: number;
   readonly repeats: number;
   readonly scale: number;
@@ -36,6 +35,7 @@ export interface CompareOptions {
   /** Milliseconds more for every flush. */
   readonly slowDisk?: number;
   readonly applySessions?: number;
+  readonly workers?: number;
 }
 
 interface Targets {
@@ -53,10 +53,13 @@ const IDLE_SECONDS = 2;
 /** Everything from the first server to the last line. */
 export async function compare(options: CompareOptions): Promise<void> {
   const pgbench = await Pgbench.find(options.pgbench);
-  const { nodes, scale, seconds, repeats, applySessions } = options;
+  const { nodes, scale, seconds, repeats, applySessions, workers } = options;
   const disk = options.slowDisk === undefined ? undefined : await slowDisk(options.slowDisk, options.postgresBin);
   const postgresBin = disk?.postgresBin ?? options.postgresBin;
-  const settings = applySessions === undefined ? undefined : { apply: { sessions: applySessions } };
+  const settings = {
+    ...(applySessions !== undefined && { apply: { sessions: applySessions } }),
+    ...(workers !== undefined && { session: { workers } }),
+  };
   const started: Target[] = [];
   const interrupts = new Interrupts();
   try {
@@ -79,7 +82,7 @@ export async function compare(options: CompareOptions): Promise<void> {
       await measureAll({ plain, cluster, standbys }, pgbench, options, interrupts, results);
     } finally {
       // What was measured before a failure is told all the same.
-      const given = { nodes, scale, seconds, repeats, applySessions, slowDisk: options.slowDisk };
+      const given = { nodes, scale, seconds, repeats, applySessions, workers, slowDisk: options.slowDisk };
       if (results.length > 0) tell({ conditions: on, settings: given, idle, results }, options);
     }
   } finally {
@@ -96,8 +99,8 @@ async function measureAll(
   interrupts: Interrupts,
   results: Result[],
 ): Promise<void> {
-  for (const name of options.workloads) {
-    for (const clients of options.clients) {
+  for (const { name, clients: crowds } of options.workloads) {
+    for (const clients of crowds) {
       const result = await measureOne(targets, pgbench, { ...options, name, clients }, interrupts);
       results.push(result);
       const ratios = (['one', 'spread'] as const).map((series) => ratioToPlain(result, series)?.toFixed(2) ?? '–');
@@ -128,7 +131,7 @@ async function warmUp(
 async function measureOne(
   targets: Targets,
   pgbench: Pgbench,
-  options: Omit<CompareOptions, 'clients'> & { name: WorkloadName; clients: number },
+  options: CompareOptions & { name: WorkloadName; clients: number },
   interrupts: Interrupts,
 ): Promise<Result> {
   const { name, clients, seconds, scale, maxTries, repeats, nodes } = options;

@@ -25,6 +25,11 @@ export class CpuSnapshot {
     this.#processes = processes;
   }
 
+  /** Seconds of the main thread of a process. */
+  static mainThread(pid: number): number {
+    return process.platform === 'linux' ? parseStat(readFileSync(`/proc/${pid}/task/${pid}/stat`, 'utf8')).own : NaN;
+  }
+
   /** Undefined where there is no /proc. */
   static take(): CpuSnapshot | undefined {
     if (process.platform !== 'linux') return undefined;

@@ -14,6 +14,8 @@ interface CpuPerTransaction {
   readonly postgres: number;
   readonly proxies: number;
   readonly pgbench: number;
+  /** Of `proxies`: the main thread of node 1, which limits that node's writes on any machine. */
+  readonly core: number;
 }
 
 /** One run of pgbench, or of one per node at the same time. */
@@ -47,8 +49,11 @@ export function share(clients: number, ports: readonly number[]): { port: number
 export async function measure(target: Target, pgbench: Pgbench, options: MeasureOptions): Promise<Measurement> {
   const parts = share(options.clients, options.placement === 'one' ? target.ports.slice(0, 1) : target.ports);
   const sumsBefore = await readAll(target);
+  const coreTime = (): number => (target.proxies.length > 0 ? CpuSnapshot.mainThread(target.proxies[0]) : NaN);
   const cpuBefore = CpuSnapshot.take();
+  const coreBefore = coreTime();
   const results = await Promise.all(parts.map((part) => pgbench.measure({ ...options, ...part })));
+  const coreSeconds = coreTime() - coreBefore;
   const cpuAfter = CpuSnapshot.take();
   const sumsAfter = await readAll(target);
   await target.drain();
@@ -62,7 +67,7 @@ export async function measure(target: Target, pgbench: Pgbench, options: Measure
     retried: total((result) => result.retried),
     retries: total((result) => result.retries),
     latency: latency(results.flatMap((result) => result.times)),
-    cpu: cpuPerTransaction(target, cpuBefore, cpuAfter, transactions),
+    cpu: cpuPerTransaction(target, cpuBefore, cpuAfter, { transactions, coreSeconds }),
     phases: means(sumsBefore, sumsAfter),
     errors: results.flatMap((result) => result.errors),
   };
@@ -76,7 +81,7 @@ function cpuPerTransaction(
   target: Target,
   before: CpuSnapshot | undefined,
   after: CpuSnapshot | undefined,
-  transactions: number,
+  { transactions, coreSeconds }: { readonly transactions: number; readonly coreSeconds: number },
 ): CpuPerTransaction | undefined {
   if (before === undefined || after === undefined || transactions === 0) return undefined;
   const per = (seconds: (snapshot: CpuSnapshot) => number): number =>
@@ -85,5 +90,6 @@ function cpuPerTransaction(
     postgres: per((snapshot) => snapshot.family(target.postgres)),
     proxies: per((snapshot) => snapshot.family(target.proxies)),
     pgbench: per((snapshot) => snapshot.endedChildren()),
+    core: (1e6 * coreSeconds) / transactions,
   };
 }

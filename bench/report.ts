@@ -24,6 +24,7 @@ export interface Report {
     /** Milliseconds more for every flush. */
     readonly slowDisk?: number | undefined;
     readonly applySessions?: number | undefined;
+    readonly workers?: number | undefined;
   };
   /** Processor time per second that the idle cluster takes, in microseconds. */
   readonly idle: { readonly postgres: number; readonly proxies: number } | undefined;
@@ -65,6 +66,7 @@ const HEADER: Row = [
   'retried',
   'CPU µs PostgreSQL',
   'proxies',
+  'core',
   'pgbench',
 ];
 
@@ -88,6 +90,7 @@ export function resultRows(results: readonly Result[]): Row[] {
           integer(sum(runs, (run) => run.retried)),
           integer(middle((run) => run.cpu?.postgres)),
           series === 'one' || series === 'spread' ? integer(middle((run) => run.cpu?.proxies)) : '',
+          series === 'one' ? integer(middle((run) => run.cpu?.core)) : '',
           integer(middle((run) => run.cpu?.pgbench)),
         ];
       }),
@@ -134,6 +137,7 @@ function conditionLines({ conditions: on, settings, idle }: Report): string[] {
       `Scale ${settings.scale}, ${settings.seconds} s a run, median of ${settings.repeats}.`,
     ...(settings.slowDisk === undefined ? [] : [`Every flush is made ${settings.slowDisk} ms longer.`]),
     ...(settings.applySessions === undefined ? [] : [`apply.sessions is ${settings.applySessions}.`]),
+    ...(settings.workers === undefined ? [] : [`session.workers is ${settings.workers}.`]),
     ...(idle === undefined
       ? []
       : [

@@ -9,11 +9,15 @@ import type { CatchUpOptions } from './catch-up.ts';
 import { compare } from './compare.ts';
 import { contention } from './contention.ts';
 import type { ContentionOptions } from './contention.ts';
+import { failover } from './failover.ts';
+import type { FailoverOptions } from './failover.ts';
 import { loading, LOADING_NAMES } from './loading.ts';
 import { BenchError } from './pgbench.ts';
 import { pooler, POOLER_PARTS } from './pooler.ts';
 import type { PoolerOptions } from './pooler.ts';
 import { profile } from './profile.ts';
+import { sysbench } from './sysbench.ts';
+import type { SysbenchOptions } from './sysbench.ts';
 import { ROOT } from './targets.ts';
 import { versus } from './versus.ts';
 import type { VersusOptions } from './versus.ts';
@@ -40,6 +44,7 @@ interface Flags {
   readonly baselines?: true;
   readonly slowDisk?: number;
   readonly applySessions?: number;
+  readonly workers?: number;
   readonly quick?: true;
 }
 
@@ -79,7 +84,7 @@ function common(command: Command): Command {
 function benchCommand(): Command {
   return common(new Command('compare'))
     .description('plain PostgreSQL and the cluster in turn: tps, latency, processor time, ratios')
-    .argument('[workloads...]', `of ${WORKLOAD_NAMES.join(', ')}`)
+    .argument('[workloads...]', `of ${WORKLOAD_NAMES.join(', ')}; insert:32 has its own number of clients`)
     .option('--workloads <list>', 'the same as an option', workloadList)
     .option('--clients <list>', 'numbers of clients', integerList, [1, 8, 32])
     .option('--seconds <n>', 'length of one run', integer, 5)
@@ -92,17 +97,19 @@ function benchCommand(): Command {
     .option('--baselines', 'also one server with prepared transactions, and one with synchronous standbys')
     .option('--slow-disk <ms>', 'make every flush of servers and proxies so much longer (needs cc)', integer)
     .option('--apply-sessions <n>', 'apply.sessions (default: that of the proxy)', integer)
+    .option('--workers <n>', 'session.workers (default: none)', integer)
     .option('--plot <file>', 'draw where the time of a write goes (*.svg)')
     .option('--json <file>', 'write all that was measured')
     .option('--markdown <file>', 'write the tables, between the marks of a file that has them')
     .action(async (names: string[], flags: Flags & CommonFlags, command: Command) => {
       if (flags.build) build();
-      const chosen = [...names.map(workloadName), ...(flags.workloads ?? [])];
-      await compare({
-        ...flags,
-        ...(flags.quick === true ? unlessGiven(command, QUICK) : {}),
-        workloads: chosen.length > 0 ? chosen : DEFAULT_WORKLOADS,
+      const options = { ...flags, ...(flags.quick === true ? unlessGiven(command, QUICK) : {}) };
+      const chosen = [...names, ...(flags.workloads ?? [])];
+      const workloads = (chosen.length > 0 ? chosen : DEFAULT_WORKLOADS).map((text) => {
+        const [name, ...clients] = text.split(':');
+        return { name: workloadName(name), clients: clients.length > 0 ? clients.map(integer) : options.clients };
       });
+      await compare({ ...options, workloads });
     });
 }
 
@@ -202,6 +209,32 @@ function catchUpCommand(): Command {
     });
 }
 
+function failoverCommand(): Command {
+  return common(new Command('failover'))
+    .description("the longest write on the other nodes while one node's proxy and PostgreSQL are killed")
+    .argument('[workload]', 'what to run', workloadName, 'update')
+    .option('--clients <n>', 'number of clients, on the other two nodes', integer, 8)
+    .option('--repeats <n>', 'how often a follower is killed, and how often the leader', integer, 5)
+    .option('--scale <n>', "pgbench's scale", integer, 2)
+    .action(async (name: WorkloadName, flags: Omit<FailoverOptions, 'workload'> & CommonFlags) => {
+      if (flags.build) build();
+      await failover({ ...flags, workload: name });
+    });
+}
+
+function sysbenchCommand(): Command {
+  return common(new Command('sysbench'))
+    .description('sysbench on one server, on synchronous standbys and on the cluster in turn')
+    .option('--galera', 'also on MariaDB, alone and with Galera (needs mariadb-server, galera-4 and rsync)')
+    .option('--seconds <n>', 'length of one run', integer, 3)
+    .option('--repeats <n>', 'runs of each kind; the median counts', integer, 5)
+    .option('--warm-up <n>', 'seconds of work on each before anything is measured', integer, 10)
+    .action(async (flags: SysbenchOptions & CommonFlags) => {
+      if (flags.build) build();
+      await sysbench(flags);
+    });
+}
+
 /** Those of the settings that were not given on the command line. */
 function unlessGiven<T extends object>(command: Command, settings: T): Partial<T> {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli';
@@ -241,9 +274,11 @@ const program = new Command('bench')
   .addCommand(benchCommand(), { isDefault: true })
   .addCommand(catchUpCommand())
   .addCommand(contentionCommand())
+  .addCommand(failoverCommand())
   .addCommand(loadingCommand())
   .addCommand(poolerCommand())
   .addCommand(profileCommand())
+  .addCommand(sysbenchCommand())
   .addCommand(versusCommand());
 try {
   await program.parseAsync();

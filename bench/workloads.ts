@@ -16,6 +16,7 @@ export const WORKLOAD_NAMES = [
   'insert',
   'update',
   'update-prepared',
+  'connect-update',
   'tpcb',
   'for-update',
   'queue',
@@ -83,6 +84,7 @@ const WORKLOADS: readonly Workload[] = [
     args: ['-M', 'prepared'],
     script: UPDATE_BY_KEY,
   },
+  { name: 'connect-update', what: 'the same on a new connection', writes: true, args: ['-C'], script: UPDATE_BY_KEY },
   { name: 'tpcb', what: "pgbench's default, contended on few branches", writes: true, args: ['-b', 'tpcb-like'] },
   {
     name: 'for-update',

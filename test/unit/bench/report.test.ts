@@ -19,7 +19,7 @@ const run = (tps: number, more: Partial<Measurement> = {}): Measurement => ({
   retried: 1,
   retries: 1,
   latency: { p50: 1000 / tps, p95: 9, p99: 12.34, max: 20 },
-  cpu: { postgres: 100.4, proxies: 0, pgbench: 20 },
+  cpu: { postgres: 100.4, proxies: 0, pgbench: 20, core: 50 },
   phases: {},
   errors: [],
   ...more,
