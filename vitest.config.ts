@@ -1,6 +1,5 @@
 import { defineConfig } from 'vitest/config';
 import { RunReporter } from './test/support/reporter.ts';
-import { RUN_SEED } from './test/support/seed.ts';
 import { SHARED_CLUSTERS } from './test/support/shared-cluster.ts';
 
 /** The folder of a test file decides its project. Projects run one after the other. */
@@ -13,7 +12,7 @@ const project = (groupOrder: number, name: string, folders: string[], maxWorkers
     testTimeout: 180_000,
     hookTimeout: 180_000,
     expect: { poll: { timeout: 60_000 } },
-    env: { PGMM_TEST_SEED: String(RUN_SEED) },
+    setupFiles: ['test/support/setup/properties.ts'],
     ...more,
   },
 });

@@ -6,7 +6,7 @@ import { later, Nemesis } from '../faults/nemesis.ts';
 import { Rng } from '../sim/rng.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
 import { isReady } from '../support/ready.ts';
-import { roundsFrom, seedFrom } from '../support/seed.ts';
+import { numberFrom, seedFrom } from '../support/seed.ts';
 import { waitFor } from '../support/wait-for.ts';
 import type { Level } from './levels.ts';
 import { runWorkloads, type RunResult } from './run.ts';
@@ -19,7 +19,7 @@ import { withoutLease } from '../support/running-cluster.ts';
 
 /** PGMM_CONSISTENCY_SEED chooses the transactions and faults, PGMM_CONSISTENCY_ROUNDS the faults at each level. */
 const SEED = seedFrom('PGMM_CONSISTENCY_SEED');
-const ROUNDS = roundsFrom('PGMM_CONSISTENCY_ROUNDS', 3, 4);
+const ROUNDS = numberFrom('PGMM_CONSISTENCY_ROUNDS', 4);
 const LEVELS: readonly Level[] = ['READ COMMITTED', 'REPEATABLE READ', 'SERIALIZABLE'];
 const NODES = [1, 2, 3];
 /** One of each workload on each node. */

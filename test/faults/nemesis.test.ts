@@ -8,7 +8,7 @@ import { startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 import { Rng } from '../sim/rng.ts';
 import { isReady } from '../support/ready.ts';
-import { roundsFrom, seedFrom } from '../support/seed.ts';
+import { numberFrom, seedFrom } from '../support/seed.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { contradictions, type Marks } from './checks.ts';
 import { FaultClient, FaultReader } from './clients.ts';
@@ -17,7 +17,7 @@ import { MARKS, SCHEMA } from './operations.ts';
 
 /** Which faults come, and in what order: PGMM_FAULT_SEED tries others, PGMM_FAULT_ROUNDS more of them. */
 const SEED = seedFrom('PGMM_FAULT_SEED');
-const ROUNDS = roundsFrom('PGMM_FAULT_ROUNDS', 7, 10);
+const ROUNDS = numberFrom('PGMM_FAULT_ROUNDS', 10);
 const CLIENTS_PER_NODE = 2;
 /** How long the cluster may take to be whole again after a fault, on a slow machine. */
 const HEAL_TIMEOUT = 120_000;

@@ -1,4 +1,5 @@
 import pg from 'pg';
+import { processInfo, sendSignal } from '../../src/cli/dev/processes.ts';
 import { Rng } from '../sim/rng.ts';
 import type { TestCluster } from '../support/cluster.ts';
 
@@ -18,6 +19,7 @@ const BACKENDS = ['pgmm decoder', 'pgmm apply', 'pgmm committer', 'pgmm watch', 
 export class Nemesis {
   readonly #cluster: TestCluster;
   readonly #rng: Rng;
+  #backendsKilled = 0;
 
   constructor(cluster: TestCluster, rng: Rng) {
     this.#cluster = cluster;
@@ -72,6 +74,7 @@ export class Nemesis {
 
   /** What a signal does to one server process: PostgreSQL then ends all others and recovers. */
   #killBackend(node: number, name: string): Fault {
+    const turn = this.#backendsKilled++;
     return {
       kind: `kill backend ${name === '' ? 'of a client' : name}`,
       nodes: [node],
@@ -81,10 +84,12 @@ export class Nemesis {
         await client.connect();
         const { rows } = await client.query<{ pid: number }>(
           `SELECT pid FROM pg_stat_activity WHERE application_name = $1 AND pid <> pg_backend_pid()
-           AND backend_type IN ('client backend', 'walsender') ORDER BY random() LIMIT 1`,
+           AND backend_type IN ('client backend', 'walsender') ORDER BY backend_start`,
           [name],
         );
-        if (rows.length > 0) process.kill(rows[0].pid, 'SIGKILL');
+        // A backend may have ended since the query.
+        const alive = rows.flatMap(({ pid }) => processInfo(pid) ?? []);
+        if (alive.length > 0) sendSignal(alive[turn % alive.length], 'SIGKILL');
         await client.end().catch(() => undefined);
       },
       end: () => Promise.resolve(),

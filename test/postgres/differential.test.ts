@@ -6,8 +6,10 @@ import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import { RUN_SEED } from '../support/seed.ts';
 
 const PROGRAMS = 20;
+/** test/quick/differential.test.ts has the lowest seeds. */
+const FIRST_SEED = RUN_SEED + PROGRAMS;
 
-describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, firstSeed: RUN_SEED + at * PROGRAMS })))(
+describe.each(BOTH_VERSIONS.map((version, at) => ({ ...version, firstSeed: FIRST_SEED + at * PROGRAMS })))(
   'a cluster and one server of $name',
   ({ postgresBin, firstSeed }) => {
     it(`agree on the programs from seed ${firstSeed} on`, { timeout: 600_000 }, async () => {

@@ -1,11 +1,20 @@
 import { expect } from 'vitest';
 import { RUN_SEED } from '../support/seed.ts';
-import { printFailure, runSeed } from './run.ts';
+import { printFailure, runSeed, type RunResult } from './run.ts';
 import { Summary } from './summary.ts';
 
 /** How many runs the test files make together, each file its share of them. */
 export const SEEDS = Number(process.env['SEEDS'] ?? 100);
 export const STEPS = 2000;
+
+/** Prints the trace of a run that breaks a rule, and throws an error that names seed, rule and command. */
+export function runOrThrow(seed: number, steps = STEPS): RunResult {
+  const result = runSeed(seed, steps);
+  if (result.failure === undefined) return result;
+  console.log(printFailure(result));
+  const { rule, message } = result.failure;
+  throw new Error(`seed ${seed} breaks rule "${rule}" (npm run sim -- --seed ${seed} --steps ${steps}): ${message}`);
+}
 
 /**
  * Runs are numbered from 1, and their seeds follow the seed of the test run. Every run keeps every rule, and what is
@@ -14,8 +23,7 @@ export const STEPS = 2000;
 export function runShare(first: number, last: number): void {
   const summary = new Summary();
   for (let run = first; run <= last; run++) {
-    const result = runSeed(RUN_SEED + run, STEPS);
-    if (result.failure !== undefined) throw new Error(printFailure(result));
+    const result = runOrThrow(RUN_SEED + run);
     summary.add(result.steps, result.counts);
   }
   if (process.env['SEEDS'] !== undefined) console.log(summary.print());

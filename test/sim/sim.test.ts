@@ -4,11 +4,18 @@
  */
 import { expect, test } from 'vitest';
 import { runSeed } from './run.ts';
-import { runShare, SEEDS, STEPS } from './share.ts';
+import { runOrThrow, runShare, SEEDS, STEPS } from './share.ts';
 
 const LAST = Math.floor(SEEDS / 2);
 
 test(`the first ${LAST} of ${SEEDS} runs break no rule`, { timeout: 3_600_000 }, () => runShare(1, LAST));
+
+/** A seed that has found a fault is added here with the fix. */
+const FINDERS = [4_242_465, 15_767_248];
+
+test.each(FINDERS)('seed %i, which has found a fault, breaks no rule', (seed) => {
+  expect(runOrThrow(seed).counts.get('committed')).toBeGreaterThan(0);
+});
 
 test('one seed, one run', () => {
   for (const seed of [3, 8, 21]) {

@@ -1,17 +1,16 @@
 import fc from 'fast-check';
 import { expect } from 'vitest';
-import { seedFrom } from './seed.ts';
+import { numberFrom } from './seed.ts';
 
 /** The number of inputs of each property. A failure names its seed. */
-const RUNS = Number(process.env['PGMM_FUZZ_RUNS'] ?? 100);
-const SEED = seedFrom('PGMM_FUZZ_SEED');
+const RUNS = numberFrom('PGMM_FUZZ_RUNS', 100);
 
 /** Checks a property with generated inputs; one that fails is made as small as possible. */
 export async function holds<T>(inputs: fc.Arbitrary<T>, check: (input: T) => void | Promise<void>): Promise<void> {
   const property = fc.asyncProperty(inputs, async (input) => {
     await check(input);
   });
-  await fc.assert(property, { numRuns: RUNS, seed: SEED });
+  await fc.assert(property, { numRuns: RUNS });
 }
 
 /** What lengths and counts are like in the worst case. */
