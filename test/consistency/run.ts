@@ -1,16 +1,20 @@
 import { randomUUID } from 'node:crypto';
 import pg from 'pg';
+import { expect } from 'vitest';
 import { Rng } from '../sim/rng.ts';
-import { waitFor } from '../support/wait-for.ts';
 import { countKinds } from './checker/check.ts';
 import { settleDoubts, type Settled } from './doubts.ts';
 import type { Level } from './levels.ts';
 import { Session, type Target } from './session.ts';
 import type { Finding, Workload, WorkloadKind } from './workloads/workload.ts';
 
+/** Milliseconds after which a workload that commits nothing is given up. */
+const MOST_OVERTIME = 60_000;
+
 export interface RunOptions {
   readonly level: Level;
   readonly seed: number;
+  /** The least duration. A workload also continues until one of its sessions has done enough. */
   readonly seconds: number;
   /** Of each workload, spread over the nodes. */
   readonly sessions?: number;
@@ -73,19 +77,21 @@ function start(target: Target, kind: WorkloadKind, { level, seed, losses, sessio
 }
 
 async function work(running: readonly Running[], { seed, seconds, during }: RunOptions): Promise<void> {
-  const until = performance.now() + seconds * 1000;
-  let over = during === undefined;
+  const earliest = performance.now() + seconds * 1000;
+  let end = Infinity;
+  const isOver = (sessions: readonly Session[]): boolean =>
+    performance.now() >= end + (sessions.some((one) => one.hasDoneEnough) ? 0 : MOST_OVERTIME);
   const all = running.flatMap(({ workload, sessions }, which) =>
     sessions.map(async (session, i) => {
       const rng = new Rng(seed * 1000 + which * 100 + i);
-      while (!over || performance.now() < until) await workload.step(session, rng);
+      while (!isOver(sessions)) await workload.step(session, rng);
       await session.end();
     }),
   );
   try {
     await during?.();
   } finally {
-    over = true;
+    end = Math.max(earliest, performance.now());
     await Promise.all(all);
   }
 }
@@ -144,12 +150,10 @@ async function fence(nodes: readonly pg.Client[]): Promise<void> {
   await nodes[0].query('CREATE TABLE IF NOT EXISTS fence (run text)');
   await nodes[0].query('INSERT INTO fence VALUES ($1)', [run]);
   for (const node of nodes) await node.query('SET multimaster.read_level = strict');
-  for (const [i, node] of nodes.entries())
-    await waitFor(
-      `node ${i + 1} has all that was decided`,
-      async () => (await node.query('SELECT FROM fence WHERE run = $1', [run])).rowCount,
-      { timeoutMs: 60_000 },
-    );
+  for (const [i, node] of nodes.entries()) {
+    const count = async () => (await node.query('SELECT FROM fence WHERE run = $1', [run])).rowCount;
+    await expect.poll(count, { message: `node ${i + 1} has all that was decided` }).toBe(1);
+  }
 }
 
 async function connect(connectionString: string): Promise<pg.Client> {

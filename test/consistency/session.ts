@@ -1,4 +1,5 @@
 import pg from 'pg';
+import { Backend } from '../../src/wire/codes.ts';
 import type { Rng } from '../sim/rng.ts';
 import type { Outcome } from './checker/history.ts';
 import { isUnknown } from '../faults/operations.ts';
@@ -45,6 +46,8 @@ export class Session {
   readonly #options: SessionOptions;
   #client: pg.Client | undefined;
   #begun = 0;
+  /** What the session has yet to lose of a COMMIT on purpose, so that both outcomes occur at any speed. */
+  #staged: 'request' | 'reply' | undefined;
   process = 0;
   transactions = 0;
   /** Transactions whose client was not told what became of them, and those of them that have a name to ask by. */
@@ -56,6 +59,12 @@ export class Session {
     this.#target = target;
     this.#options = options;
     this.node = options.node;
+    this.#staged = options.losses && 'request';
+  }
+
+  /** True once the session has committed a transaction, and has had its staged losses. */
+  get hasDoneEnough(): boolean {
+    return this.transactions > 0 && this.#staged === undefined;
   }
 
   /**
@@ -72,7 +81,8 @@ export class Session {
       await body(client);
       gid = await this.#nameOf(client);
       committing = true;
-      this.#loseSoon(client);
+      if (gid !== undefined && this.#staged !== undefined) this.#loseStaged(client);
+      else this.#loseSoon(client);
       await client.query('COMMIT');
       this.transactions += 1;
       return 'committed';
@@ -97,6 +107,18 @@ export class Session {
     if (!this.#target.tellsOutcomes || this.#begun % 2 === 0) return undefined;
     const { rows } = await client.query<{ gid: string }>('SELECT multimaster.current_gid() AS gid');
     return rows[0].gid;
+  }
+
+  #loseStaged({ connection: { stream } }: pg.Client): void {
+    if (this.#staged === 'request') {
+      this.#staged = 'reply';
+      stream.destroy();
+      return;
+    }
+    stream.removeAllListeners('data').once('data', (reply: Buffer) => {
+      if (reply[0] === Backend.commandComplete) this.#staged = undefined;
+      stream.destroy();
+    });
   }
 
   #loseSoon(client: pg.Client): void {
