@@ -4,7 +4,7 @@ import type { ClusterStatus } from '../../src/admin/status.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
 import { Rng } from '../sim/rng.ts';
-import { startCluster, type TestCluster } from '../support/cluster.ts';
+import { PATIENT, startCluster, type TestCluster } from '../support/cluster.ts';
 import { installedBin } from '../support/postgres.ts';
 import { isReady } from '../support/ready.ts';
 import { seedFrom } from '../support/seed.ts';
@@ -23,8 +23,6 @@ const SEED = seedFrom('PGMM_DAY_SEED');
 /** How long what is under way at the end may take, on a slow machine, before it counts as hung. */
 const PATIENCE = { timeoutMs: 400_000 };
 const NODES = [1, 2, 3];
-/** What a node may take before it counts as dead: nobody is, and the machine may have other work. */
-const PATIENT = { heartbeat: { timeout: '10s' }, election: { timeout: '5s' }, member: { vote_timeout: '60s' } };
 
 describe(`a day's traffic, seed ${SEED}`, () => {
   let cluster: TestCluster;

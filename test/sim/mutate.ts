@@ -58,11 +58,17 @@ async function passes(mutation: Mutation, tests: string): Promise<boolean> {
 }
 
 /** Runs seeds with the mutated sources until a rule is broken, and one that is `wanted`: a fault may break several. */
-export async function judge(mutation: Mutation, seeds: number, steps: number, wanted = /./): Promise<Verdict> {
+export async function judge(
+  mutation: Mutation,
+  seeds: number,
+  steps: number,
+  wanted = /./,
+  first = 1,
+): Promise<Verdict> {
   const directory = await copyWith(mutation);
   const loader = pathToFileURL(createRequire(import.meta.url).resolve('tsx')).href;
   const main = join(directory, 'test/sim/main.ts');
-  const args = ['--import', loader, main, '--seeds', `1..${seeds}`, '--steps', String(steps), '--stride', '1'];
+  const args = ['--import', loader, main, '--seeds', `${first}..${seeds}`, '--steps', String(steps), '--stride', '1'];
   try {
     const child = spawn(process.execPath, args, { cwd: directory, stdio: ['ignore', 'pipe', 'pipe'] });
     let runs = 0;

@@ -47,6 +47,16 @@ export interface ClusterOptions {
   readonly within?: readonly string[];
 }
 
+/** Timers for a cluster in which no node fails, so that a slow machine causes no election and no exclusion. */
+export const PATIENT = { heartbeat: { timeout: '10s' }, election: { timeout: '5s' }, member: { vote_timeout: '60s' } };
+
+/** Such a cluster whose sessions run in workers, as on four cores or more. */
+export const PATIENT_WITH_WORKERS: ClusterOptions = {
+  relays: false,
+  settings: PATIENT,
+  env: { PGMM_AUTO_WORKERS: '2' },
+};
+
 /** A `pgmm dev up` that runs as a process of its own. */
 export class TestCluster extends RunningCluster {
   readonly firstPort: number;

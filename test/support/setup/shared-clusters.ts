@@ -1,10 +1,9 @@
-import { startCluster } from '../cluster.ts';
+import { PATIENT_WITH_WORKERS, startCluster } from '../cluster.ts';
 import { SHARED_CLUSTERS } from '../shared-cluster.ts';
 
-/** Starts the clusters that the files of test/quick share. Their sessions run in workers, as on four cores or more. */
+/** Starts the clusters that the files of test/quick share. */
 export async function setup(): Promise<() => Promise<void>> {
-  const start = async () =>
-    (await startCluster({ asSuperuser: true, relays: false, env: { PGMM_AUTO_WORKERS: '2' } })).ready();
+  const start = async () => (await startCluster({ ...PATIENT_WITH_WORKERS, asSuperuser: true })).ready();
   const clusters = await Promise.all(Array.from({ length: SHARED_CLUSTERS }, start));
   process.env['PGMM_TEST_SHARED_CLUSTERS'] = JSON.stringify(clusters.map(({ dir }) => dir));
   return async () => {

@@ -1,12 +1,12 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
 
 describe('replay of statements', () => {
-  let c: ReplayCluster<SharedCluster>;
+  let c: ReplayCluster;
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared();
+    c = await ReplayCluster.start(PATIENT_WITH_WORKERS);
   });
   afterAll(() => c.stop());
 

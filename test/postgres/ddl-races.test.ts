@@ -1,8 +1,8 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
 import pg from 'pg';
+import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { NO_LEASE } from '../support/running-cluster.ts';
 
@@ -150,12 +150,12 @@ interface OneServer {
 }
 
 describe('two schema changes at once', () => {
-  let cluster: ReplayCluster<SharedCluster>;
+  let cluster: ReplayCluster;
   let server: TestPostgres;
   let sessions: pg.Client[];
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.shared({ asSuperuser: true });
+    cluster = await ReplayCluster.start({ ...PATIENT_WITH_WORKERS, asSuperuser: true });
     server = await startPostgres();
     sessions = await Promise.all([server.connect(), server.connect()]);
   });

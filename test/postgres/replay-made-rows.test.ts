@@ -1,12 +1,12 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
 
 describe('rows that schema statements make', () => {
-  let c: ReplayCluster<SharedCluster>;
+  let c: ReplayCluster;
 
   beforeAll(async () => {
-    c = await ReplayCluster.shared({ asSuperuser: true });
+    c = await ReplayCluster.start({ ...PATIENT_WITH_WORKERS, asSuperuser: true });
   });
   afterAll(() => c.stop());
 

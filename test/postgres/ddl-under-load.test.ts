@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type pg from 'pg';
 import type { Rng } from '../sim/rng.ts';
+import { PATIENT_WITH_WORKERS } from '../support/cluster.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
-import type { SharedCluster } from '../support/shared-cluster.ts';
-import { LoadWriter, type WriterTransaction } from '../postgres/load-writers.ts';
+import { LoadWriter, type WriterTransaction } from './load-writers.ts';
 
 const ROWS = 300;
 const LOCK_TIMEOUT = '20s';
@@ -67,12 +67,12 @@ const CASES: readonly Case[] = [
 ];
 
 describe('DDL under steady writes on all nodes', () => {
-  let cluster: ReplayCluster<SharedCluster>;
+  let cluster: ReplayCluster;
   let admins: pg.Client[];
   let writers: LoadWriter[] = [];
 
   beforeAll(async () => {
-    cluster = await ReplayCluster.shared();
+    cluster = await ReplayCluster.start(PATIENT_WITH_WORKERS);
     for (const [table, more] of [
       ['load', ', extra text'],
       ['other', ''],
