@@ -1,6 +1,9 @@
 import { defineConfig } from 'vitest/config';
 import { RunReporter } from './test/support/reporter.ts';
-import { SHARED_CLUSTERS } from './test/support/shared-cluster.ts';
+import { SHARED_CLUSTERS } from './test/support/shared-directory.ts';
+
+const PROPERTIES = 'test/support/setup/properties.ts';
+const WITH_SERVERS = { setupFiles: [PROPERTIES, 'test/support/setup/server-file.ts'] };
 
 /** The folder of a test file decides its project. Projects run one after the other. */
 const project = (groupOrder: number, name: string, folders: string[], maxWorkers: number, more = {}) => ({
@@ -12,7 +15,7 @@ const project = (groupOrder: number, name: string, folders: string[], maxWorkers
     testTimeout: 180_000,
     hookTimeout: 180_000,
     expect: { poll: { timeout: 60_000 } },
-    setupFiles: ['test/support/setup/properties.ts'],
+    setupFiles: [PROPERTIES],
     ...more,
   },
 });
@@ -26,11 +29,14 @@ export default defineConfig({
       project(0, 'unit', ['unit', 'transcripts', 'sim'], 2, { isolate: false, restoreMocks: true, unstubEnvs: true }),
       // These files replace modules, so each needs a process of its own.
       project(1, 'mocked', ['mocked'], 2),
-      project(2, 'quick', ['quick'], SHARED_CLUSTERS, { globalSetup: 'test/support/setup/shared-clusters.ts' }),
-      project(3, 'postgres', ['postgres'], 2),
-      project(3, 'faults', ['faults', 'consistency'], 2),
+      project(2, 'quick', ['quick'], SHARED_CLUSTERS, {
+        ...WITH_SERVERS,
+        globalSetup: 'test/support/setup/shared-clusters.ts',
+      }),
+      project(3, 'postgres', ['postgres'], 2, WITH_SERVERS),
+      project(3, 'faults', ['faults', 'consistency'], 2, WITH_SERVERS),
       // These files load the machine as much as they can, or depend on how long something takes.
-      project(4, 'load', ['load'], 1),
+      project(4, 'load', ['load'], 1, WITH_SERVERS),
     ],
   },
 });

@@ -5,14 +5,21 @@ import { join } from 'node:path';
 /** For tests of `pgmm check`, which refuses a data_dir in memory, as TMPDIR may be. */
 export const ON_DISK = '/var/tmp';
 
+/** The directories of this process, for setup/server-file.ts. */
+export const tempDirs: { readonly existing: Set<string>; beforeRemoval?: (dir: string) => void } = {
+  existing: new Set(),
+};
+
 /** A new directory that PostgreSQL's user can pass through as well. */
 export function makeTempDir(prefix: string, parent = tmpdir()): string {
   const dir = mkdtempSync(join(parent, `pgmm-test-${prefix}-`));
   chmodSync(dir, 0o755);
+  tempDirs.existing.add(dir);
   return dir;
 }
 
-/** PGMM_TEST_KEEP=1 keeps the data and the logs, to look at after a failure. */
+/** PGMM_TEST_KEEP=1 keeps the data and the logs. */
 export function removeTempDir(dir: string): void {
-  if (process.env['PGMM_TEST_KEEP'] === undefined) rmSync(dir, { recursive: true, force: true });
+  if (tempDirs.existing.delete(dir)) tempDirs.beforeRemoval?.(dir);
+  if (process.env['PGMM_TEST_KEEP'] === undefined) rmSync(dir, { recursive: true, force: true, maxRetries: 3 });
 }
