@@ -16,6 +16,13 @@ const WRITER = `CREATE FUNCTION f() RETURNS int LANGUAGE plpgsql AS
 
 /** Small programs of one session that have once differed. */
 export const CASES: Readonly<Record<string, readonly (string | Request)[]>> = {
+  // The proxy's own transaction, which opens the temporary schema, ends between the Bind and the Execute.
+  "a session's first BEGIN whose Execute comes late": ['BEGIN', WRITE, 'COMMIT'].map((stepwise) => ({ stepwise })),
+  "a session's first schema statement whose Execute comes late": [
+    { stepwise: 'CREATE TEMP TABLE x (i int) ON COMMIT DELETE ROWS' },
+    'INSERT INTO x VALUES (1)',
+    'TABLE x',
+  ],
   'a deferred trigger that reads a table ON COMMIT DELETE ROWS': [
     ...trigger('t', COPY_X),
     'CREATE TEMP TABLE x (i int) ON COMMIT DELETE ROWS',

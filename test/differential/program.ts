@@ -3,6 +3,8 @@ export type Request =
   | { readonly query: string }
   /** Parse, Bind and Execute for each statement, and one Sync. */
   | { readonly pipeline: readonly string[] }
+  /** The same for one statement, whose Execute is sent only when its Bind has been answered. */
+  | { readonly stepwise: string }
   | { readonly parse: string; readonly name: string }
   | { readonly execute: string };
 
@@ -31,6 +33,7 @@ CREATE TABLE x (i int, permanent int)`;
 export function describeRequest(request: Request): string {
   if ('query' in request) return request.query;
   if ('pipeline' in request) return `[extended] ${request.pipeline.join(' | ')}`;
+  if ('stepwise' in request) return `[stepwise] ${request.stepwise}`;
   return 'parse' in request ? `[parse ${request.name}] ${request.parse}` : `[execute ${request.execute}]`;
 }
 

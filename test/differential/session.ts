@@ -56,6 +56,7 @@ export class Session {
       connection.execute({}, true);
     };
     if ('query' in request) connection.query(request.query);
+    else if ('stepwise' in request) this.#sendStepwise(request.stepwise);
     else {
       if ('parse' in request) connection.parse({ name: request.name, text: request.parse, types: [] }, true);
       else if ('execute' in request) execute(request.execute);
@@ -81,6 +82,19 @@ export class Session {
     const ended = once(this.#connection, 'end');
     this.#connection.end();
     await ended;
+  }
+
+  #sendStepwise(text: string): void {
+    const connection = this.#connection;
+    const execute = (): void => {
+      connection.off('bindComplete', execute).off('errorMessage', execute);
+      connection.execute({}, true);
+      connection.sync();
+    };
+    connection.on('bindComplete', execute).on('errorMessage', execute);
+    connection.parse({ name: '', text, types: [] }, true);
+    connection.bind({}, true);
+    connection.flush();
   }
 
   async #answer(): Promise<Answer> {
