@@ -1,5 +1,5 @@
 import { defineConfig } from 'vitest/config';
-import { RunReporter } from './test/support/reporter.ts';
+import { RunReporter } from './test/runner/reporter.ts';
 import { SHARED_CLUSTERS } from './test/support/shared-directory.ts';
 
 const PROPERTIES = 'test/support/setup/properties.ts';

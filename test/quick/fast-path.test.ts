@@ -1,6 +1,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { SharedCluster } from '../support/shared-cluster.ts';
+import { TIMING } from '../support/timing.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 /** They are asked less before PREPARE TRANSACTION: nothing may get past by that. */
@@ -68,7 +69,7 @@ describe('confined transactions', () => {
       await update();
       await run('COMMIT');
     };
-    expect([await confinedBy(1, update), await confinedBy(1, block)]).toEqual([1, 1]);
+    expect([await confinedBy(1, update), await confinedBy(1, block)], TIMING).toEqual([1, 1]);
   });
 
   it.each([
@@ -86,7 +87,7 @@ describe('confined transactions', () => {
     const remove = (id: number) =>
       nodes[0].query({ name: 'remove', text: 'DELETE FROM plain WHERE id = $1', values: [id] });
     await run('INSERT INTO plain VALUES (2, 0)', 'INSERT INTO files VALUES (2, lo_create(0))');
-    expect(await confinedBy(1, () => remove(1))).toBe(1);
+    expect(await confinedBy(1, () => remove(1)), TIMING).toBe(1);
     await nodes[1].query('CREATE TRIGGER unlink BEFORE DELETE ON files FOR EACH ROW EXECUTE FUNCTION unlink()');
     await areConfined(1);
     const before = await objectsOnPeer();
@@ -101,7 +102,7 @@ describe('confined transactions', () => {
       for (let i = 0; i < rows; i++)
         for (const client of nodes) await client.query('INSERT INTO counted DEFAULT VALUES');
     };
-    expect(await confinedBy(1, insert)).toBeGreaterThan(rows / 2);
+    expect(await confinedBy(1, insert), TIMING).toBeGreaterThan(rows / 2);
     const unheld = `SELECT id FROM counted WHERE NOT EXISTS (
       SELECT FROM multimaster.sequence_block b WHERE b.node > 0 AND b.used AND b.held @> id::numeric)`;
     expect((await nodes[1].query(unheld)).rows).toEqual([]);

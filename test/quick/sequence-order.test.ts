@@ -1,6 +1,7 @@
 import pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { SharedCluster } from '../support/shared-cluster.ts';
+import { TIMING } from '../support/timing.ts';
 import { waitFor } from '../support/wait-for.ts';
 
 const NODES = [1, 2, 3];
@@ -48,6 +49,7 @@ describe('the order of sequence values', () => {
   async function inTurn(one: (client: pg.Client) => Promise<number> = take): Promise<number[]> {
     const values = [];
     for (const client of [...nodes, nodes[0]]) values.push(await one(client));
+    expect(new Set(values).size).toBe(values.length);
     return values;
   }
 
@@ -66,24 +68,26 @@ describe('the order of sequence values', () => {
     ['blocks with an earlier snapshot', (client) => inBlock(client, SNAPSHOT)],
     ['nextval()', (client) => take(client, `SELECT nextval('public."t_id_seq"')`)],
   ])('counts without a gap on all nodes, with %s', async (_way, one) => {
-    expect(await inTurn(one)).toEqual([1, 2, 3, 4]);
+    expect(await inTurn(one), TIMING).toEqual([1, 2, 3, 4]);
   });
 
   it('holds for the identity of a partitioned table, and for a sequence that counts down in steps', async () => {
     await nodes[1].query(`CREATE TABLE "P" (id int GENERATED ALWAYS AS IDENTITY) PARTITION BY RANGE (id);
       CREATE TABLE first PARTITION OF "P" FOR VALUES FROM (1) TO (1000); CREATE SEQUENCE s INCREMENT -5`);
-    expect(await inTurn((client) => take(client, 'INSERT INTO "P" DEFAULT VALUES RETURNING id'))).toEqual([1, 2, 3, 4]);
-    expect(await inTurn((client) => take(client, `SELECT nextval('s')`))).toEqual([-1, -6, -11, -16]);
+    expect(await inTurn((client) => take(client, 'INSERT INTO "P" DEFAULT VALUES RETURNING id')), TIMING).toEqual([
+      1, 2, 3, 4,
+    ]);
+    expect(await inTurn((client) => take(client, `SELECT nextval('s')`)), TIMING).toEqual([-1, -6, -11, -16]);
   });
 
   it('continues after setval(), a restart, a new type and a rollback', async () => {
     await take(nodes[1]);
     await nodes[2].query(`SELECT setval('t_id_seq', 100)`);
-    expect(await inTurn()).toEqual([101, 102, 103, 104]);
+    expect(await inTurn(), TIMING).toEqual([101, 102, 103, 104]);
     await nodes[1].query('TRUNCATE t RESTART IDENTITY');
     await nodes[2].query(`BEGIN; ${INSERT}; ROLLBACK`);
     await nodes[1].query('ALTER SEQUENCE t_id_seq AS integer');
-    expect(await inTurn()).toEqual([2, 3, 4, 5]);
+    expect(await inTurn(), TIMING).toEqual([2, 3, 4, 5]);
   });
 
   it.each([
@@ -93,9 +97,9 @@ describe('the order of sequence values', () => {
   ])('continues after a setval() whose %s snapshot is older than the block: %i', async (level, value) => {
     await nodes[0].query(`SELECT setval('t_id_seq', 500)`);
     await nodes[1].query(`BEGIN ISOLATION LEVEL ${level}; TABLE t`);
-    expect(await take(nodes[1])).toBe(501);
+    expect(await take(nodes[1]), TIMING).toBe(501);
     await nodes[1].query(`SELECT setval('t_id_seq', ${value}); COMMIT`);
-    expect(await inTurn()).toEqual([1, 2, 3, 4].map((step) => value + step));
+    expect(await inTurn(), TIMING).toEqual([1, 2, 3, 4].map((step) => value + step));
   });
 
   it('leaves a sequence with a cache in its blocks, like a session without the lease', async () => {
@@ -113,7 +117,7 @@ describe('the order of sequence values', () => {
     await nodes[2].query('INSERT INTO u VALUES (0)');
     const highest = await take(nodes[0], 'SELECT max(id) FROM t');
     for (const node of [1, 2]) await expect.poll(() => position(node), PATIENT).toBeGreaterThan(highest);
-    expect(await inTurn()).toEqual([1, 2, 3, 4].map((step) => highest + step));
+    expect(await inTurn(), TIMING).toEqual([1, 2, 3, 4].map((step) => highest + step));
   });
 
   it('neither waits for an open transaction that has taken values, nor fails it', async () => {
@@ -124,7 +128,7 @@ describe('the order of sequence values', () => {
     await expect.poll(() => position(1), PATIENT).toBeGreaterThan(other);
     const second = await take(open);
     await open.query('COMMIT');
-    expect([first, other, second > other]).toEqual([1, 32_769, true]);
+    expect([first, other, second > other], TIMING).toEqual([1, 32_769, true]);
     expect(await take(nodes[2], 'SELECT count(*) FROM t')).toBe(3);
   });
 
@@ -143,7 +147,7 @@ describe('the order of sequence values', () => {
     // The round that moves the wide sequence would move the narrow one too.
     const [value, wide] = [await next(2, 's'), await next(2, 't_id_seq')];
     await expect.poll(() => position(1), PATIENT).toBeGreaterThan(wide);
-    expect(await narrow(1)).toBeLessThan(value);
+    expect(await narrow(1), TIMING).toBeLessThan(value);
   });
 
   it('repeats no value and fails no transaction while all nodes keep overtaking each other', async () => {

@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { SharedCluster } from '../support/shared-cluster.ts';
 import { extended } from '../postgres/session-raw.ts';
+import { TIMING } from '../support/timing.ts';
 
 const NODES = [1, 2, 3];
 const CLIENTS_A_NODE = 4;
@@ -61,8 +62,9 @@ describe('twelve clients of three nodes on one row', () => {
     const count = clients.length * UPDATES;
     expect(told.sort((a, b) => a - b)).toEqual(Array.from({ length: count }, (_, index) => index + 1));
     expect((await clients[0].query('SELECT n FROM hot')).rows).toEqual([{ n: count }]);
-    expect(await repeated()).toBeGreaterThan(before);
     expect(await verify(targetsOfPlayground(cluster.dir), { waitMs: 60_000 })).toMatchObject({ same: true });
+    // A worker reports its counts periodically.
+    await expect.poll(repeated, { message: TIMING }).toBeGreaterThan(before);
   });
 
   it('tells applications that make their tables on all nodes at once what one server would', async () => {

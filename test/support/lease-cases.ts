@@ -2,6 +2,7 @@ import pg from 'pg';
 import { afterEach, beforeEach, expect, it } from 'vitest';
 import type { ReplayCluster } from './replay-cluster.ts';
 import type { RunningCluster } from './running-cluster.ts';
+import { TIMING } from './timing.ts';
 import { waitFor } from './wait-for.ts';
 
 const ROWS = 2000;
@@ -12,6 +13,13 @@ const endOf = (query: Promise<unknown>): Promise<string> =>
     () => 'ok',
     (error: unknown) => (error as pg.DatabaseError).code ?? String(error),
   );
+
+/** One of two transactions in a deadlock must fail. After a long stall its error may be 40001. */
+async function expectOneVictim(ends: readonly Promise<string>[]): Promise<void> {
+  const sorted = (await Promise.all(ends)).sort();
+  expect(sorted).not.toEqual(['ok', 'ok']);
+  expect(sorted, TIMING).toEqual(['40P01', 'ok']);
+}
 
 /** What an application with default settings sees of the write lease. A file runs these with or without workers. */
 export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
@@ -120,7 +128,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
   it('ends one transaction of a deadlock between nodes with 40P01', async () => {
     const clients = [await begun(1, increment(1)), await begun(2, increment(2))];
     const ends = clients.map((client, i) => endOf(client.query(`${increment(2 - i)}; COMMIT`)));
-    expect((await Promise.all(ends)).sort()).toEqual(['40P01', 'ok']);
+    await expectOneVictim(ends);
     expect([await value(1), await value(2)]).toEqual(['1', '1']);
   });
 
@@ -131,7 +139,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
       await client.query(`BEGIN; SET LOCAL deadlock_timeout = '2s'; ${increment(1 + i)}`);
     const ends = clients.map((client, i) => endOf(client.query(`${increment(2 - i)}; COMMIT`)));
     await Promise.all([2, 3].map((node) => begun(node, increment(1), increment(2), 'COMMIT')));
-    expect((await Promise.all(ends)).sort()).toEqual(['40P01', 'ok']);
+    await expectOneVictim(ends);
     expect([await value(1), await value(2)]).toEqual(['3', '3']);
   });
 
@@ -149,7 +157,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     const first = await begun(1, increment(1));
     await begun(2, increment(2), 'COMMIT');
     const { rows } = await first.query('SELECT holder, state, pid = pg_backend_pid() AS is_own FROM multimaster.lease');
-    expect(rows).toEqual([{ holder: expect.any(Number) as number, state: 'revoked', is_own: true }]);
+    expect(rows, TIMING).toEqual([{ holder: expect.any(Number) as number, state: 'revoked', is_own: true }]);
   });
 
   it('lets a session choose to fail instead of waiting', async () => {
@@ -170,7 +178,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     await begun(3, 'CREATE TABLE other AS SELECT 1', 'DROP TABLE other', 'COMMIT');
     expect((await reader.query('SELECT * FROM t LIMIT 1')).fields).toHaveLength(2);
     await reader.query('COMMIT');
-    expect(await migration).toBe('ok');
+    expect(await migration, TIMING).toBe('ok');
   });
 
   it('ends that wait by lock_timeout, or when the client cancels', async () => {

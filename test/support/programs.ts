@@ -36,5 +36,11 @@ export type Need = keyof typeof NEEDS;
 /** The names of what is missing among `needs`; by default among all that any test needs. */
 export const missing = (needs = Object.keys(NEEDS) as Need[]): Need[] => needs.filter((need) => !NEEDS[need]());
 
-/** For `describe.runIf` and `it.runIf`. The run lists each skipped test; .ci/run fails if anything is missing. */
+/** For `describe.runIf` and `it.runIf`. The run lists each skipped test; .ci/full fails if anything is missing. */
 export const has = (...needs: Need[]): boolean => missing(needs).length === 0;
+
+/** Throws if a test would be skipped because this machine lacks a program. */
+export function requirePrograms(needs?: Need[]): void {
+  const lacking = missing(needs);
+  if (lacking.length > 0) throw new Error(`the tests need ${lacking.join(', ')}, which this machine lacks`);
+}

@@ -1,0 +1,30 @@
+import { readdirSync } from 'node:fs';
+
+export const ALL_FILES: readonly string[] = readdirSync('test', { recursive: true, encoding: 'utf8' })
+  .filter((name) => name.endsWith('.test.ts'))
+  .map((name) => `test/${name}`);
+
+export const usesServers = (file: string): boolean => !/^test\/(unit|transcripts|sim|mocked)\//.test(file);
+
+export const isInNpmTest = (file: string): boolean => !usesServers(file) || file.startsWith('test/quick/');
+
+/** The files of the gate that check that nobody gains a right. */
+export const RIGHTS_FILES: readonly string[] = [
+  'test/postgres/job-rights.test.ts',
+  'test/postgres/own-objects.test.ts',
+  'test/postgres/owners-code.test.ts',
+  'test/postgres/rights.test.ts',
+  'test/postgres/run-as.test.ts',
+  'test/quick/owners-code.test.ts',
+  'test/quick/replay-owners.test.ts',
+  'test/quick/untrusted-clients.test.ts',
+];
+
+/** What the gate runs after `npm test`. */
+export const SAFETY_FILES: readonly string[] = [
+  'test/faults/crash-matrix.test.ts',
+  'test/consistency/faults.test.ts',
+  ...RIGHTS_FILES.filter((file) => !isInNpmTest(file)),
+];
+
+export const isInGate = (file: string): boolean => isInNpmTest(file) || SAFETY_FILES.includes(file);

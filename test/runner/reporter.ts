@@ -1,0 +1,73 @@
+import { writeFileSync } from 'node:fs';
+import { relative } from 'node:path';
+import { stripVTControlCharacters } from 'node:util';
+import type { Reporter, SerializedError, TestModule } from 'vitest/node';
+import { missing } from '../support/programs.ts';
+import { RUN_SEED } from '../support/seed.ts';
+import type { Failure, FileResult } from './results.ts';
+import { explain } from './summary.ts';
+
+function failureOf(error: SerializedError, test?: string): Failure {
+  const frame = error.stacks?.find(({ file }) => !file.includes('node_modules'));
+  const lines = [error.message, frame && `at ${relative('.', frame.file)}:${frame.line}`, error['diff']];
+  return {
+    test,
+    message: stripVTControlCharacters(lines.filter((line) => typeof line === 'string').join('\n')),
+    isAssertion: error.name === 'AssertionError' || error['showDiff'] === true || error['diff'] !== undefined,
+  };
+}
+
+function resultOf(module: TestModule, unhandled: readonly SerializedError[]): FileResult {
+  const inState = (state: 'passed' | 'failed' | 'skipped') => [...module.children.allTests(state)];
+  const outsideTests = [
+    ...[module, ...module.children.allSuites()].flatMap((suite) => suite.errors()),
+    ...unhandled.filter((error) => error['VITEST_TEST_PATH'] === module.moduleId),
+  ];
+  const { duration, collectDuration } = module.diagnostic();
+  return {
+    file: relative('.', module.moduleId),
+    seed: RUN_SEED,
+    seconds: (duration + collectDuration) / 1000,
+    passed: inState('passed').length,
+    skipped: inState('skipped').length,
+    failures: [
+      ...inState('failed').flatMap((test) => (test.result().errors ?? []).map((one) => failureOf(one, test.fullName))),
+      ...outsideTests.map((error) => failureOf(error)),
+    ],
+    logs: module.meta().logs,
+  };
+}
+
+/** Names the skipped tests and explains the failures. With PGMM_TEST_REPORT it writes the results there for step.ts. */
+export class RunReporter implements Reporter {
+  readonly #ended: TestModule[] = [];
+  readonly #report = process.env['PGMM_TEST_REPORT'];
+
+  /** A run that is killed leaves the results of the files that have ended. */
+  onTestModuleEnd(module: TestModule): void {
+    this.#ended.push(module);
+    this.#record([]);
+  }
+
+  onTestRunEnd(_modules: readonly TestModule[], unhandled: readonly SerializedError[]): void {
+    this.#record(unhandled);
+    const modules = this.#ended.splice(0);
+    const skipped = modules.flatMap((module) => [...module.children.allTests('skipped')]);
+    // A filter by name skips all other tests.
+    if (!process.argv.includes('-t'))
+      for (const { module, fullName } of skipped) console.log(`skipped: ${module.relativeModuleId} > ${fullName}`);
+    if (skipped.length > 0 && missing().length > 0) console.log(`this machine lacks: ${missing().join(', ')}`);
+    if (this.#report !== undefined) return;
+    const results = modules.map((module) => resultOf(module, unhandled));
+    for (const line of results.flatMap((result) => explain('FAILED', result, 'npx vitest run'))) console.log(line);
+  }
+
+  #record(unhandled: readonly SerializedError[]): void {
+    if (this.#report === undefined) return;
+    const files = this.#ended.map((module) => resultOf(module, unhandled));
+    const problems = unhandled
+      .filter((error) => !this.#ended.some(({ moduleId }) => moduleId === error['VITEST_TEST_PATH']))
+      .map((error) => failureOf(error).message);
+    writeFileSync(this.#report, JSON.stringify({ files, problems }));
+  }
+}

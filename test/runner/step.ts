@@ -1,0 +1,58 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { killDescendants } from '../support/processes.ts';
+import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
+import { hasPassed, type StepResult } from './results.ts';
+
+export interface Step {
+  readonly name: string;
+  readonly command: readonly string[];
+  /** The test files that it must run. */
+  readonly files?: readonly string[];
+  readonly env?: NodeJS.ProcessEnv;
+}
+
+export const vitestStep = (name: string, files: readonly string[], env: NodeJS.ProcessEnv = {}): Step => ({
+  name,
+  command: ['npx', 'vitest', 'run', ...files],
+  files,
+  env,
+});
+
+/** The problem of a step that its signal has ended. */
+export const STOPPED = 'was stopped before its end';
+const MOST_NAMED = 10;
+
+/** Runs a command, and returns what reporter.ts has recorded of it. `signal` kills it with all its servers. */
+export async function runStep({ name, command, files = [], env }: Step, signal?: AbortSignal): Promise<StepResult> {
+  if (signal?.aborted) return { name, seconds: 0, files: [], problems: [STOPPED] };
+  const began = performance.now();
+  // A step that is killed cannot remove the data of its servers.
+  const dir = makeTempDir('step');
+  const report = join(dir, 'report.json');
+  const child = spawn(command[0], command.slice(1), {
+    env: { ...process.env, ...env, TMPDIR: dir, PGMM_TEST_REPORT: report },
+    stdio: ['ignore', 'inherit', 'inherit'],
+  });
+  const kill = (): void => {
+    killDescendants(child.pid!);
+    child.kill('SIGKILL');
+  };
+  signal?.addEventListener('abort', kill);
+  await once(child, 'exit');
+  signal?.removeEventListener('abort', kill);
+  const recorded = existsSync(report) ? (JSON.parse(readFileSync(report, 'utf8')) as Partial<StepResult>) : {};
+  removeTempDir(dir);
+
+  const problems = [...(recorded.problems ?? [])];
+  const result = { name, seconds: (performance.now() - began) / 1000, files: recorded.files ?? [], problems };
+  const absent = files.filter((file) => !result.files.some((one) => one.file === file));
+  if (signal?.aborted) problems.push(STOPPED);
+  else if (absent.length > 0)
+    problems.push(`${absent.length} of ${files.length} files did not run: ${absent.slice(0, MOST_NAMED).join(', ')}`);
+  else if (child.exitCode !== 0 && hasPassed(result))
+    problems.push(`exited with ${String(child.exitCode ?? child.signalCode)}; its output is above`);
+  return result;
+}
