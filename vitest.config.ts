@@ -1,6 +1,6 @@
 import { defineConfig } from 'vitest/config';
 import { RunReporter } from './test/runner/reporter.ts';
-import { SHARED_CLUSTERS } from './test/support/shared-directory.ts';
+import { SHARED_CLUSTERS } from './test/support/shared-cluster.ts';
 
 const PROPERTIES = 'test/support/setup/properties.ts';
 const WITH_SERVERS = { setupFiles: [PROPERTIES, 'test/support/setup/server-file.ts'] };

@@ -27,7 +27,8 @@ const MOST_NAMED = 10;
 
 /** Runs a command, and returns what reporter.ts has recorded of it. `signal` kills it with all its servers. */
 export async function runStep({ name, command, files = [], env }: Step, signal?: AbortSignal): Promise<StepResult> {
-  if (signal?.aborted) return { name, seconds: 0, files: [], problems: [STOPPED] };
+  const isStopped = (): boolean => signal?.aborted === true;
+  if (isStopped()) return { name, seconds: 0, files: [], problems: [STOPPED] };
   const began = performance.now();
   // A step that is killed cannot remove the data of its servers.
   const dir = makeTempDir('step');
@@ -49,7 +50,7 @@ export async function runStep({ name, command, files = [], env }: Step, signal?:
   const problems = [...(recorded.problems ?? [])];
   const result = { name, seconds: (performance.now() - began) / 1000, files: recorded.files ?? [], problems };
   const absent = files.filter((file) => !result.files.some((one) => one.file === file));
-  if (signal?.aborted) problems.push(STOPPED);
+  if (isStopped()) problems.push(STOPPED);
   else if (absent.length > 0)
     problems.push(`${absent.length} of ${files.length} files did not run: ${absent.slice(0, MOST_NAMED).join(', ')}`);
   else if (child.exitCode !== 0 && hasPassed(result))

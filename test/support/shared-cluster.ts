@@ -1,22 +1,28 @@
+import { mkdirSync, rmdirSync } from 'node:fs';
+import { join } from 'node:path';
 import pg from 'pg';
 import { ORDINARY_ROLE, RunningCluster } from './running-cluster.ts';
-import { sharedDirectory } from './shared-directory.ts';
 import { waitFor } from './wait-for.ts';
 
+/** The number of shared clusters, and of the files of test/quick that run at a time. */
+export const SHARED_CLUSTERS = 2;
 const NODES = 3;
+const IN_USE = 'in-use';
 
 export interface SharedOptions {
   /** By default, clients connect as an ordinary role that owns the database. */
   readonly asSuperuser?: boolean;
 }
 
-/** Drops the databases and roles that test files have created. */
-async function clear(client: pg.Client): Promise<void> {
-  const names = async (sql: string) => (await client.query<{ name: string }>(sql)).rows.map(({ name }) => name);
-  for (const database of await names(`SELECT datname AS name FROM pg_database WHERE datname ~ '^test_[0-9]+$'`))
-    await client.query(`DROP DATABASE ${database} WITH (FORCE)`);
-  const roles = (await names('SELECT oid::regrole::text AS name FROM pg_roles WHERE oid >= 16384')).join(', ');
-  if (roles !== '') await client.query(`DROP OWNED BY ${roles}; DROP ROLE ${roles}`);
+/** Returns true if this process is the one that marks the cluster as in use. */
+function claim(dir: string): boolean {
+  try {
+    mkdirSync(join(dir, IN_USE));
+    return true;
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'EEXIST') return false;
+    throw error;
+  }
 }
 
 /**
@@ -25,15 +31,16 @@ async function clear(client: pg.Client): Promise<void> {
  */
 export class SharedCluster extends RunningCluster {
   static async createDatabase({ asSuperuser = false }: SharedOptions = {}): Promise<SharedCluster> {
-    const dir = sharedDirectory();
+    const directories = process.env['PGMM_TEST_SHARED_CLUSTERS'];
+    if (directories === undefined) throw new Error('only the files of test/quick can use a shared cluster');
+    const dir = (JSON.parse(directories) as string[]).find(claim);
+    if (dir === undefined) throw new Error('no shared cluster is free: an earlier file did not stop its own');
     const cluster = new SharedCluster(dir, NODES, `test_${process.pid}`, asSuperuser ? 'postgres' : ORDINARY_ROLE);
     for (let id = 1; id <= NODES; id++) {
       const isReady = async (): Promise<boolean> => (await fetch(new URL('/readyz', cluster.node(id).metrics))).ok;
       await waitFor(`node ${id} of the shared cluster accepts writes`, isReady, { timeoutMs: 60_000 });
     }
     await cluster.#administer(async (client) => {
-      // An earlier file may have failed before its `stop`.
-      await clear(client);
       if (!asSuperuser) await client.query(`CREATE ROLE ${cluster.role} LOGIN`);
       await client.query(`CREATE DATABASE ${cluster.database} OWNER ${cluster.role}`);
     });
@@ -42,7 +49,14 @@ export class SharedCluster extends RunningCluster {
 
   /** Drops the database, and the roles that the file has created. */
   async stop(): Promise<void> {
-    await this.#administer(clear);
+    await this.#administer(async (client) => {
+      await client.query(`DROP DATABASE ${this.database} WITH (FORCE)`);
+      const { rows } = await client.query<{ name: string }>(
+        'SELECT oid::regrole::text AS name FROM pg_roles WHERE oid >= 16384',
+      );
+      const roles = rows.map(({ name }) => name).join(', ');
+      if (roles !== '') await client.query(`DROP OWNED BY ${roles}; DROP ROLE ${roles}`);
+    }).finally(() => rmdirSync(join(this.dir, IN_USE)));
   }
 
   async #administer(work: (client: pg.Client) => Promise<unknown>): Promise<void> {

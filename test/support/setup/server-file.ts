@@ -5,7 +5,6 @@ import { aroundAll, beforeEach, type RunnerTask } from 'vitest';
 import { copyLogs } from '../logs.ts';
 import { killDescendants } from '../processes.ts';
 import { numberFrom } from '../seed.ts';
-import { sharedDirectory } from '../shared-directory.ts';
 import { removeTempDir, tempDirs } from '../temp-dir.ts';
 
 declare module 'vitest' {
@@ -26,7 +25,8 @@ const hasFailed = (task: RunnerTask): boolean =>
 function keepLogs({ file }: RunnerTask): void {
   file.meta.logs = LOGS;
   for (const dir of tempDirs.existing) copyLogs(dir, LOGS);
-  if (file.projectName === 'quick') copyLogs(sharedDirectory(), LOGS);
+  if (file.projectName !== 'quick') return;
+  for (const dir of JSON.parse(process.env['PGMM_TEST_SHARED_CLUSTERS'] ?? '[]') as string[]) copyLogs(dir, LOGS);
 }
 
 beforeEach(({ task, onTestFailed }) => {
@@ -46,7 +46,10 @@ aroundAll(async (run, {}, { file }) => {
   await run();
   clearTimeout(deadline);
   killDescendants(process.pid);
-  if (late === undefined && !hasFailed(file)) return rmSync(LOGS, { recursive: true, force: true });
+  if (late === undefined && !hasFailed(file)) {
+    rmSync(LOGS, { recursive: true, force: true });
+    return;
+  }
   keepLogs(file);
   for (const dir of tempDirs.existing) removeTempDir(dir);
   if (late !== undefined) throw late;

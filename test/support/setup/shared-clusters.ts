@@ -1,5 +1,5 @@
 import { PATIENT_WITH_WORKERS, startCluster } from '../cluster.ts';
-import { SHARED_CLUSTERS } from '../shared-directory.ts';
+import { SHARED_CLUSTERS } from '../shared-cluster.ts';
 
 /** Starts the clusters that the files of test/quick share. */
 export async function setup(): Promise<() => Promise<void>> {
