@@ -1,7 +1,7 @@
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
 import { formatReport } from '../../src/cli/verify/report.ts';
 import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
@@ -51,6 +51,14 @@ export function testCrashes(cases: readonly Case[]): void {
     mkdirSync(faults, { recursive: true });
     cluster = await (await startCluster({ relays: false, env: { PGMM_FAULT_DIR: faults } })).ready();
     await query(1, 'CREATE TABLE t (id int PRIMARY KEY)');
+  });
+  // A case that has failed must not leave the next one a dead node or an armed fault.
+  afterEach(async () => {
+    for (const node of NODES) {
+      rmSync(join(faults, String(node)), { force: true });
+      for (const what of ['postgres', 'proxy'] as const)
+        if (await isStopped(node, what)) await cluster.dev('start', String(node), what);
+    }
   });
   afterAll(async () => {
     await cluster.stop();
@@ -128,6 +136,5 @@ export function testCrashes(cases: readonly Case[]): void {
     expect(new Set(there).size).toBe(1);
     if (told !== 'unknown') expect(there[0]).toBe(told === 'committed');
     await client.end().catch(() => undefined);
-    rmSync(join(faults, String(victim)), { force: true });
   });
 }

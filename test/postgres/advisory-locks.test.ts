@@ -406,15 +406,15 @@ describe.each([
     it('are not ended while they wait in a transaction by what ends idle ones', async () => {
       const [a, b] = [await connect(1), await connect(2)];
       await a.query('SELECT pg_advisory_lock(87)');
-      await b.query("SET idle_in_transaction_session_timeout = '200ms'");
+      await b.query("SET idle_in_transaction_session_timeout = '2s'");
       for (const before of ['', 'BEGIN']) {
         if (before !== '') await b.query(before);
         const waiting = begin(b.query('SELECT pg_advisory_lock(87)'));
         await waitFor('b waits', () => waits(2, 87));
-        await new Promise((resolve) => setTimeout(resolve, 400));
+        await new Promise((resolve) => setTimeout(resolve, 2200));
         await a.query('SELECT pg_advisory_unlock(87)');
         await waiting.result;
-        expect(await value(b, `SELECT current_setting('idle_in_transaction_session_timeout') AS v`)).toBe('200ms');
+        expect(await value(b, `SELECT current_setting('idle_in_transaction_session_timeout') AS v`)).toBe('2s');
         await b.query('SELECT pg_advisory_unlock(87)');
         await a.query('SELECT pg_advisory_lock(87)');
       }

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
-import { startCluster } from '../support/cluster.ts';
+import { PATIENT, startCluster } from '../support/cluster.ts';
 import type { TestCluster } from '../support/cluster.ts';
 
 const NODES = [1, 2, 3];
@@ -16,7 +16,7 @@ describe('what a write costs', () => {
   let cluster: TestCluster;
 
   beforeAll(async () => {
-    cluster = await (await startCluster({ relays: false })).ready();
+    cluster = await (await startCluster({ relays: false, settings: PATIENT })).ready();
     // Sequences that are not in use, as most tables of most databases have one.
     await on(
       1,

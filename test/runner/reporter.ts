@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { relative } from 'node:path';
 import { stripVTControlCharacters } from 'node:util';
-import type { Reporter, SerializedError, TestModule } from 'vitest/node';
+import type { Reporter, SerializedError, TestCase, TestModule } from 'vitest/node';
 import { missing } from '../support/programs.ts';
 import { RUN_SEED } from '../support/seed.ts';
 import type { Failure, FileResult } from './results.ts';
@@ -43,9 +43,13 @@ export class RunReporter implements Reporter {
   readonly #ended: TestModule[] = [];
   readonly #report = process.env['PGMM_TEST_REPORT'];
 
-  /** A run that is killed leaves the results of the files that have ended. */
+  /** A run that is killed leaves the results of the files that have ended, and of those with a failure. */
+  onTestCaseResult(test: TestCase): void {
+    if (test.result().state === 'failed') this.onTestModuleEnd(test.module);
+  }
+
   onTestModuleEnd(module: TestModule): void {
-    this.#ended.push(module);
+    if (!this.#ended.includes(module)) this.#ended.push(module);
     this.#record([]);
   }
 

@@ -1,28 +1,47 @@
-import { mkdirSync, rmdirSync } from 'node:fs';
+import { readdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
+import { processInfo } from '../../src/cli/dev/processes.ts';
 import { ORDINARY_ROLE, RunningCluster } from './running-cluster.ts';
 import { waitFor } from './wait-for.ts';
 
 /** The number of shared clusters, and of the files of test/quick that run at a time. */
 export const SHARED_CLUSTERS = 2;
 const NODES = 3;
-const IN_USE = 'in-use';
+/** One file in a cluster's directory names its user. Of two processes that rename it at once, one fails. */
+const USED_BY = 'used-by-';
+const [FREE, OWN] = [`${USED_BY}nobody`, `${USED_BY}${process.pid}`];
 
 export interface SharedOptions {
   /** By default, clients connect as an ordinary role that owns the database. */
   readonly asSuperuser?: boolean;
 }
 
-/** Returns true if this process is the one that marks the cluster as in use. */
-function claim(dir: string): boolean {
+/** Makes a running cluster available to test files. */
+export const share = (dir: string): void => writeFileSync(join(dir, FREE), '');
+
+/** Returns true if this process has taken the cluster. The claim of a process that has ended does not count. */
+export function claim(dir: string): boolean {
+  const mark = readdirSync(dir).find((name) => name.startsWith(USED_BY));
+  if (mark === undefined || (mark !== FREE && processInfo(Number(mark.slice(USED_BY.length))) !== undefined))
+    return false;
   try {
-    mkdirSync(join(dir, IN_USE));
+    renameSync(join(dir, mark), join(dir, OWN));
     return true;
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'EEXIST') return false;
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return false;
     throw error;
   }
+}
+
+/** Drops the databases and roles that test files have created. */
+async function clear(client: pg.Client): Promise<void> {
+  const names = async (sql: string): Promise<string[]> =>
+    (await client.query<{ name: string }>(sql)).rows.map(({ name }) => name);
+  for (const name of await names(`SELECT datname AS name FROM pg_database WHERE datname ~ '^test_[0-9]+$'`))
+    await client.query(`DROP DATABASE ${name} WITH (FORCE)`);
+  const roles = (await names('SELECT oid::regrole::text AS name FROM pg_roles WHERE oid >= 16384')).join(', ');
+  if (roles !== '') await client.query(`DROP OWNED BY ${roles}; DROP ROLE ${roles}`);
 }
 
 /**
@@ -33,30 +52,22 @@ export class SharedCluster extends RunningCluster {
   static async createDatabase({ asSuperuser = false }: SharedOptions = {}): Promise<SharedCluster> {
     const directories = process.env['PGMM_TEST_SHARED_CLUSTERS'];
     if (directories === undefined) throw new Error('only the files of test/quick can use a shared cluster');
-    const dir = (JSON.parse(directories) as string[]).find(claim);
-    if (dir === undefined) throw new Error('no shared cluster is free: an earlier file did not stop its own');
+    const dir = await waitFor('a shared cluster is free', () => (JSON.parse(directories) as string[]).find(claim));
     const cluster = new SharedCluster(dir, NODES, `test_${process.pid}`, asSuperuser ? 'postgres' : ORDINARY_ROLE);
     for (let id = 1; id <= NODES; id++) {
       const isReady = async (): Promise<boolean> => (await fetch(new URL('/readyz', cluster.node(id).metrics))).ok;
       await waitFor(`node ${id} of the shared cluster accepts writes`, isReady, { timeoutMs: 60_000 });
     }
     await cluster.#administer(async (client) => {
+      await clear(client);
       if (!asSuperuser) await client.query(`CREATE ROLE ${cluster.role} LOGIN`);
       await client.query(`CREATE DATABASE ${cluster.database} OWNER ${cluster.role}`);
     });
     return cluster;
   }
 
-  /** Drops the database, and the roles that the file has created. */
   async stop(): Promise<void> {
-    await this.#administer(async (client) => {
-      await client.query(`DROP DATABASE ${this.database} WITH (FORCE)`);
-      const { rows } = await client.query<{ name: string }>(
-        'SELECT oid::regrole::text AS name FROM pg_roles WHERE oid >= 16384',
-      );
-      const roles = rows.map(({ name }) => name).join(', ');
-      if (roles !== '') await client.query(`DROP OWNED BY ${roles}; DROP ROLE ${roles}`);
-    }).finally(() => rmdirSync(join(this.dir, IN_USE)));
+    await this.#administer(clear).finally(() => renameSync(join(this.dir, OWN), join(this.dir, FREE)));
   }
 
   async #administer(work: (client: pg.Client) => Promise<unknown>): Promise<void> {

@@ -40,7 +40,10 @@ export async function waitFor<T>(
       }
       return Boolean(last) && { value: last as Truthy<T> };
     },
-    { timeoutMs, everyMs, describe: () => inspect(describe === undefined ? last : describe(), { depth: 4 }) },
-  );
+    { timeoutMs, everyMs },
+  ).catch(async (error: unknown) => {
+    const state = inspect(describe === undefined ? last : await describe(), { depth: 4 });
+    throw new Error(`${(error as Error).message} (${state})`);
+  });
   return found.value;
 }

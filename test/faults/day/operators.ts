@@ -139,7 +139,8 @@ export const terminations: Duty = {
   round: async ({ rng, connect }) => {
     const client = await connect();
     const idle = `state = 'idle'`;
-    const busy = `pid = (SELECT pid FROM pg_stat_activity WHERE state <> 'idle' AND pid <> pg_backend_pid() ORDER BY random() LIMIT 1)`;
+    const busy = `pid = (SELECT (array_agg(pid ORDER BY backend_start))[1 + floor(${rng.between(0, 1)} * count(*))]
+      FROM pg_stat_activity WHERE state <> 'idle' AND pid <> pg_backend_pid())`;
     await client.query(
       `SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND ${rng.pick([idle, busy, busy])}`,
     );

@@ -22,12 +22,15 @@ describe('the lock of a directory', () => {
   it('is refused while another process lives that holds it', async () => {
     const child = spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)']);
     const pid = child.pid!;
-    const began = readFileSync(`/proc/${pid}/stat`, 'latin1').split(') ')[1].split(' ')[19];
+    const hasProc = process.platform === 'linux';
+    const began = hasProc ? readFileSync(`/proc/${pid}/stat`, 'latin1').split(') ')[1].split(' ')[19] : null;
     writeFileSync(file(), JSON.stringify({ pid, began }));
     expect(() => lockDirectory(dir)).toThrow(DirectoryInUse);
-    // The number is another process's now.
-    writeFileSync(file(), JSON.stringify({ pid, began: `${began}0` }));
-    lockDirectory(dir)();
+    if (began !== null) {
+      // The number is another process's now.
+      writeFileSync(file(), JSON.stringify({ pid, began: `${began}0` }));
+      lockDirectory(dir)();
+    }
     writeFileSync(file(), JSON.stringify({ pid, began }));
     const ended = new Promise((resolve) => child.once('exit', resolve));
     child.kill('SIGKILL');
