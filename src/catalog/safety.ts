@@ -1,5 +1,6 @@
 import type { ClientBase } from 'pg';
 import { mayNameByOid, mentionsLocks, releasesWhatItTakes, wordsOf, type HiddenLocks } from '../sql/advisory.ts';
+import { migrates, type Routine } from '../sql/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
 import { RememberedAnswers } from './remembered-answers.ts';
 import { DEFERRED_MAKERS } from './sql/held.ts';
@@ -22,6 +23,8 @@ export interface FunctionSafety {
   readonly taintedRelations: ReadonlySet<string>;
   /** Of all those, the ones that take advisory locks, or may: by name, as their bodies mention it. */
   readonly hiddenAdvisory: HiddenLocks;
+  /** The routines whose calls are migrations. */
+  readonly migrating: readonly Routine[];
   /** Some function, rule or view locks rows or tables, as far as its text tells. */
   readonly hidesLocks: boolean;
   /** What is computed with rows may depend on the session that writes them. */
@@ -123,6 +126,7 @@ export async function loadSafety(client: ClientBase, known = new RememberedAnswe
     volatileTypes: await namesOf(client, tainted, 'type'),
     taintedRelations: await namesOf(client, tainted, 'relation'),
     hiddenAdvisory: await loadHiddenAdvisory(client, known, calls),
+    migrating: (await known.ask<Routine>(LOCKING_FUNCTIONS, 'functions')).filter(migrates),
     hidesLocks: (await known.ask<{ hides: boolean }>(HIDES_LOCKS, 'functions', 'callers'))[0].hides,
     dependsOnSession: await known.sessionDependence(),
     defersTriggers: await loadDefersTriggers(client),
@@ -159,8 +163,7 @@ async function loadHiddenAdvisory(
   known: RememberedAnswers,
   calls: readonly CallRow[],
 ): Promise<HiddenLocks> {
-  type Row = { readonly name: string; readonly body: string };
-  const rows = await known.ask<Row>(LOCKING_FUNCTIONS, 'functions');
+  const rows = await known.ask<Routine>(LOCKING_FUNCTIONS, 'functions');
   const functions = closeOverNames(rows);
   const bodies = wholeBodies(rows, functions);
   const those = (which: (body: string) => boolean): Set<string> =>

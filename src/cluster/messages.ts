@@ -1,3 +1,4 @@
+import type { RelationLock, TableUser } from '../ports/migrations.ts';
 import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
@@ -56,6 +57,7 @@ export type PeerMessage =
     }
   | { readonly t: 'committed'; readonly index: LogIndex }
   | LeaseMessage
+  | TableUsersMessage
   | HandoverMessage
   | ComparisonMessage
   | NodeReport
@@ -102,12 +104,24 @@ export type LeaseMessage =
       readonly locks: Uint8Array;
     }
   | { readonly t: 'stand-in-ready'; readonly gid: Gid }
+  /** The databases in which the sender has pending migrations. Sent from protocol version 10 on. */
+  | { readonly t: 'migrations'; readonly databases: readonly string[] }
   /** The sender's transactions that still need their stand-ins, and for whom its transactions wait. */
   | {
       readonly t: 'long-transactions';
       readonly gids: readonly Gid[];
       readonly waits: readonly (readonly [waiter: Gid, holder: Gid])[];
     };
+
+/** See clients/table-users.ts. Sent from protocol version 10 on. */
+export type TableUsersMessage =
+  | {
+      readonly t: 'want-table-users';
+      readonly id: number;
+      readonly database: string;
+      readonly locks: readonly RelationLock[];
+    }
+  | { readonly t: 'table-users'; readonly id: number; readonly users: readonly TableUser[] };
 
 /** See sequences/handovers.ts. Sent from protocol version 8 on. */
 export type HandoverMessage =

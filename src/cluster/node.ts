@@ -208,6 +208,7 @@ export class ClusterNode implements LocalNode {
         return commits?.perform(effect);
       case 'lease-granted':
       case 'lease-revoked':
+      case 'lease-contested':
       case 'lease-deadlock':
       case 'list-locks':
       case 'hold-locks':
@@ -290,6 +291,9 @@ export class ClusterNode implements LocalNode {
       case 'outcome-is':
         void outcomes.onMessage(from, message);
         return;
+      case 'want-table-users':
+      case 'table-users':
+        return void this.#options.commits?.lease.waits.users.onMessage(from, message);
       case 'want-block':
       case 'block-answer':
         return this.#options.onHandover?.(from, message);

@@ -1,6 +1,8 @@
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { RecordSource } from '../replication/apply/apply-session.ts';
+import type { Migration, RelationLock, TableUser } from '../ports/migrations.ts';
+import type { ResolvedLocks } from '../replication/apply/table-users.ts';
 import type { StandIns } from '../replication/apply/stand-ins.ts';
 import type { Notifications } from '../replication/notifications.ts';
 import type { HybridClock } from '../runtime/hybrid-clock.ts';
@@ -36,6 +38,9 @@ export interface Replica {
   readonly standIns: Pick<StandIns, 'hold' | 'drop' | 'gidOf'>;
   /** To be called before the backend's transaction writes. */
   openLocks(database: string, backend: number): OpenLocks;
+  resolveLocks(migration: Migration): Promise<ResolvedLocks>;
+  /** This proxy's clients whose locks conflict with these. */
+  tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]>;
   /** An own transaction is about to be prepared in this database, whose changes have to be read then. */
   expectWrite(database: string): void;
   notificationsOf(database: string): Pick<Notifications, 'holdBack' | 'release' | 'delivery'>;

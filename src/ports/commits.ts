@@ -35,6 +35,8 @@ export interface CommitRequest {
   readonly parkAs?: ClientName | undefined;
   /** How long its replay may wait for a table lock. */
   readonly timeout?: Timeout | undefined;
+  /** Called once if the replay does wait for one. */
+  readonly onBlocked?: (() => void) | undefined;
 }
 
 export interface Commits {
@@ -131,8 +133,8 @@ export interface PendingCommit {
    */
   readonly known?: Promise<void>;
   prepared(error: PgError | undefined): void;
-  /** The client has canceled it, which takes effect only if a replay waits for a table lock. */
-  interrupt(error: PgError): void;
+  /** Rolls it back if a replay waits for a table lock, at once or `after` so many milliseconds of that wait. */
+  interrupt(error: PgError, after?: number): void;
   /** The session that held it is gone. */
   lost(error: PgError): void;
   readonly outcome: Promise<CommitOutcome>;

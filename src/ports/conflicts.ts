@@ -19,6 +19,8 @@ export interface ConflictVictim {
    * waiting for that statement's node, where no server would detect the deadlock.
    */
   readonly isClient?: boolean;
+  /** True if the session expects no 40001, so that a replay without the lease waits for its tables too. */
+  readonly usesLease?: boolean;
   /**
    * The transaction in progress, where it is held until its outcome is known: it can only be overruled as a prepared
    * one is.

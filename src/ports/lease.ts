@@ -1,5 +1,6 @@
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
+import type { Migrations } from './migrations.ts';
 
 export interface LeaseRequest {
   readonly gid: Gid;
@@ -31,6 +32,8 @@ export interface Lease {
   readonly isDefault: boolean;
   /** False while some proxy is too old for it, or this node is the only member. SERIALIZABLE does not depend on it. */
   readonly isAvailable: boolean;
+  /** Undefined while some proxy is too old for it. */
+  readonly migrations?: Migrations | undefined;
   /**
    * Checks a SERIALIZABLE transaction that has written. Returns the term to pass in `CommitRequest.serializable`, or
    * the reason why it must not commit on this node. The transaction began later than `after`, in monotonic

@@ -84,7 +84,7 @@ export function createNode(config: Config, parts: NodeParts): DataNode {
 
 function createCommits(
   config: Config,
-  { databases, replica, catchUp, overview, log }: NodeParts,
+  { databases, replica, links, catchUp, overview, log }: NodeParts,
   known: { readonly node: () => ClusterNode; readonly outcomes: Outcomes; readonly observer: CommitObserver },
 ): ClientCommits {
   const { node, cluster, reads, conflicts, advisoryLocks } = config;
@@ -117,6 +117,7 @@ function createCommits(
         : undefined,
     nameOf: (database) => databases.nameOf(database),
     replica,
+    links,
     catchUp,
     overview,
     log,

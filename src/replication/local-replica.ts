@@ -24,6 +24,8 @@ import { ProvenCommits } from './commit/proven-commits.ts';
 import { Replays } from './apply/replays.ts';
 import { Rollbacks } from './commit/rollbacks.ts';
 import type { LocalReplicaOptions } from './replica-options.ts';
+import type { Migration, RelationLock, TableUser } from '../ports/migrations.ts';
+import type { ResolvedLocks } from './apply/table-users.ts';
 import { StandIns } from './apply/stand-ins.ts';
 import { OpenTransactionLocks } from './row-locks/open-locks.ts';
 
@@ -434,11 +436,24 @@ export class LocalReplica {
     }
   }
 
+  async resolveLocks(migration: Migration): Promise<ResolvedLocks> {
+    return await (await this.#connected(migration.database)).lockQueries.resolveLocks(migration);
+  }
+
+  async tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]> {
+    const users = await (await this.#connected(database)).lockQueries.tableUsers(locks);
+    return users.filter(({ pid }) => this.#options.victim(pid)?.isClient === true);
+  }
+
   async #connectStandIn(database: string): Promise<ApplySession> {
+    return await (await this.#connected(database)).pool.connectStandIn();
+  }
+
+  async #connected(database: string): Promise<DatabaseReplica> {
     await this.#databases.lost.need(database);
     const replica = this.#databases.get(database);
     if (replica === undefined) throw new Error(`database "${database}" is not connected`);
-    return await replica.pool.connectStandIn();
+    return replica;
   }
 
   openLocks(database: string, backend: number): OpenTransactionLocks {

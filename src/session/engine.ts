@@ -184,6 +184,7 @@ export class Engine implements ConflictVictim {
 
   serverClosed(): void {
     this.#context.backend.isLost = true;
+    this.#context.pending?.interrupt(SERVER_GONE);
     if (this.#context.committing) this.#pump();
     else this.toClient.release();
   }
@@ -237,6 +238,10 @@ export class Engine implements ConflictVictim {
 
   get held(): Gid | undefined {
     return this.#context.held;
+  }
+
+  get usesLease(): boolean {
+    return this.#context.usesLease;
   }
 
   get precedence(): Gid | undefined {

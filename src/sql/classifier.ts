@@ -165,7 +165,7 @@ export class Classifier {
   classify(text: Uint8Array, reading: Reading = STANDARD): Classified {
     if (text.length > MAX_PARSED) return { type: 'later' };
     // What was parsed was judged by the names there were.
-    if (this.#followLocks) this.#names();
+    this.#names();
     const charset = charsetOf(reading);
     const key = charset + Buffer.from(text.buffer, text.byteOffset, text.length).toString('latin1');
     const known = this.#parsed.get(key);
@@ -184,7 +184,9 @@ export class Classifier {
   #parse(text: Uint8Array, charset: Charset): Classified {
     const hidden = this.#followLocks ? (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN) : undefined;
     try {
-      const statements = classify(text, hidden, charset) ?? classify(lenient(text), hidden, charset);
+      const { migrating } = this.#safety();
+      const statements =
+        classify(text, hidden, charset, migrating) ?? classify(lenient(text), hidden, charset, migrating);
       return statements === undefined ? { type: 'syntax-error' } : { type: 'statements', statements };
     } catch (error) {
       // RangeError: the stack has overflown on the way through the tree.

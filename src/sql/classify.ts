@@ -19,12 +19,14 @@ import {
   unsupported,
 } from './kinds.ts';
 import { listenLater, unlistenLater } from './listening.ts';
+import type { Routine } from './lock-modes.ts';
 import { notify, withoutNotify } from './notify.ts';
 import type { Charset } from './grammar.ts';
 import { child, descendants, firstEntry, flag, list, parseBytes, text } from './parser.ts';
 import type { Node, RawStatement } from './parser.ts';
 import { mayEndTransactions } from './procedure-text.ts';
 import { hasComputedBound, toldAfterwards } from './partition-bounds.ts';
+import { foreseeLocks } from './table-locks.ts';
 import { temporaryFunction } from './temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary-tables.ts';
 import { classifySet, classifyTransaction } from './transactions.ts';
@@ -106,11 +108,14 @@ export function classify(
   sql: string | Uint8Array,
   hidden?: HiddenLocks,
   charset: Charset = 'utf8',
+  routines: readonly Routine[] = [],
 ): Statement[] | undefined {
   const bytes = typeof sql === 'string' ? Buffer.from(sql) : Buffer.from(sql.buffer, sql.byteOffset, sql.length);
   const namesReads = READ_SETTINGS.test(bytes.toString('latin1'));
   return parseBytes(bytes, charset)?.map((statement) => ({
-    kind: inProtocol(classifyStatement(statement, bytes, charset, hidden), charset),
+    kind: withTables(inProtocol(classifyStatement(statement, bytes, charset, hidden), charset), () =>
+      foreseeLocks(statement, () => textOf(statement, bytes, charset), routines),
+    ),
     locks: takesLocks(statement),
     query: QUERIES.has(statement.name),
     ...(statement.name === 'ExecuteStmt' && { executes: asProtocolReads(text(statement.node, 'name'), charset) }),
@@ -126,6 +131,12 @@ const asProtocolReads = (name: string, charset: Charset): string => Buffer.from(
 function inProtocol(kind: StatementKind, charset: Charset): StatementKind {
   if (kind.type !== 'local' || kind.forgets.what !== 'statement') return kind;
   return { ...kind, forgets: { what: 'statement', name: asProtocolReads(kind.forgets.name, charset) } };
+}
+
+function withTables(kind: StatementKind, foresee: () => StatementKind['tables']): StatementKind {
+  if (kind.type === 'job' || kind.type === 'unsupported' || 'temporary' in kind) return kind;
+  const tables = foresee();
+  return tables === undefined ? kind : { ...kind, tables };
 }
 
 const textOf = ({ start, end }: RawStatement, sql: Buffer, charset: Charset): string =>

@@ -1,4 +1,5 @@
 import type { JobStatement } from './jobs.ts';
+import type { ForeseenLocks } from './lock-modes.ts';
 
 /** One call of PostgreSQL's functions for advisory locks. */
 export interface LockCall {
@@ -46,7 +47,12 @@ export interface FinishPrepared {
 /**
  * What a statement is to the session. The names say what the session does, not what the grammar calls it.
  */
-export type StatementKind =
+export type StatementKind = Handling & {
+  /** Set if the statement has to wait for the users of tables on all nodes. */
+  readonly tables?: ForeseenLocks;
+};
+
+type Handling =
   /** Certainly changes nothing: goes straight to the local server. */
   /** `runsQuery`: it is a read only if the names in its text are harmless. */
   | { readonly type: 'read'; readonly runsQuery?: true }
@@ -197,6 +203,7 @@ type Write = Extract<StatementKind, { type: 'write' }>;
 export const isPlainWrite = (kind: StatementKind): kind is Write =>
   kind.type === 'write' &&
   !locksTables(kind) &&
+  kind.tables === undefined &&
   kind.instead === undefined &&
   kind.temporary === undefined &&
   kind.prelude === undefined &&
@@ -213,7 +220,11 @@ export const isBeginOrCommit = ({ type }: StatementKind): boolean => type === 'b
 export const mayCommit = (kind: StatementKind): boolean => 'mayCommit' in kind;
 
 export const isHarmlessLocal = (kind: StatementKind): boolean =>
-  kind.type === 'read' || (kind.type === 'local' && kind.forgets.what === 'nothing' && kind.serializes === undefined);
+  kind.type === 'read' ||
+  (kind.type === 'local' &&
+    kind.forgets.what === 'nothing' &&
+    kind.serializes === undefined &&
+    kind.tables === undefined);
 
 /** Before it the other nodes must be told of the rows so far. */
 export const switchesChecks = (kind: StatementKind): boolean => kind.type === 'local' && kind.sets === 'checks';

@@ -2,6 +2,7 @@ import type { Lsn } from '../runtime/ids.ts';
 import type { HiddenLocks } from './advisory.ts';
 import { LOCK_FUNCTIONS } from './advisory.ts';
 import { hashName } from './hash-name.ts';
+import type { Routine } from './lock-modes.ts';
 import type { Reach } from './reach.ts';
 
 /** What is computed with rows and depends on the session that writes them. */
@@ -27,6 +28,8 @@ export interface SafetyNames {
   readonly volatileOperators?: ReadonlySet<string>;
   /** Functions, and views, that take advisory locks. */
   readonly hiddenAdvisory?: HiddenLocks;
+  /** The routines whose calls are migrations. */
+  readonly migrating?: readonly Routine[];
   /** Some function, rule or view locks rows or tables. */
   readonly hidesLocks: boolean;
   /** Undefined where CHECK constraints, generated columns, indexes and domains are the same for every session. */
@@ -85,12 +88,13 @@ const NONE: ReadonlySet<number> = new Set();
 /** `followLocks`: advisory locks are the cluster's. */
 export function hashNames(names: SafetyNames, followLocks = false): NameHashes {
   const hidden = names.hiddenAdvisory;
+  const advisory = followLocks ? [...LOCK_FUNCTIONS, ...(hidden?.functions ?? [])] : [];
   return {
     volatile: new Set([...names.volatileNames, ...EFFECTFUL_FUNCTIONS].map(hashName)),
     // The catalog's names do not include temporary functions, but each call of one names their schema.
     tainted: new Set([...names.taintedRelations, ...(names.volatileTypes ?? []), 'pg_temp'].map(hashName)),
     operators: [...(names.volatileOperators ?? [])],
-    unsupported: followLocks ? new Set([...LOCK_FUNCTIONS, ...(hidden?.functions ?? [])].map(hashName)) : NONE,
+    unsupported: new Set([...advisory, ...(names.migrating ?? []).map(({ name }) => name)].map(hashName)),
     locking: followLocks && hidden !== undefined ? new Set([...hidden.relations].map(hashName)) : NONE,
   };
 }

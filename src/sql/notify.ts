@@ -110,11 +110,11 @@ export function bodyIn(node: Node): { readonly body: string | undefined; readonl
 /** A body that does the same on any PostgreSQL, with pg_notify() for each NOTIFY. */
 export function withNotifyCalls(body: string, language: string): string {
   if (!['plpgsql', 'sql'].includes(language) || !MAY_NOTIFY.test(body)) return body;
-  return replaced(body, candidates(wordsOf(body), language), (statement) => asCall(statement, language));
+  return replaced(body, candidates(tokensOfBody(body), language), (statement) => asCall(statement, language));
 }
 
 /** None of a body that cannot run: PostgreSQL tells the client why. A failure of the scanner itself is thrown. */
-function wordsOf(body: string): Token[] {
+export function tokensOfBody(body: string): Token[] {
   try {
     return scan(body);
   } catch (error) {

@@ -10,6 +10,7 @@ import type { SessionEvent, Traffic } from '../session/context.ts';
 import type { CommitLevel } from '../ports/commit-level.ts';
 import type { CommitOutcome, Commits, LentOrigin, LockCarrier, Timeout } from '../ports/commits.ts';
 import type { LeaseRequest, TicketState } from '../ports/lease.ts';
+import type { Migration, MigrationStep } from '../ports/migrations.ts';
 import type { AcquireOptions, HeldLock, LockWait } from '../ports/locks.ts';
 import type { Reads, ReadNeeds } from '../ports/reads.ts';
 import type { AnnouncedDdl, JobWait, SequenceFronts, Sequences, SharedObjects } from '../ports/schema.ts';
@@ -40,6 +41,8 @@ export interface Standing {
   readonly epoch: Epoch;
   readonly canHold: boolean;
   readonly hasLease: boolean;
+  /** The databases with pending migrations. Undefined where `Lease.migrations` is. */
+  readonly migrating: readonly string[] | undefined;
   readonly inBlocks: boolean;
   /** The core announces a change of this by itself. */
   readonly frontsEdition: number;
@@ -112,7 +115,7 @@ export interface ClientCalls {
   takePlace: Places['take'];
   leavePlace: Places['leave'];
   /** A session's backend, or what has changed of it; see ConflictVictim. */
-  victim(pid: number, precedence: Gid | undefined, held: Gid | undefined): void;
+  victim(pid: number, precedence: Gid | undefined, held: Gid | undefined, usesLease: boolean): void;
   victimGone(pid: number): void;
   /** Answers whether a worker has dealt with it. */
   routeCancel(pid: number, key: Buffer): Promise<boolean>;
@@ -131,6 +134,9 @@ export interface CommitCalls
   /** The states of the ticket come by `leaseChanged`. */
   requestLease(request: LeaseRequest): void;
   useTicket(gid: Gid, action: 'renew' | 'hurry' | 'end'): void;
+  awaitTables(migration: Migration): Promise<MigrationStep>;
+  awaitContest(gid: Gid): Promise<void>;
+  stopMigration(gid: Gid): void;
   awaitTurn(turn: number, senior: Gid): Promise<void>;
   endTurn(turn: number, how: TurnEnd): void;
   awaitRead(read: number, needs: ReadNeeds): Promise<'ready' | PgError>;
@@ -138,7 +144,7 @@ export interface CommitCalls
   /** Answered when PREPARE TRANSACTION may be sent. */
   begin(begin: Begin): News;
   prepared(gid: Gid, error: PgError | undefined): void;
-  interrupt(gid: Gid, error: PgError): void;
+  interrupt(gid: Gid, error: PgError, after: number | undefined): void;
   lost(gid: Gid, error: PgError): void;
   /** See HeldTransaction.confirm. */
   stillHeld(gid: Gid, question: number): void;
@@ -195,6 +201,7 @@ export interface WorkerCalls {
   cancel(pid: number, key: Buffer): Promise<void>;
   abort(pid: number, error: PgError): boolean | Promise<boolean>;
   leaseChanged(gid: Gid, state: TicketState): void;
+  blocked(gid: Gid): void;
   decided(gid: Gid, outcome: CommitOutcome): void;
   confirmHeld(gid: Gid, question: number): void;
   commitHeld(gid: Gid, origin: LentOrigin): Promise<void>;

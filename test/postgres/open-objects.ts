@@ -9,6 +9,7 @@ const group = (reason: string, ...objects: readonly string[]): Record<string, st
 export const READABLE: Readonly<Record<string, string>> = group(
   'The view shows the status that the proxy puts into a setting of the session. It reads no table.',
   'conflicts',
+  'table_waits',
   'events',
   'lease',
   'nodes',

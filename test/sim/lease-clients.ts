@@ -15,6 +15,8 @@ interface Locker {
   readonly isRepeated: boolean;
   hasLease: boolean;
   isBlocked: boolean;
+  /** True while it waits in a lock queue as a migration. */
+  isQueued?: boolean;
   /** What it has locked under the lease, which no other node must hand out. */
   readonly protectedKeys: Set<string>;
 }
@@ -73,6 +75,27 @@ export class LeaseClients {
 
   runLong(keys: string[], pause = 3 * this.#node.world.settings.lease.patience): void {
     this.#begin(keys, pause, false);
+  }
+
+  /** The locker that has this row is about to lock a table. With `isQueued`, it waits for a user on its own node. */
+  migrate(key: string, isQueued: boolean): void {
+    const locker = this.#lockers.get(this.#rows.get(key)!)!;
+    const { gid } = locker;
+    locker.isQueued = isQueued && locker.hasLease;
+    this.#node.feed({ type: 'lease-migrate', gid, database: DATABASE, blocksReads: true });
+    if (locker.isQueued) this.#node.feed({ type: 'lease-queue', gid, isQueued });
+  }
+
+  get hasPendingMigration(): boolean {
+    return this.#node.core.leases.migrations.databases.includes(DATABASE);
+  }
+
+  get isBlocked(): boolean {
+    return [...this.#lockers.values()].some(({ isBlocked }) => isBlocked);
+  }
+
+  endAll(): void {
+    for (const locker of this.#lockers.values()) this.#end(locker);
   }
 
   #begin(keys: string[], pause: number, isRepeated: boolean): void {
@@ -145,7 +168,13 @@ export class LeaseClients {
           throw new Violation('lease starvation', `${gid} has waited for the lease in vain`);
         if (locker !== undefined) locker.hasLease = effect.isHeld;
         return this.#later(0.05, () => this.#waiting.get(gid)?.());
+      case 'lease-contested':
+        return this.#later(2, () => {
+          if (locker !== undefined) locker.isQueued = false;
+          this.#node.feed({ type: 'lease-suspend', gid });
+        });
       case 'lease-revoked':
+        if (locker?.isQueued === true) throw new Violation('migration', `${gid} has lost the lease in a lock queue`);
         if (locker !== undefined) locker.hasLease = false;
         return;
       case 'list-locks':

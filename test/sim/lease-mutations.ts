@@ -2,6 +2,7 @@ import type { Mutation } from './mutations.ts';
 
 const LEASE = 'src/cluster/core/write-lease.ts';
 const LONG = 'src/cluster/core/long-transactions.ts';
+const MIGRATIONS = 'src/cluster/core/migrations.ts';
 
 export const LEASE_MUTATIONS: readonly Mutation[] = [
   {
@@ -23,5 +24,13 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
   {
     name: 'keeps the stand-ins of a dead node',
     edits: [[LONG, 'for (const gid of origin.standIns.keys()) this.#drop(origin, gid);', '']],
+  },
+  {
+    name: 'hands the lease over while a migration is in a lock queue',
+    edits: [[LEASE, 'for (const gid of this.#queued) this.#contest(gid);\n      this.#progressAt = now;', '']],
+  },
+  {
+    name: 'keeps the migration of a dead node pending',
+    edits: [[MIGRATIONS, 'this.onReport(node, [], now);', 'continue;']],
   },
 ];

@@ -17,6 +17,8 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['hands the lease over without stand-ins', 'lease'],
   ['finds no deadlock between nodes', 'liveness'],
   ['keeps the stand-ins of a dead node', 'liveness'],
+  ['hands the lease over while a migration is in a lock queue', 'migration'],
+  ['keeps the migration of a dead node pending', 'liveness'],
   ['salvages without naming what is in doubt', 'salvage'],
   ['counts the vote of a removed node', 'liveness', 4],
   ['excludes every member when one has stopped', 'blame'],

@@ -387,6 +387,7 @@ export class SimNode implements Endpoint {
         return this.locks.perform(effect);
       case 'lease-granted':
       case 'lease-revoked':
+      case 'lease-contested':
       case 'lease-deadlock':
       case 'list-locks':
       case 'hold-locks':

@@ -220,6 +220,20 @@ export class World {
     one.leases.runLong(['x', 'y']);
     other.leases.runLong(['y', 'x']);
     this.#until('a deadlock between nodes ends', () => this.nodes.every((node) => !node.leases.busy));
+    this.#migrate(one, other);
+  }
+
+  /** A waiting migration lets the lease go and keeps its row. Readers on all nodes wait for it only for a while. */
+  #migrate(one: SimNode, other: SimNode): void {
+    one.leases.runLong(['m'], Infinity);
+    this.#until('a migration has locked a row', () => one.leases.holds('m'));
+    one.leases.migrate('m', true);
+    this.#until('all nodes know of it', () => this.nodes.every((node) => node.leases.hasPendingMigration));
+    other.leases.runLong(['m'], 1);
+    this.#until('another node waits for its row', () => other.leases.isBlocked);
+    this.#until('readers go on', () => this.nodes.every((node) => !node.leases.hasPendingMigration));
+    one.leases.endAll();
+    this.#until("the migration's row is free", () => !other.leases.busy);
   }
 
   /** A majority goes on: with one node dead and nobody's transactions under way, the others exclude it and commit. */
@@ -232,6 +246,7 @@ export class World {
     for (const node of others) node.locks.last.takeLast();
     lost.leases.runLong(['z'], Infinity);
     this.#until('it has locked a row', () => lost.leases.holds('z'));
+    lost.leases.migrate('z', false);
     for (const node of others) node.leases.runLong(['z'], 1);
     const end = this.loop.now + this.rng.between(0, 3 * this.settings.lease.patience);
     this.#until('time passes', () => this.loop.now >= end);
@@ -240,6 +255,7 @@ export class World {
     this.#until('the lost node is excluded', () => !this.oracle.members.has(lost.id));
     this.#until('the other nodes take writes', () => others.every((node) => node.core.refusal === undefined));
     this.#until('its row is free', () => others.every((node) => !node.leases.busy));
+    this.#until('its migration has ended', () => others.every((node) => !node.leases.hasPendingMigration));
     for (const node of others) this.#probe(node);
     for (let left = others; left.length > 0; left = left.filter((node) => node.locks.last.busy)) {
       this.#until('its lock is given to another node', () => left.some((node) => node.locks.last.hasLast));

@@ -8,7 +8,7 @@ import { waitFor } from './wait-for.ts';
 const ROWS = 2000;
 
 /** The SQLSTATE of a query, or 'ok'. */
-const endOf = (query: Promise<unknown>): Promise<string> =>
+export const endOf = (query: Promise<unknown>): Promise<string> =>
   query.then(
     () => 'ok',
     (error: unknown) => (error as pg.DatabaseError).code ?? String(error),
@@ -44,6 +44,9 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     const sql = `SELECT FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND strpos(query, $1) > 0`;
     await waitFor(`node ${node} waits in ${text}`, async () => (await direct.query(sql, [text])).rowCount! > 0);
   }
+
+  const awaitsTable = (node: number): Promise<unknown> =>
+    waitFor('a migration waits', async () => (await cluster().on(node, 'TABLE multimaster.table_waits')).rowCount! > 0);
 
   /** Runs the work on two connections to each node. */
   const onAll = <T>(work: (client: pg.Client, n: number) => Promise<T>): Promise<T[]> =>
@@ -174,7 +177,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
       'SELECT count(*) FROM t',
     );
     const migration = endOf((await connect(1)).query('ALTER TABLE t ADD added int'));
-    await blocked(2, 'run_as');
+    await awaitsTable(1);
     await begun(3, 'CREATE TABLE other AS SELECT 1', 'DROP TABLE other', 'COMMIT');
     expect((await reader.query('SELECT * FROM t LIMIT 1')).fields).toHaveLength(2);
     await reader.query('COMMIT');
@@ -190,7 +193,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
     const query = new pg.Query('TRUNCATE t');
     const ended = new Promise((resolve) => query.on('error', resolve));
     client.query(query);
-    await blocked(2, 'ACCESS EXCLUSIVE');
+    await awaitsTable(1);
     const canceller = new pg.Client({ connectionString: cluster().cluster.node(1).uri });
     (canceller as unknown as { cancel(client: pg.Client, query: pg.Query): void }).cancel(client, query);
     expect(await ended).toMatchObject({ code: '57014' });

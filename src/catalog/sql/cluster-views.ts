@@ -25,6 +25,12 @@ CREATE OR REPLACE VIEW multimaster.lease AS
 COMMENT ON VIEW multimaster.lease IS
   'who holds the write lease, and the transactions here that wait for it or have outlasted it';
 
+CREATE OR REPLACE VIEW multimaster.table_waits AS
+  SELECT w.pid, w.relation, w."blockingNode" AS blocking_node, w."blockingPid" AS blocking_pid
+  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'lease' -> 'tableWaits')
+    w (pid integer, relation text, "blockingNode" integer, "blockingPid" integer);
+COMMENT ON VIEW multimaster.table_waits IS 'the statements here that wait for the users of a table on any node';
+
 CREATE OR REPLACE VIEW multimaster.conflicts AS
   SELECT c."table", c.count, c.last
   FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'conflicts') c ("table" text, count bigint, last timestamptz);
@@ -44,6 +50,7 @@ COMMENT ON VIEW multimaster.settings IS 'what the proxy of this node runs with, 
 GRANT SELECT ON multimaster.nodes TO PUBLIC;
 GRANT SELECT ON multimaster.transactions TO PUBLIC;
 GRANT SELECT ON multimaster.lease TO PUBLIC;
+GRANT SELECT ON multimaster.table_waits TO PUBLIC;
 GRANT SELECT ON multimaster.conflicts TO PUBLIC;
 GRANT SELECT ON multimaster.events TO PUBLIC;
 GRANT SELECT ON multimaster.settings TO PUBLIC;

@@ -18,7 +18,7 @@ import { toPgError, toReport } from '../error-reports.ts';
 import { InDoubtList, type InDoubt } from '../in-doubt.ts';
 import type { LockConnection } from '../advisory-locks/lock-stand-in.ts';
 import { OutcomeUnavailable, type Outcomes } from './outcomes.ts';
-import type { LocalNode, Replica } from '../ports.ts';
+import type { LocalNode, PeerSender, Replica } from '../ports.ts';
 import { ReadBarrier } from './read-barrier.ts';
 import { LeaseTickets, type LeaseObserver } from './lease-tickets.ts';
 import { NodeLocks } from '../advisory-locks/node-locks.ts';
@@ -57,8 +57,11 @@ export interface ClientCommitsOptions {
     | 'notificationsOf'
     | 'standIns'
     | 'openLocks'
+    | 'resolveLocks'
+    | 'tableUsers'
     | 'overruleBackend'
   >;
+  readonly links: Pick<PeerSender, 'send'>;
   readonly catchUp: Pick<CatchUp, 'problem'>;
   readonly outcomes: Outcomes;
   /** See Commits. */
@@ -96,6 +99,7 @@ interface OwnCommit extends CommitCourse {
   readonly resolve: (outcome: CommitOutcome) => void;
   /** What ends a replay's wait for a table lock. */
   timeout: Timeout | undefined;
+  readonly onBlocked: CommitRequest['onBlocked'];
   blockedSince?: number;
 }
 
@@ -130,6 +134,7 @@ export class ClientCommits implements Commits {
       node: options.node,
       isDefault: () => options.usesLease,
       replica: options.replica,
+      links: options.links,
       waitsForAdvisoryLock: (backend) => this.advisoryLocks?.isWaiting(backend) === true,
       observer: options.observer.lease,
       log: options.log,
@@ -267,7 +272,7 @@ export class ClientCommits implements Commits {
     }
   }
 
-  begin({ gid, database, level, serializable, held, parkAs, timeout }: CommitRequest): PendingCommit {
+  begin({ gid, database, level, serializable, held, parkAs, timeout, onBlocked }: CommitRequest): PendingCommit {
     const { replica } = this.#options;
     replica.expectWrite(database);
     if (held !== undefined) replica.hold(gid, database, held);
@@ -275,7 +280,17 @@ export class ClientCommits implements Commits {
     const everywhere = level === 'remote_apply';
     const members = [...this.#node.core.logState.members.keys()];
     const outcome = new Promise<CommitOutcome>((resolve) =>
-      this.#own.set(gid, { gid, database, everywhere, members, votes: [], begun: performance.now(), resolve, timeout }),
+      this.#own.set(gid, {
+        gid,
+        database,
+        everywhere,
+        members,
+        votes: [],
+        begun: performance.now(),
+        resolve,
+        timeout,
+        onBlocked,
+      }),
     );
     this.#node.step({ type: 'begin', gid, database, everywhere, serializable, held: held !== undefined, parkAs });
     faultPoint('coordinator.prepare.before-send');
@@ -293,9 +308,11 @@ export class ClientCommits implements Commits {
         const type = error.sqlstate.startsWith('08') ? 'prepare-unknown' : 'prepare-failed';
         this.#node.step({ type, gid, error: toReport(error) });
       },
-      interrupt: (error) => {
+      interrupt: (error, after = 0) => {
         const own = this.#own.get(gid);
-        if (own !== undefined) own.timeout = { after: 0, error };
+        if (own === undefined) return;
+        own.timeout = { after, error };
+        if (after === 0 && own.blockedSince !== undefined) this.blocked(gid);
       },
       lost: (error) => {
         replica.letGo(gid);
@@ -337,7 +354,10 @@ export class ClientCommits implements Commits {
     for (const name of this.#node.core.coordinator.namesOf(gid)) {
       const own = this.#own.get(name);
       if (own === undefined) continue;
-      own.blockedSince ??= now;
+      if (own.blockedSince === undefined) {
+        own.blockedSince = now;
+        own.onBlocked?.();
+      }
       if (own.timeout !== undefined && now - own.blockedSince >= own.timeout.after)
         this.#node.step({ type: 'abort', gid: name, error: toReport(own.timeout.error) });
     }

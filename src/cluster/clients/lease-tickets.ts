@@ -1,13 +1,13 @@
 import { performance } from 'node:perf_hooks';
-import { HOME_MOVES, LEASE_SINCE } from '../../commit/core/protocol-version.ts';
+import { HOME_MOVES, LEASE_SINCE, MIGRATIONS_SINCE } from '../../commit/core/protocol-version.ts';
 import * as reports from '../../commit/core/reports.ts';
 import type { Lease, LeaseRequest, LeaseTicket, TicketState } from '../../ports/lease.ts';
 import type { PgError } from '../../runtime/errors.ts';
-import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
-import type { Logger } from '../../runtime/log.ts';
+import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import type { LeaseAgentEffect } from '../core/lease-agent.ts';
 import type { Wait } from '../core/long-transactions.ts';
 import type { LocalNode, OpenLocks, Replica } from '../ports.ts';
+import { MigrationWaits, type MigrationWaitsOptions, type TableWaitStatus } from './migrations.ts';
 import { SerializableHome } from './serializable-home.ts';
 
 /** Hooks for metrics. */
@@ -17,14 +17,11 @@ export interface LeaseObserver {
   event(event: 'acquired' | 'revoked' | 'deadlock'): void;
 }
 
-export interface LeaseTicketsOptions {
-  readonly self: NodeId;
-  readonly node: () => LocalNode;
+export interface LeaseTicketsOptions extends MigrationWaitsOptions {
   readonly isDefault: () => boolean;
-  readonly replica: Pick<Replica, 'standIns' | 'openLocks' | 'lockWaits' | 'overruleBackend'>;
-  readonly waitsForAdvisoryLock: (backend: number) => boolean;
+  readonly replica: MigrationWaitsOptions['replica'] &
+    Pick<Replica, 'standIns' | 'openLocks' | 'lockWaits' | 'overruleBackend'>;
   readonly observer: LeaseObserver;
-  readonly log: Logger;
 }
 
 export interface LeaseStatus {
@@ -32,6 +29,7 @@ export interface LeaseStatus {
   readonly holder: number | null;
   /** This node's transactions that wait for the lease or have outlasted it, and the seconds since they asked for it. */
   readonly transactions: readonly { gid: Gid; pid: number; state: TicketState; seconds: number }[];
+  readonly tableWaits: readonly TableWaitStatus[];
 }
 
 /** Milliseconds between two searches for deadlocks, while there are long transactions or the lease is stalled. */
@@ -47,6 +45,7 @@ interface Ticket extends LeaseTicket {
 
 /** Joins this node's sessions and its PostgreSQL with the core's part for the write lease (core/lease-agent.ts). */
 export class LeaseTickets implements Lease {
+  readonly waits: MigrationWaits;
   readonly #options: LeaseTicketsOptions;
   readonly #serializable: SerializableHome;
   readonly #tickets = new Map<Gid, Ticket>();
@@ -58,6 +57,7 @@ export class LeaseTickets implements Lease {
 
   constructor(options: LeaseTicketsOptions) {
     this.#options = options;
+    this.waits = new MigrationWaits(options);
     this.#serializable = new SerializableHome(options.self);
   }
 
@@ -72,6 +72,10 @@ export class LeaseTickets implements Lease {
   get isAvailable(): boolean {
     const { version, members } = this.#node.core.logState;
     return version >= LEASE_SINCE && members.size > 1;
+  }
+
+  get migrations(): MigrationWaits | undefined {
+    return this.#node.core.logState.version >= MIGRATIONS_SINCE ? this.waits : undefined;
   }
 
   admit(after: number): LogIndex | PgError {
@@ -105,6 +109,7 @@ export class LeaseTickets implements Lease {
   }
 
   #end(gid: Gid): void {
+    this.waits.stop(gid);
     if (this.#tickets.delete(gid) && this.#node.core.leases.lease.has(gid))
       this.#node.step({ type: 'lease-leave', gid });
   }
@@ -119,7 +124,7 @@ export class LeaseTickets implements Lease {
         state,
         seconds: (now - askedAt) / 1000,
       }));
-    return { holder: this.#node.core.logState.home?.node ?? null, transactions };
+    return { holder: this.#node.core.logState.home?.node ?? null, transactions, tableWaits: this.waits.list() };
   }
 
   get isHeld(): boolean {
@@ -143,6 +148,8 @@ export class LeaseTickets implements Lease {
       case 'lease-revoked':
         observer.event('revoked');
         return this.#change(ticket, 'revoked');
+      case 'lease-contested':
+        return this.waits.stop(gid);
       case 'list-locks':
         return void this.#listLocks(ticket);
       case 'lease-deadlock':

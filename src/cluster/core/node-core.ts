@@ -176,7 +176,7 @@ export class NodeCore {
     return this.#participant;
   }
 
-  get leases(): Pick<LeaseAgent, 'lease' | 'long'> {
+  get leases(): Pick<LeaseAgent, 'lease' | 'long' | 'migrations'> {
     return this.#leases;
   }
 
@@ -369,6 +369,9 @@ export class NodeCore {
       case 'lease-hurry':
       case 'lease-leave':
       case 'lease-yield':
+      case 'lease-migrate':
+      case 'lease-queue':
+      case 'lease-suspend':
       case 'locks-listed':
       case 'locks-held':
       case 'lease-waits':
@@ -587,6 +590,7 @@ export class NodeCore {
       case 'stand-in':
       case 'stand-in-ready':
       case 'long-transactions':
+      case 'migrations':
         return this.#leases.onMessage(from, message);
       case 'memories':
       case 'memory':
@@ -601,6 +605,8 @@ export class NodeCore {
       case 'read-index-is':
       case 'outcome':
       case 'outcome-is':
+      case 'want-table-users':
+      case 'table-users':
       case 'want-block':
       case 'block-answer':
       case 'want-digests':

@@ -28,12 +28,20 @@ export type LeaseEvent =
   /** A waiting transaction has a short timeout. */
   | { readonly type: 'lease-hurry' }
   | { readonly type: 'lease-leave'; readonly gid: Gid }
+  /** The transaction is about to lock tables (docs/internals/migrations.md). */
+  | { readonly type: 'lease-migrate'; readonly gid: Gid; readonly database: string; readonly blocksReads: boolean }
+  /** The migration enters or leaves a lock queue of its server. */
+  | { readonly type: 'lease-queue'; readonly gid: Gid; readonly isQueued: boolean }
+  /** The migration waits for transactions that may need the lease, so it becomes a long transaction at once. */
+  | { readonly type: 'lease-suspend'; readonly gid: Gid }
   /** This node is in maintenance, so another one should hold the lease. */
   | { readonly type: 'lease-yield' };
 
 export type LeaseEffect =
   /** The transaction may write. `isHeld` is false if this node could not obtain the lease. */
   | { readonly type: 'lease-granted'; readonly gid: Gid; readonly isHeld: boolean }
+  /** The migration must leave the lock queue, so that those behind it finish before the lease moves. */
+  | { readonly type: 'lease-contested'; readonly gid: Gid }
   /** The transaction has become a long one, and must enter again before its next write. */
   | { readonly type: 'lease-revoked'; readonly gid: Gid };
 
@@ -72,6 +80,10 @@ export class WriteLease {
   readonly #running = new Set<Gid>();
   /** The transactions that have lost the lease at least once. They may be waiting or running as well. */
   readonly #long = new Set<Gid>();
+  /** The running transactions that are about to lock tables. They get the whole patience, even if they are long. */
+  readonly #migrating = new Set<Gid>();
+  /** Those of them that wait in a lock queue. */
+  readonly #queued = new Set<Gid>();
   readonly #wants = new Map<NodeId, Want>();
   /** The last term of each node, which has satisfied all of its earlier requests. */
   readonly #served = new Map<NodeId, LogIndex>();
@@ -103,6 +115,10 @@ export class WriteLease {
     return this.#long.has(gid) && !this.#running.has(gid);
   }
 
+  isAway(gid: Gid): boolean {
+    return !this.#running.has(gid) && !this.#waiting.has(gid);
+  }
+
   enter(gid: Gid, now: number): void {
     if (!this.#running.has(gid) && !this.#waiting.has(gid)) this.#waiting.set(gid, now);
   }
@@ -111,6 +127,32 @@ export class WriteLease {
     if (this.#waiting.size === 0 || this.#isUrgent) return;
     this.#isUrgent = true;
     this.#askedAt = -Infinity;
+  }
+
+  migrate(gid: Gid, now: number): void {
+    if (!this.#running.has(gid) || this.#migrating.has(gid)) return;
+    this.#migrating.add(gid);
+    this.#progressAt = now;
+  }
+
+  setQueued(gid: Gid, isQueued: boolean): void {
+    if (!isQueued) this.#queued.delete(gid);
+    else if (this.#running.has(gid)) this.#queued.add(gid);
+    else this.#view.emit({ type: 'lease-contested', gid });
+  }
+
+  /** Makes a running transaction a long one. */
+  revoke(gid: Gid): void {
+    if (!this.#running.delete(gid) || this.#view.logState().version < LEASE_SINCE) return;
+    this.#contest(gid);
+    this.#migrating.delete(gid);
+    this.#long.add(gid);
+    this.#view.emit({ type: 'lease-revoked', gid });
+    this.#view.shareLocks(gid);
+  }
+
+  #contest(gid: Gid): void {
+    if (this.#queued.delete(gid)) this.#view.emit({ type: 'lease-contested', gid });
   }
 
   /** The transaction has begun to commit, so it will soon leave. */
@@ -123,6 +165,8 @@ export class WriteLease {
     if (this.#running.delete(gid)) this.#progressAt = now;
     this.#waiting.delete(gid);
     this.#long.delete(gid);
+    this.#migrating.delete(gid);
+    this.#queued.delete(gid);
   }
 
   /** True if another node has waited for a part of the patience, during which no transaction has finished here. */
@@ -210,6 +254,10 @@ export class WriteLease {
   }
 
   #handOver(next: NodeId, now: number): void {
+    if (this.#queued.size > 0 && now - this.#progressAt >= this.#patience / HASTE) {
+      for (const gid of this.#queued) this.#contest(gid);
+      this.#progressAt = now;
+    }
     if (this.#running.size > 0) {
       if (now - this.#progressAt < this.#patience) return;
       this.#revokeAll();
@@ -224,19 +272,12 @@ export class WriteLease {
   get #patience(): number {
     const isHasty =
       [...this.#wants.values()].some(({ isUrgent }) => isUrgent) ||
-      [...this.#running].every((gid) => this.#long.has(gid));
+      [...this.#running].every((gid) => this.#long.has(gid) && !this.#migrating.has(gid));
     return this.#settings.lease.patience / (isHasty ? HASTE : 1);
   }
 
   #revokeAll(): void {
-    if (this.#view.logState().version >= LEASE_SINCE) {
-      for (const gid of this.#running) {
-        this.#long.add(gid);
-        this.#view.emit({ type: 'lease-revoked', gid });
-        this.#view.shareLocks(gid);
-      }
-    }
-    this.#running.clear();
+    for (const gid of this.#running) this.revoke(gid);
   }
 
   #wait(now: number): void {

@@ -2,6 +2,7 @@ import type { ErrorReport, LogCommand, Rejection } from '../../commit/core/types
 import type { Message } from '../../consensus/core/messages.ts';
 import type { Memory } from '../../consensus/core/standing.ts';
 import type { Entry, Snapshot } from '../../consensus/core/entries.ts';
+import type { TableUser } from '../../ports/migrations.ts';
 import type { HistoryPiece } from '../../replication/history/history-server.ts';
 import { Unreadable } from './frames.ts';
 import type { LinkKind } from './handshake.ts';
@@ -229,6 +230,12 @@ const MESSAGES: Kinds<PeerMessage, 't'> = {
   'stand-in': record<Peer<'stand-in'>>({ gid: text, database: text, dependsOn: whole, locks: bytes }),
   'stand-in-ready': record<Peer<'stand-in-ready'>>({ gid: text }),
   'long-transactions': record<Peer<'long-transactions'>>({ gids: list(text), waits: list(pair(text, text)) }),
+  migrations: record<Peer<'migrations'>>({ databases: list(text) }),
+  'want-table-users': record<Peer<'want-table-users'>>({ id: whole, database: text, locks: list(pair(text, text)) }),
+  'table-users': record<Peer<'table-users'>>({
+    id: whole,
+    users: list(record<TableUser>({ pid: whole, transaction: text, relation: text, age: number, isWaiting: flag })),
+  }),
   'want-block': record<Peer<'want-block'>>({ id: whole, database: text, sequence: text }),
   'block-answer': record<Peer<'block-answer'>>({ id: whole, isDone: flag }),
   'want-digests': record<Peer<'want-digests'>>({

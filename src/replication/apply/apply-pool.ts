@@ -22,6 +22,11 @@ export interface ApplyPoolOptions extends ApplySessionOptions {
   readonly closed: (error: PgError) => void;
 }
 
+interface Queued {
+  readonly gid: Gid;
+  readonly source: RecordSource;
+}
+
 interface Running {
   readonly gid: Gid;
   readonly since: number;
@@ -31,6 +36,12 @@ interface Running {
   /** True until the transaction's stand-in has taken the session's place. */
   isTakingOver: boolean;
   isCancelled: boolean;
+  /** False if it continues a stand-in, whose locks it must keep, or if later commits wait for it. */
+  readonly mayBePostponed: boolean;
+  /** When it was last found waiting for a lock that may be held for long. */
+  waitedAt: number;
+  /** True if it is being cancelled only to free its session. */
+  isPostponed: boolean;
   /** Cancellations under way: the session must not get other work before they have landed. */
   cancelling: Promise<void> | undefined;
 }
@@ -40,6 +51,10 @@ const FIRST_PAUSE = 5;
 const LAST_PAUSE = 1000;
 /** Milliseconds after a session could not be had. */
 const RETRY = 5000;
+/** Milliseconds between two postponed replays that are tried again while others still wait. */
+const RESUME = 50;
+/** Milliseconds for which a replay counts as waiting after it was found so. */
+const STILL_WAITING = 1000;
 
 /** Replays transactions in parallel, in the order in which they became ready, on as many sessions as there are. */
 export class ApplyPool {
@@ -50,7 +65,10 @@ export class ApplyPool {
   readonly #lent = new Set<ApplySession>();
   /** Those whose places stand-ins have taken. */
   readonly #replaced = new WeakSet<ApplySession>();
-  #queue: { gid: Gid; source: RecordSource }[] = [];
+  #queue: Queued[] = [];
+  /** Replays that waited for a lock, and have left their sessions to others. */
+  readonly #postponed: Queued[] = [];
+  #resuming: NodeJS.Timeout | undefined;
   #stopping = false;
   #idle: (() => void)[] = [];
   /** See ApplySession.schemaChanged. */
@@ -89,7 +107,21 @@ export class ApplyPool {
   }
 
   get queued(): number {
-    return this.#queue.length;
+    return this.#queue.length + this.#postponed.length;
+  }
+
+  queuedGids(): Gid[] {
+    return [...this.#queue, ...this.#postponed].map(({ gid }) => gid);
+  }
+
+  get hasWaiting(): boolean {
+    return [...this.#running.values()].some(isWaiting);
+  }
+
+  /** The replay waits for a lock that may be held for long. To be called repeatedly. */
+  noteWaiting(gid: Gid): void {
+    for (const running of this.#running.values()) if (running.gid === gid) running.waitedAt = performance.now();
+    this.#next();
   }
 
   get busy(): number {
@@ -116,19 +148,23 @@ export class ApplyPool {
 
   /** Ends the replay, if it's not finished already; `applied` is called in any case. */
   cancel(gid: Gid): void {
-    const at = this.#queue.findIndex((waiting) => waiting.gid === gid);
-    if (at >= 0) {
-      this.#queue.splice(at, 1);
+    for (const queue of [this.#queue, this.#postponed]) {
+      const at = queue.findIndex((waiting) => waiting.gid === gid);
+      if (at < 0) continue;
+      queue.splice(at, 1);
       queueMicrotask(() => this.#options.applied(gid, cancelledResult()));
       return;
     }
     for (const [session, running] of this.#running) {
       if (running.gid !== gid) continue;
       running.isCancelled = true;
-      if (running.isTakingOver) continue;
-      session.cancel();
-      running.cancelling ??= this.#cancelBackend(session.pid, running);
+      if (!running.isTakingOver) this.#interrupt(session, running);
     }
+  }
+
+  #interrupt(session: ApplySession, running: Running): void {
+    session.cancel();
+    running.cancelling ??= this.#cancelBackend(session.pid, running);
   }
 
   /**
@@ -154,7 +190,8 @@ export class ApplyPool {
   /** Gives up what waits, and waits until nothing is being replayed. */
   async quiesce(): Promise<void> {
     this.#stopping = true;
-    for (const { gid } of this.#queue.splice(0)) this.#options.applied(gid, cancelledResult());
+    for (const { gid } of [...this.#queue.splice(0), ...this.#postponed.splice(0)])
+      this.#options.applied(gid, cancelledResult());
     if (this.#running.size > 0) await new Promise<void>((resolve) => this.#idle.push(resolve));
     this.#stopping = false;
   }
@@ -165,7 +202,30 @@ export class ApplyPool {
       if (this.#queue.length === 0) return;
       if (!this.#running.has(session) && !this.#lent.has(session)) void this.#run(session, this.#queue.shift()!);
     }
-    if (this.#queue.length > 0) void this.#grow();
+    if (this.#queue.length === 0) return;
+    void this.#grow();
+    this.#makeRoom();
+  }
+
+  /** If every session waits for a lock, the replay that began last leaves its session to those in the queue. */
+  #makeRoom(): void {
+    for (const running of this.#running.values()) if (!isWaiting(running) || running.isPostponed) return;
+    const last = [...this.#running].findLast(([, { mayBePostponed }]) => mayBePostponed);
+    if (last === undefined) return;
+    last[1].isPostponed = true;
+    this.#interrupt(...last);
+  }
+
+  /** Postponed replays take turns, because each may wait for another lock. */
+  #resumeLater(): void {
+    if (this.#postponed.length === 0 || this.#ended) return;
+    this.#resuming ??= setTimeout(() => {
+      this.#resuming = undefined;
+      if (!this.hasWaiting || this.#queue.length === 0)
+        this.#queue.push(...this.#postponed.splice(0, this.hasWaiting ? 1 : this.#sessions.length));
+      this.#next();
+      this.#resumeLater();
+    }, RESUME).unref();
   }
 
   /** The sessions that have nothing to do, for the committer. */
@@ -234,7 +294,7 @@ export class ApplyPool {
     return this.#ended;
   }
 
-  async #run(idle: ApplySession, { gid, source }: { gid: Gid; source: RecordSource }): Promise<void> {
+  async #run(idle: ApplySession, { gid, source }: Queued): Promise<void> {
     const standIn = this.#options.standIns.take(gid);
     const running: Running = {
       gid,
@@ -242,6 +302,9 @@ export class ApplyPool {
       done: false,
       isTakingOver: standIn !== undefined,
       isCancelled: false,
+      mayBePostponed: standIn === undefined && source.isDecided !== true,
+      waitedAt: -Infinity,
+      isPostponed: false,
       cancelling: undefined,
     };
     this.#running.set(idle, running);
@@ -255,7 +318,10 @@ export class ApplyPool {
     if (result.type === 'failed' && source.isDecided === true && hasDependents(result.error))
       result = { type: 'failed', error: await this.#makeWay(result.error) };
     this.#running.delete(session);
-    this.#options.applied(gid, result);
+    if (running.isPostponed && result.type === 'failed' && !running.isCancelled && !this.#stopping) {
+      this.#postponed.push({ gid, source });
+      this.#resumeLater();
+    } else this.#options.applied(gid, result);
     if (this.#running.size === 0) for (const resolve of this.#idle.splice(0)) resolve();
     this.#next();
   }
@@ -280,6 +346,8 @@ export class ApplyPool {
     for (const session of this.#sessions) session.end();
   }
 }
+
+const isWaiting = ({ waitedAt }: Running): boolean => performance.now() - waitedAt < STILL_WAITING;
 
 export function cancelledResult(): ApplyResult {
   return { type: 'failed', error: new PgError('57014', 'replay was cancelled') };

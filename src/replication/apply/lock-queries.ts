@@ -1,9 +1,11 @@
+import type { Migration, RelationLock, TableUser } from '../../ports/migrations.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { APPLICATION_NAME } from '../commit/origins.ts';
 import type { ApplyPool } from './apply-pool.ts';
 import { BackendsAtWork } from './at-work.ts';
 import { findBlockers, readAllWaits, type Blocked } from './blockers.ts';
+import { findUsers, resolveLocks, type ResolvedLocks } from './table-users.ts';
 
 type Replaying = Pick<ApplyPool, 'runningSince' | 'gidOf'>;
 
@@ -42,6 +44,14 @@ export class LockQueries {
   /** Returns the backends of the whole server that wait for a lock, each with its blockers. */
   allWaits(): Promise<ReadonlyMap<number, readonly number[]>> {
     return readAllWaits(this.#client);
+  }
+
+  resolveLocks(migration: Migration): Promise<ResolvedLocks> {
+    return resolveLocks(this.#client, migration);
+  }
+
+  tableUsers(locks: readonly RelationLock[]): Promise<TableUser[]> {
+    return findUsers(this.#client, locks);
   }
 
   /** Terminates a backend that blocks a replay, unless it is one of the proxy's own connections. */

@@ -118,29 +118,42 @@ export class ReplayWatch {
     this.#patience.set(gid, { holder, pause, until: performance.now() + pause });
   }
 
-  /** A statement of a replay can take longer than a vote may: as long as it gets on, nobody needs to give up on it. */
+  /** A replay can take longer than a vote may. Its origin keeps waiting while it, or one before it, makes progress. */
   async #lookAtWork(): Promise<void> {
     const now = performance.now();
     if (now - this.#lookedAtWork < LONG) return;
     this.#lookedAtWork = now;
-    for (const database of this.#options.databases())
-      for (const gid of await database.lockQueries.atWork(LONG)) this.#options.events.progress(gid);
+    for (const { lockQueries, pool } of this.#options.databases()) {
+      const atWork = await lockQueries.atWork(LONG);
+      const behind = atWork.length > 0 || pool.hasWaiting ? pool.queuedGids() : [];
+      for (const gid of [...atWork, ...behind]) this.#options.events.progress(gid);
+    }
+  }
+
+  /** True if the replay waits for this backend's table lock. Without the lease, it loses against one that has it. */
+  #awaits(gid: Gid, pid: number): boolean {
+    const { victim, mayBeAwaited } = this.#options;
+    if (!mayBeAwaited(pid)) return false;
+    return isLeased(gid, Date.now()) || (victim(pid)?.usesLease === true && victim(pid)?.precedence === undefined);
   }
 
   #report(gid: Gid, { holder, between, table, isTableLock }: Blocked, database: DatabaseReplica): void {
-    const { events, victim, mayBeAwaited } = this.#options;
+    const { events, victim } = this.#options;
     const other =
       holder.type === 'prepared' ? (holder.gid as Gid) : (database.pool.gidOf(holder.pid) ?? victim(holder.pid)?.held);
     if (other === gid) return;
     // Whom it wouldn't get past in any case, wherever that one stands in the queue.
     const pids = holder.type === 'backend' && other === undefined ? [...between, holder.pid] : between;
     if (pids.some((pid) => victim(pid)?.awaited === true)) {
-      this.#options.events.progress(gid);
+      events.progress(gid);
+      database.pool.noteWaiting(gid);
       if (holder.type === 'backend') return;
     }
     // As on one server, a schema statement waits for those who use its table.
-    if (isTableLock && pids.length > 0 && isLeased(gid, Date.now()) && pids.every(mayBeAwaited)) {
-      for (const pid of pids) events.blocked(gid, { type: 'backend', pid, isAwaited: true }, table);
+    const users = pids.filter((pid) => database.pool.gidOf(pid) === undefined);
+    if (isTableLock && users.length > 0 && users.every((pid) => this.#awaits(gid, pid))) {
+      database.pool.noteWaiting(gid);
+      for (const pid of users) events.blocked(gid, { type: 'backend', pid, isAwaited: true }, table);
       if (other !== undefined) events.blocked(gid, { type: 'transaction', gid: other, between: [] }, table);
       return;
     }

@@ -1,4 +1,4 @@
-import type { CommitOutcome } from '../../ports/commits.ts';
+import type { CommitOutcome, PendingCommit } from '../../ports/commits.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
@@ -7,6 +7,7 @@ import type { Style } from '../backend/injected.ts';
 import type { InjectedSegment } from '../backend/segments.ts';
 import { answered, answeredOrLost, awaited, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
+import { waitActively } from '../features/active-wait.ts';
 import { claimLocks } from '../features/advisory-locks/unforeseen.ts';
 import { isToBeHeld, readyToHold } from '../features/held.ts';
 import type { HeldBySession } from '../features/held.ts';
@@ -63,7 +64,13 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
   if (locksSince !== undefined) context.locks.carry(gid, locksSince);
   const sql = held === undefined ? `PREPARE TRANSACTION ${literal(gid)}` : yield* held.begin(gid);
   if (listening.length > 0) commits.holdNotifications?.(database, gid);
-  const pending = commits.begin({ gid, database, level: written.level, serializable: homeTerm, held, parkAs, timeout });
+  const replay = { isBlocked: false };
+  const onBlocked = (): void => {
+    replay.isBlocked = true;
+    context.wake();
+  };
+  const { level } = written;
+  const pending = commits.begin({ gid, database, level, serializable: homeTerm, held, parkAs, timeout, onBlocked });
   context.pending = pending;
   let outcome: CommitOutcome | undefined;
   void pending.outcome.then((value) => {
@@ -81,6 +88,9 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
     if (!context.backend.isLost) return yield* endUnprepared(context, style, prepare, error);
   } else if (held !== undefined) yield* held.serve(pending);
 
+  const isDecided = (): boolean => outcome !== undefined;
+  while (!isDecided() && !replay.isBlocked) yield;
+  if (!isDecided() && held === undefined) yield* awaitReplay(context, style, pending, isDecided);
   while (outcome === undefined) yield;
   context.committing = false;
   context.pending = context.held = undefined;
@@ -173,9 +183,18 @@ function* probeAgain(
   return yield* commitTransaction(context, style, sendFullProbe(context, style, { claimed }));
 }
 
-/** True if the replay may have to wait for the users of a table. */
+/** True if the replay is likely to lock tables, so that the timeouts are read while SET LOCAL still applies. */
 const waitsForTables = ({ transaction, gate }: Context): boolean =>
   transaction.isLeased && transaction.stands && gate === undefined;
+
+/** The replay waits for a table lock. Whatever would end that wait on one server rolls the transaction back. */
+function* awaitReplay(context: Context, style: Style, pending: PendingCommit, isOver: () => boolean): Procedure {
+  if (context.backend.isLost) return;
+  const timeout = waitsForTables(context) ? undefined : yield* readTimeout(context, style);
+  if (timeout !== undefined) pending.interrupt(timeout.error, timeout.after);
+  const error = yield* waitActively(context, { style, summary: 'COMMIT', sparesSnapshot: false, isOver });
+  if (error !== undefined) pending.interrupt(error);
+}
 
 /** What features add to the commit of a write. */
 interface Features {

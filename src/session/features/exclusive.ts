@@ -1,5 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
-import { DDL, type Instead } from '../../sql/kinds.ts';
+import { insteadOf, type StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, readSqlState } from '../../wire/backend-messages.ts';
 import { answered } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
@@ -11,16 +11,14 @@ import { rollBack, takeAbort } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
 import { announceDdl, endDdl } from './ddl.ts';
 import { leaseFor } from './lease.ts';
+import { awaitTables } from './migrations.ts';
 
 /** A statement that locks whole tables, alone in its Query. */
 export interface ExclusiveStatement {
   readonly text: Buffer;
-  /** Where the text is not the client's own. */
-  readonly instead: Instead | undefined;
+  readonly kind: StatementKind;
   /** Characters of the Query before it. */
   readonly offset: number;
-  /** Replayed as a statement; TRUNCATE is not. */
-  readonly isDdl: boolean;
   /** It may lock rows or other tables as well. */
   readonly locks: boolean;
 }
@@ -66,8 +64,10 @@ function* lockTimeout(context: Context): Procedure<number> {
 
 function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { notices: number }): Procedure<Attempt> {
   context.injectBegin('simple');
-  const unleased = yield* leaseFor(context, 'simple', { kind: DDL, locks: false });
+  const unleased = yield* leaseFor(context, 'simple', statement);
   if (unleased !== undefined) return yield* fail(context, errorResponse(unleased));
+  const unfinished = yield* awaitTables(context, 'simple', statement.kind);
+  if (unfinished !== undefined) return yield* fail(context, unfinished);
   context.willRun(statement.locks);
   const error = yield* begin(context, statement);
   if (context.aborted !== undefined) return yield* lose(context);
@@ -78,11 +78,12 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { n
     skip: { left: 0, notices: told.notices },
   });
   segment.closed = true;
-  segment.instead = statement.instead;
+  segment.instead = insteadOf(statement.kind);
   context.link.add(segment, ...queryParts(statement.text));
   yield* answered(segment);
   told.notices += segment.notices;
-  const late = segment.failed === undefined && statement.isDdl ? yield* endDdl(context, 'simple') : undefined;
+  const late =
+    segment.failed === undefined && statement.kind.type === 'ddl' ? yield* endDdl(context, 'simple') : undefined;
   if (late !== undefined) return yield* fail(context, late);
   // The commit sees to a loss that did not hit the statement itself.
   if (segment.failed === undefined) return yield* commit(context, segment);
@@ -92,8 +93,8 @@ function* attemptOnce(context: Context, statement: ExclusiveStatement, told: { n
   return { done: true };
 }
 
-function* begin(context: Context, { text, isDdl }: ExclusiveStatement): Procedure<CommitError> {
-  if (isDdl) return yield* announceDdl(context, 'simple', context.clientText(text));
+function* begin(context: Context, { text, kind }: ExclusiveStatement): Procedure<CommitError> {
+  if (kind.type === 'ddl') return yield* announceDdl(context, 'simple', context.clientText(text));
   const refusal: PgError | undefined = context.commits.refusal();
   if (refusal === undefined) {
     context.stand();

@@ -4,6 +4,7 @@ import type { Style } from '../backend/injected.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import { CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
+import { within } from './active-wait.ts';
 import { readTimeout } from './timeouts.ts';
 
 /** Milliseconds of a wait after which the session asks its server for the timeouts. Most waits are shorter. */
@@ -20,15 +21,29 @@ export function noteModes({ transaction }: Context, sql: string): void {
 
 /**
  * True if a statement must hold the write lease. `locks`: its text may lock rows or tables. `runsAhead`: the session
- * can run it again if it loses a conflict.
+ * can run it again if it loses a conflict. `inBlock`: further statements may follow in its transaction.
  */
-export function needsLease(context: Context, kind: StatementKind, locks: boolean, runsAhead = false): boolean {
+export function needsLease(
+  context: Context,
+  kind: StatementKind,
+  locks: boolean,
+  runsAhead = false,
+  inBlock = context.link.status === 'T',
+): boolean {
   const { transaction, link } = context;
   if (transaction.lease?.state === 'granted' || link.status === 'E') return false;
   // Once the lease has moved, a SERIALIZABLE transaction cannot commit a write. Taking it back would fail others too.
   if (transaction.needsOneTerm && transaction.hasRun) return false;
   if (!context.usesLease) return context.isSerializable && !transaction.hasRun && mayWrite(context, kind, locks);
-  return locksTables(kind) || ((!runsAhead || context.isSerializable) && mayWrite(context, kind, locks));
+  if (locksTables(kind)) return true;
+  if (runsAhead && !context.isSerializable && kind.tables === undefined) return false;
+  return mayWrite(context, kind, locks) || (inBlock && readsBeforeMigration(context, kind));
+}
+
+/** A block that has read a table cannot write it once another node's migration has locked it there. */
+function readsBeforeMigration({ commits, database, transaction, link }: Context, kind: StatementKind): boolean {
+  if (commits.lease.migrations?.databases.includes(database) !== true) return false;
+  return kind.type === 'read' && !transaction.isReadOnly && !link.clientReadOnly;
 }
 
 function mayWrite({ transaction, link }: Context, kind: StatementKind, locks: boolean): boolean {
@@ -77,14 +92,7 @@ const isWaiting = ({ transaction, aborted }: Context): boolean =>
 const canAsk = ({ isSettled, link, gate }: Context): boolean => isSettled && link.status === 'T' && gate === undefined;
 
 function* waitUntil(context: Context, time: number): Procedure<PgError | undefined> {
-  const state = { isOver: false };
-  const end = (): void => {
-    state.isOver = true;
-    context.wake();
-  };
-  const timer = time === Infinity ? undefined : setTimeout(end, time - performance.now()).unref();
-  while (isWaiting(context) && !state.isOver && !context.cancelled) yield;
-  clearTimeout(timer);
+  yield* within(context, time - performance.now(), () => !isWaiting(context) || context.cancelled);
   return context.cancelled ? CANCELLED : undefined;
 }
 

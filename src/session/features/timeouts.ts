@@ -1,7 +1,7 @@
 import type { Timeout } from '../../ports/commits.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Style } from '../backend/injected.ts';
-import { answered } from '../context.ts';
+import { answeredOrLost } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 
 const TIMEOUTS = [
@@ -14,7 +14,7 @@ const MILLISECONDS: Readonly<Partial<Record<string, number>>> = { s: 1e3, min: 6
 /** Returns the timeout that would end a wait for a lock first, if any. SHOW takes no snapshot. */
 export function* readTimeout(context: Context, style: Style): Procedure<Timeout | undefined> {
   const shown = TIMEOUTS.map(([name]) => context.injectFixed(style, `SHOW ${name}`));
-  yield* answered(...shown);
+  yield* answeredOrLost(context, ...shown);
   const timeouts = TIMEOUTS.map(([, error], i) => ({ after: toMilliseconds(shown[i].rows.at(0)?.[0]), error }));
   return timeouts.filter(({ after }) => after > 0).sort((a, b) => a.after - b.after)[0];
 }

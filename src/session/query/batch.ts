@@ -206,6 +206,7 @@ export class Batch {
       if (!(yield* this.#sender.cut())) return;
       if (this.#context.link.status === 'T') tellBeforeExecute(this.#context, prepared);
     }
+    if (kind.tables !== undefined && !(yield* this.#block.tables(kind))) return;
     recordDefaultLevel(this.#context, kind);
     if (makesSerializable(prepared) && !(yield* this.#becomeSerializable())) return;
     this.#hasExecuted = true;
@@ -304,7 +305,8 @@ export class Batch {
     const context = this.#context;
     yield* this.#ensureBlock(kind);
     if (this.#sender.failed || this.#block.state === 'none') return;
-    if (!needsLease(context, kind, locks, context.runsAhead && repeatable) || takeLease(context)) return;
+    const inBlock = this.#block.state === 'explicit';
+    if (!needsLease(context, kind, locks, context.runsAhead && repeatable, inBlock) || takeLease(context)) return;
     if (!(yield* this.#sender.cut())) return;
     const error = yield* awaitLease(context, 'extended');
     if (error !== undefined) yield* this.#block.refuse(error);

@@ -1,6 +1,6 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { JobStatement } from '../../sql/jobs.ts';
-import type { FinishPrepared, LockStatement } from '../../sql/kinds.ts';
+import type { FinishPrepared, LockStatement, StatementKind } from '../../sql/kinds.ts';
 import { errorResponse, noticeResponse } from '../../wire/backend-messages.ts';
 import { takeLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen, claimUnforeseen, noteDefinition } from '../features/advisory-locks/unforeseen.ts';
@@ -14,6 +14,7 @@ import { beginChained, commitExplicit, endDoomed, keepModes } from '../commit/ex
 import { failureOf, rollBack } from '../commit/rollback.ts';
 import { failTransaction, undo } from './fail.ts';
 import { runJob } from '../features/job.ts';
+import { awaitTables, isMigration } from '../features/migrations.ts';
 import { finishPrepared, prepareTransaction } from '../features/two-phase.ts';
 
 const NO_TRANSACTION = new PgError('25P01', 'there is no transaction in progress', { severity: 'WARNING' });
@@ -172,6 +173,18 @@ export class Block {
     if (yield* this.#protocol.cut()) yield* keepModes(context, this.#protocol.style, before);
     context.forgetTransaction();
     this.followServer();
+  }
+
+  /** Waits for the users of the tables that a statement will lock. False where the statement is not to follow. */
+  *tables(kind: StatementKind): Procedure<boolean> {
+    const context = this.#context;
+    if (this.state === 'none' || !isMigration(context, kind)) return true;
+    if (!(yield* this.#protocol.cut())) return false;
+    const error = context.link.status === 'E' ? undefined : yield* awaitTables(context, this.#protocol.style, kind);
+    if (error === undefined) return true;
+    this.#protocol.release();
+    yield* this.#fail(error);
+    return false;
   }
 
   /** A schema statement, which the other nodes are told. */

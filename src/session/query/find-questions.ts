@@ -6,9 +6,9 @@ import { asksPrepared } from './prepared-view.ts';
 
 const MARK = new Needle('multimaster');
 const FUNCTION =
-  /\bmultimaster"?\s*\.\s*"?(outcome|current_gid|in_doubt|token|nodes|transactions|lease|conflicts|events|settings)\b/;
+  /\bmultimaster"?\s*\.\s*"?(outcome|current_gid|in_doubt|token|nodes|transactions|lease|table_waits|conflicts|events|settings)\b/;
 /** The views that need the overview of the cluster. */
-const VIEW = /\bmultimaster"?\s*\.\s*"?(nodes|lease|conflicts|events|settings)\b/;
+const VIEW = /\bmultimaster"?\s*\.\s*"?(nodes|lease|table_waits|conflicts|events|settings)\b/;
 const NAME = /pgmm:[a-z0-9_-]+:\d+:[0-9a-z]+:[0-9a-z]+:[0-9a-z]+/g;
 /** Bytes of one message that are searched for names: nobody asks about a transaction in a megabyte of data. */
 export const SEARCHED = 64 * 1024;

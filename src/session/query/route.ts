@@ -123,6 +123,7 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
   const { kind } = statement;
   switch (kind.type) {
     case 'local':
+      if (kind.tables !== undefined) return script([statement]);
       return { type: 'pass', control: false, forgets: kind.forgets };
     case 'savepoint':
       return SAVEPOINT;
@@ -167,7 +168,7 @@ export function routeExecute(state: RouteState, prepared: Prepared): 'pass' | 'b
 }
 
 function needsAttention({ classifier, commits }: RouteState, kind: StatementKind): boolean {
-  if (serializesOf(kind) !== undefined) return true;
+  if (serializesOf(kind) !== undefined || kind.tables !== undefined) return true;
   switch (kind.type) {
     case 'read':
     case 'savepoint':

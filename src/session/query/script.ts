@@ -106,9 +106,7 @@ export class Script {
     if (this.#isExclusive) {
       const [part] = this.#parts;
       const { kind, locks } = part;
-      const offset = this.#before(part);
-      const [text, instead] = [this.#sqlToRun(part), insteadOf(kind)];
-      yield* exclusive(context, { text, instead, offset, isDdl: kind.type === 'ddl', locks });
+      yield* exclusive(context, { text: this.#sqlToRun(part), kind, offset: this.#before(part), locks });
     } else if (!(yield* this.#committingCall())) {
       yield* this.#each();
     }
@@ -181,7 +179,7 @@ export class Script {
     }
     if (changesReads(kind) || part.setsReads) reads.touch();
     else if (!isPlain(kind)) reads.control();
-    if (!(yield* this.#lease(part))) return;
+    if (!(yield* this.#lease(part)) || !(yield* this.#block.tables(kind))) return;
     const cancelled = yield* sequencesFor(this.#context, sequenceTargets(kind, this.#text, part.start, part.end));
     if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
     switch (kind.type) {

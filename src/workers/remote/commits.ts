@@ -21,6 +21,7 @@ const NAMES = 65_536;
 interface Committing {
   readonly decided: (outcome: CommitOutcome) => void;
   readonly held: HeldTransaction | undefined;
+  readonly onBlocked: CommitRequest['onBlocked'];
 }
 
 /** `Commits` in a worker. Neither a read nor an ordinary write has the whole worker wait for the core. */
@@ -61,6 +62,7 @@ export class RemoteCommits implements Commits {
         this.#committing.get(gid)?.decided(outcome);
         if (this.#held(gid) === undefined) this.#committing.delete(gid);
       },
+      blocked: (gid) => this.#committing.get(gid)?.onBlocked?.(),
       confirmHeld: (gid, question) => this.#held(gid)?.confirm(() => core.tell('stillHeld', gid, question)),
       commitHeld: (gid, origin) =>
         this.#held(gid)?.commit(origin) ?? Promise.reject(new PgError('57P01', `no session holds ${gid}`)),
@@ -137,14 +139,14 @@ export class RemoteCommits implements Commits {
     return this.#core.ask('overview');
   }
 
-  begin({ gid, database, level, serializable, held, parkAs, timeout }: CommitRequest): PendingCommit {
+  begin({ gid, database, level, serializable, held, parkAs, timeout, onBlocked }: CommitRequest): PendingCommit {
     const core = this.#core;
     const begun = core.request('begin', { gid, database, level, serializable, xid: held?.xid, parkAs, timeout });
     return {
       known: begun.then((news) => this.#mirror.hear([database], news)),
-      outcome: new Promise((decided) => this.#committing.set(gid, { decided, held })),
+      outcome: new Promise((decided) => this.#committing.set(gid, { decided, held, onBlocked })),
       prepared: (error) => core.tell('prepared', gid, error),
-      interrupt: (error) => core.tell('interrupt', gid, error),
+      interrupt: (error, after) => core.tell('interrupt', gid, error, after),
       lost: (error) => core.tell('lost', gid, error),
     };
   }

@@ -1,4 +1,5 @@
 import type { Lease, LeaseRequest, LeaseTicket, TicketState } from '../../ports/lease.ts';
+import type { Migrations } from '../../ports/migrations.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import type { ToCore } from '../calls.ts';
@@ -9,11 +10,20 @@ import type { Mirror } from './mirror.ts';
 export class RemoteLease implements Lease {
   readonly #core: ToCore;
   readonly #mirror: Mirror;
+  readonly #migrations: Migrations;
   readonly #listeners = new Map<Gid, (state: TicketState) => void>();
 
   constructor(core: ToCore, mirror: Mirror) {
     this.#core = core;
     this.#mirror = mirror;
+    this.#migrations = {
+      get databases() {
+        return mirror.standing.migrating ?? [];
+      },
+      wait: (migration) => core.request('awaitTables', migration),
+      contested: (gid) => core.request('awaitContest', gid),
+      stop: (gid) => core.tell('stopMigration', gid),
+    };
     core.serve({ leaseChanged: (gid, state) => this.#listeners.get(gid)?.(state) });
   }
 
@@ -23,6 +33,10 @@ export class RemoteLease implements Lease {
 
   get isAvailable(): boolean {
     return this.#mirror.standing.hasLease;
+  }
+
+  get migrations(): Migrations | undefined {
+    return this.#mirror.standing.migrating === undefined ? undefined : this.#migrations;
   }
 
   admit(after: number): LogIndex | PgError {

@@ -6,6 +6,7 @@ interface Told {
   readonly victim: ConflictVictim;
   precedence: Gid | undefined;
   held: Gid | undefined;
+  usesLease: boolean;
 }
 
 /** `VictimRegistry` in a worker: the core has a copy of what it asks a victim. */
@@ -21,8 +22,8 @@ export class RemoteVictims implements VictimRegistry {
   }
 
   add(pid: number, victim: ConflictVictim): void {
-    this.#victims.set(pid, { victim, precedence: undefined, held: undefined });
-    this.#core.tell('victim', pid, undefined, undefined);
+    this.#victims.set(pid, { victim, precedence: undefined, held: undefined, usesLease: false });
+    this.#core.tell('victim', pid, undefined, undefined, false);
   }
 
   remove(pid: number): void {
@@ -35,12 +36,12 @@ export class RemoteVictims implements VictimRegistry {
   lookAt(pid: number): void {
     const told = this.#victims.get(pid);
     if (told === undefined) return;
-    const { precedence, held } = told.victim;
-    if (precedence === told.precedence && held === told.held) return;
-    Object.assign(told, { precedence, held });
+    const { precedence, held, usesLease = false } = told.victim;
+    if (precedence === told.precedence && held === told.held && usesLease === told.usesLease) return;
+    Object.assign(told, { precedence, held, usesLease });
     if (precedence === undefined) this.#standing.delete(pid);
     else this.#standing.add(pid);
-    this.#core.tell('victim', pid, precedence, held);
+    this.#core.tell('victim', pid, precedence, held, usesLease);
   }
 
   /** To be called at intervals. */

@@ -38,7 +38,7 @@ export class ServedClients {
         this.#count(name, -1);
         places.leave(name);
       },
-      victim: (pid, precedence, held) => {
+      victim: (pid, precedence, held, usesLease) => {
         this.#backends.add(pid);
         const abort = (error: PgError) =>
           worker.request('abort', pid, error).catch((failure: unknown) => {
@@ -47,7 +47,7 @@ export class ServedClients {
               log.error({ err: failure, pid }, 'a worker could not roll back a transaction that blocks a replay');
             return false;
           });
-        ports.registry.add(pid, { precedence, held, abort, isClient: true });
+        ports.registry.add(pid, { precedence, held, usesLease, abort, isClient: true });
       },
       victimGone: (pid) => {
         if (this.#backends.delete(pid)) ports.registry.remove(pid);

@@ -38,6 +38,9 @@ export class ServedCommits {
       admitSerializable: (after) => commits.lease.admit(toOwnTime(after)),
       requestLease: (request) => this.#requestLease(request),
       useTicket: (gid, action) => this.#useTicket(gid, action),
+      awaitTables: (migration) => commits.lease.migrations!.wait(migration),
+      awaitContest: (gid) => commits.lease.migrations!.contested(gid),
+      stopMigration: (gid) => commits.lease.migrations!.stop(gid),
       awaitTurn: (turn, senior) => this.#awaitTurn(turn, senior),
       endTurn: (turn, how) => this.#turns.get(turn)?.(how),
       awaitRead: (read, needs) => this.#awaitRead(read, needs),
@@ -56,7 +59,7 @@ export class ServedCommits {
         return state.news([begin.database]);
       },
       prepared: (gid, error) => this.#transactions.get(gid)?.prepared(error),
-      interrupt: (gid, error) => this.#transactions.get(gid)?.interrupt(error),
+      interrupt: (gid, error, after) => this.#transactions.get(gid)?.interrupt(error, after),
       lost: (gid, error) => this.#transactions.get(gid)?.lost(error),
       stillHeld: (gid, question) => this.#transactions.get(gid)?.stillHeld(question),
       holdNotifications: (database, gid) => commits.holdNotifications(database, gid),

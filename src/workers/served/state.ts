@@ -44,6 +44,7 @@ export class ServedState {
       epoch: commits.epoch,
       canHold: commits.canHold(),
       hasLease: commits.lease.isAvailable,
+      migrating: commits.lease.migrations?.databases,
       inBlocks: ddl.sequences.inBlocks(),
       frontsEdition: ddl.fronts.edition,
     };
@@ -70,4 +71,5 @@ const isSame = (a: Standing, b: Standing): boolean =>
   a.epoch === b.epoch &&
   a.canHold === b.canHold &&
   a.hasLease === b.hasLease &&
+  a.migrating === b.migrating &&
   a.inBlocks === b.inBlocks;

@@ -33,7 +33,8 @@ export class ServedTransaction {
     this.#gid = gid;
     this.#isHeld = xid !== undefined;
     const held = xid === undefined ? undefined : this.#held(xid);
-    this.#pending = commits.begin({ gid, database, level, serializable, held, parkAs, timeout });
+    const onBlocked = (): void => worker.tell('blocked', gid);
+    this.#pending = commits.begin({ gid, database, level, serializable, held, parkAs, timeout, onBlocked });
     void this.#pending.outcome.then((outcome) => {
       worker.tell('decided', gid, outcome);
       this.#isDecided = true;
@@ -52,8 +53,8 @@ export class ServedTransaction {
     this.#endIfOver();
   }
 
-  interrupt(error: PgError): void {
-    this.#pending.interrupt(error);
+  interrupt(error: PgError, after: number | undefined): void {
+    this.#pending.interrupt(error, after);
   }
 
   lost(error: PgError): void {

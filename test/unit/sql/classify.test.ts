@@ -7,10 +7,12 @@ import { loadParser, parse } from '../../../src/sql/parser.ts';
 
 beforeAll(loadParser);
 
+/** postgres/table-locks.test.ts compares the foreseen locks with those of a server. */
 function kindOf(sql: string): StatementKind {
   const statement = classify(sql)?.at(0);
   if (statement === undefined) throw new Error(`not parsed: ${sql}`);
-  return statement.kind;
+  const { tables: _tables, ...kind } = statement.kind;
+  return kind;
 }
 
 /** Replayed on the other nodes. */

@@ -1,0 +1,70 @@
+import type { NodeUser, RelationLock, TableUser } from '../../ports/migrations.ts';
+import { deadline } from '../../runtime/deadline.ts';
+import type { NodeId } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
+import type { TableUsersMessage } from '../messages.ts';
+import type { LocalNode, PeerSender, Replica } from '../ports.ts';
+
+/** Milliseconds. */
+const ANSWER_TIMEOUT = 2000;
+
+export interface TableUsersOptions {
+  readonly self: NodeId;
+  readonly node: () => LocalNode;
+  readonly links: Pick<PeerSender, 'send'>;
+  readonly replica: Pick<Replica, 'tableUsers'>;
+  readonly log: Logger;
+}
+
+/** Asks all members which of their clients use some tables, and answers such questions. */
+export class TableUsers {
+  readonly #options: TableUsersOptions;
+  readonly #waitsInProxy: (pid: number) => boolean;
+  readonly #answers = new Map<number, (users: readonly TableUser[]) => void>();
+  #lastId = 0;
+
+  /** `waitsInProxy`: the backend's session waits for a lock, which PostgreSQL does not know. */
+  constructor(options: TableUsersOptions, waitsInProxy: (pid: number) => boolean) {
+    this.#options = options;
+    this.#waitsInProxy = waitsInProxy;
+  }
+
+  /** Never rejects. A member that cannot answer is left out, and the replay then waits for its clients. */
+  async find(database: string, locks: readonly RelationLock[]): Promise<NodeUser[]> {
+    const members = [...this.#options.node().core.logState.members.keys()];
+    const found = members.map(async (node) =>
+      (await this.#on(node, database, locks)).map((user) => ({ ...user, node })),
+    );
+    return (await Promise.all(found)).flat();
+  }
+
+  async onMessage(from: NodeId, message: TableUsersMessage): Promise<void> {
+    if (message.t === 'table-users') return this.#answers.get(message.id)?.(message.users);
+    const users = await this.#on(this.#options.self, message.database, message.locks);
+    this.#options.links.send(from, { t: 'table-users', id: message.id, users });
+  }
+
+  async #on(node: NodeId, database: string, locks: readonly RelationLock[]): Promise<readonly TableUser[]> {
+    const { self, replica, log } = this.#options;
+    try {
+      if (node !== self) return await this.#ask(node, database, locks);
+      const users = await replica.tableUsers(database, locks);
+      return users.map((user) => ({ ...user, isWaiting: user.isWaiting || this.#waitsInProxy(user.pid) }));
+    } catch (error) {
+      log.warn({ err: error, database }, `could not list the users of tables on node ${node}`);
+      return [];
+    }
+  }
+
+  async #ask(node: NodeId, database: string, locks: readonly RelationLock[]): Promise<readonly TableUser[]> {
+    const id = ++this.#lastId;
+    if (!this.#options.links.send(node, { t: 'want-table-users', id, database, locks })) return [];
+    const limit = deadline(ANSWER_TIMEOUT, 'the node did not answer');
+    try {
+      return await Promise.race([new Promise<readonly TableUser[]>((got) => this.#answers.set(id, got)), limit.passed]);
+    } finally {
+      limit.clear();
+      this.#answers.delete(id);
+    }
+  }
+}

@@ -1,0 +1,104 @@
+import type { Migration, RelationLock, TableUser } from '../../ports/migrations.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
+import type { StrongMode } from '../../sql/lock-modes.ts';
+
+/** The locks of a migration, with the names resolved. */
+export interface ResolvedLocks {
+  /** Those that its transaction does not hold yet. */
+  readonly all: readonly RelationLock[];
+  /** Of those, the ones that the statement takes first and that LOCK TABLE can take, in the statement's order. */
+  readonly named: readonly RelationLock[];
+  /** True if the transaction or its session holds a lock that somebody could wait for. */
+  readonly holdsLocks: boolean;
+}
+
+const QUALIFIED = `pg_catalog.format('%I.%I', n.nspname, c.relname)`;
+
+/**
+ * This reads only catalogs, so it waits for no lock. It leaves out what the role may not lock, and a name that a
+ * relation in a temporary schema may hide.
+ */
+const RESOLVE = `
+WITH RECURSIVE wanted AS (
+  SELECT * FROM ROWS FROM (pg_catalog.json_to_recordset($1)
+    AS (schema name, name name, mode text, recurses bool, related text, "constraint" name)) WITH ORDINALITY
+), found AS (
+  SELECT w.*, c.oid, c.relkind, c.relowner,
+    pg_catalog.rank() OVER (PARTITION BY w.ordinality ORDER BY pg_catalog.array_position($2::name[], n.nspname))
+  FROM wanted w, LATERAL (
+    SELECT * FROM pg_catalog.pg_class WHERE relname = w.name
+    UNION ALL SELECT * FROM pg_catalog.pg_class WHERE w.name = ''
+  ) c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+  WHERE n.nspname = w.schema OR w.schema = '' AND n.nspname = ANY ($2)
+    AND pg_catalog.has_schema_privilege((SELECT oid FROM pg_catalog.pg_roles WHERE rolname = $3), n.oid, 'USAGE')
+    AND NOT EXISTS (
+      SELECT FROM pg_catalog.pg_class t
+      WHERE t.relname = w.name AND t.relnamespace::pg_catalog.regnamespace::text LIKE 'pg\\_temp\\_%')
+), locked (oid, mode, recurses, related, "constraint", place) AS (
+  SELECT f.oid, f.mode, f.recurses, f.related, f."constraint", CASE WHEN f.name <> '' THEN f.ordinality END
+  FROM found f JOIN pg_catalog.pg_roles r ON r.rolname = $3
+  WHERE f.rank = 1 AND (pg_catalog.pg_has_role(r.oid, f.relowner, 'USAGE')
+    OR pg_catalog.has_table_privilege(r.oid, f.oid, 'UPDATE, DELETE, TRUNCATE'))
+  UNION
+  SELECT e.oid, l.mode, e.recurses, CASE WHEN e.recurses THEN l.related END, NULL, e.place FROM locked l, LATERAL (
+    SELECT inhrelid, true, NULL::int8 FROM pg_catalog.pg_inherits WHERE l.recurses AND inhparent = l.oid
+    UNION ALL SELECT indrelid, false, l.place FROM pg_catalog.pg_index
+      WHERE l.related = 'indexed' AND indexrelid = l.oid
+    UNION ALL SELECT inhparent, false, l.place - 1 FROM pg_catalog.pg_inherits
+      JOIN pg_catalog.pg_partitioned_table ON partrelid = inhparent WHERE l.related = 'dropped' AND inhrelid = l.oid
+    UNION ALL SELECT confrelid, false, NULL FROM pg_catalog.pg_constraint
+      WHERE conrelid = l.oid AND (l.related = 'dropped' AND conparentid = 0 OR conname = l."constraint")
+    UNION ALL SELECT conrelid, true, NULL FROM pg_catalog.pg_constraint
+      WHERE l.related = 'referencing' AND confrelid = l.oid
+  ) e (oid, recurses, place)
+), held AS MATERIALIZED (SELECT locktype, relation, mode FROM pg_catalog.pg_locks WHERE pid = $4 AND granted)
+SELECT ${QUALIFIED} AS relation, l.mode, pg_catalog.min(l.place) IS NOT NULL AND c.relkind IN ('r', 'p') AS is_named,
+  EXISTS (SELECT FROM held WHERE locktype <> 'virtualxid') AS holds_locks
+FROM locked l JOIN pg_catalog.pg_class c ON c.oid = l.oid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND n.nspname NOT LIKE 'pg\\_%' AND NOT EXISTS (
+  SELECT FROM held h WHERE h.relation = c.oid
+    AND h.mode IN ('AccessExclusiveLock', pg_catalog.replace(pg_catalog.initcap(l.mode), ' ', '') || 'Lock'))
+GROUP BY n.nspname, c.relname, c.relkind, l.mode ORDER BY pg_catalog.min(l.place)`;
+
+/** The conditions on the modes are the table "Conflicting Lock Modes" of PostgreSQL's manual. */
+const USERS = `
+SELECT DISTINCT ON (l.pid) l.pid, l.virtualtransaction AS transaction, w.relation,
+  coalesce(1000 * pg_catalog.date_part('epoch', pg_catalog.clock_timestamp() - a.xact_start), 0) AS age,
+  a.wait_event_type IS NOT DISTINCT FROM 'Lock' AS "isWaiting"
+FROM ROWS FROM (pg_catalog.unnest($1::text[]), pg_catalog.unnest($2::text[])) w (relation, mode)
+JOIN pg_catalog.pg_locks l ON l.relation = pg_catalog.to_regclass(w.relation) AND l.locktype = 'relation' AND l.granted
+JOIN pg_catalog.pg_stat_get_activity(NULL) a ON a.pid = l.pid
+WHERE l.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())
+  AND CASE l.mode
+    WHEN 'SIReadLock' THEN false
+    WHEN 'AccessShareLock' THEN w.mode = 'ACCESS EXCLUSIVE'
+    WHEN 'RowShareLock' THEN w.mode IN ('EXCLUSIVE', 'ACCESS EXCLUSIVE')
+    WHEN 'ShareLock' THEN w.mode <> 'SHARE'
+    ELSE true END`;
+
+/** The schemas of a value of search_path. */
+function schemasOf(searchPath: string, role: string): string[] {
+  return (searchPath.match(/"(?:[^"]|"")*"|[^\s,]+/g) ?? [])
+    .map((name) => (name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name.toLowerCase()))
+    .map((name) => (name === '$user' ? role : name));
+}
+
+/** The session itself cannot resolve the names, because a query before LOCK TABLE would take its snapshot. */
+export async function resolveLocks(client: ControlClient, migration: Migration): Promise<ResolvedLocks> {
+  const { locks, searchPath, role, backend } = migration;
+  type Row = { relation: string; mode: StrongMode; is_named: boolean; holds_locks: boolean };
+  const values = [JSON.stringify(locks), schemasOf(searchPath, role), role, backend];
+  const { rows } = await client.ask<Row>({ name: 'pgmm_resolve_locks', text: RESOLVE, values });
+  const lockOf = ({ relation, mode }: Row): RelationLock => [relation, mode];
+  return {
+    all: rows.map(lockOf),
+    named: rows.filter((row) => row.is_named).map(lockOf),
+    holdsLocks: rows.some((row) => row.holds_locks),
+  };
+}
+
+/** Returns the backends whose locks conflict with these. */
+export async function findUsers(client: ControlClient, locks: readonly RelationLock[]): Promise<TableUser[]> {
+  const values = [locks.map(([relation]) => relation), locks.map(([, mode]) => mode)];
+  return (await client.ask<TableUser>({ name: 'pgmm_table_users', text: USERS, values })).rows;
+}

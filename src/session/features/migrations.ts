@@ -1,0 +1,151 @@
+import type { Migration, Migrations, MigrationStep, NodeUser, RelationLock } from '../../ports/migrations.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { DDL, type StatementKind } from '../../sql/kinds.ts';
+import type { ForeseenLocks } from '../../sql/lock-modes.ts';
+import { errorResponse } from '../../wire/backend-messages.ts';
+import type { Style } from '../backend/injected.ts';
+import { failureOf, takeAbort } from '../commit/rollback.ts';
+import { answered, CANCELLED, uncancelled } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import { waitActively } from './active-wait.ts';
+import { leaseFor } from './lease.ts';
+import { readTimeout } from './timeouts.ts';
+
+/** After so many waits for ever new users, a statement runs and queues for its locks, which ends starvation. */
+const ROUNDS = 5;
+
+const SAVEPOINT = 'SAVEPOINT "multimaster lock"';
+/** A timeout, a cancel request and a deadlock. After any other error of LOCK TABLE, the statement has its own. */
+const ENDS_WAIT: ReadonlySet<string> = new Set(['55P03', '57014', '40P01']);
+
+/** True if a statement has to wait for the users of its tables. A SERIALIZABLE block must not let the lease go. */
+export const isMigration = ({ commits, transaction }: Context, kind: StatementKind): boolean =>
+  kind.tables !== undefined &&
+  commits.lease.migrations !== undefined &&
+  transaction.isLeased &&
+  !transaction.needsOneTerm;
+
+/**
+ * Waits until no transaction on any node uses the tables that a statement will lock (docs/internals/migrations.md).
+ * Returns the ErrorResponse that has ended the wait, if any. The caller must then make the transaction fail.
+ */
+export function* awaitTables(context: Context, style: Style, kind: StatementKind): Procedure<Buffer | undefined> {
+  if (!isMigration(context, kind)) return undefined;
+  context.stand();
+  const error = yield* new TableWait(context, style, context.commits.lease.migrations!, kind).run();
+  return error === undefined ? takeAbort(context) : failureOf(context, errorResponse(error));
+}
+
+class TableWait {
+  readonly #context: Context;
+  readonly #style: Style;
+  readonly #migrations: Migrations;
+  readonly #tables: ForeseenLocks;
+  /** Unlike the other statements, LOCK TABLE takes no snapshot. */
+  readonly #isLockTable: boolean;
+
+  constructor(context: Context, style: Style, migrations: Migrations, kind: StatementKind) {
+    this.#context = context;
+    this.#style = style;
+    this.#migrations = migrations;
+    this.#tables = kind.tables!;
+    this.#isLockTable = kind.type === 'local';
+  }
+
+  *run(): Procedure<PgError | undefined> {
+    const context = this.#context;
+    const { locks, when, noWait } = this.#tables;
+    context.cancelled = false;
+    const shown = ['search_path', 'role', 'session_authorization'].map((name) =>
+      context.injectFixed(this.#style, `SHOW ${name}`),
+    );
+    const timeout = yield* readTimeout(context, this.#style);
+    if (context.link.status !== 'T') return shown.find(({ failed }) => failed !== undefined)?.error ?? CANCELLED;
+    const [searchPath, setRole, user] = shown.map(({ rows }) => rows[0][0] ?? '');
+    const session = { gid: context.transactionName(), database: context.database, backend: context.backend.pid };
+    const migration = { ...session, locks, when, searchPath, role: setRole === 'none' ? user : setRole };
+    const began = performance.now();
+    let mayQueue = !noWait;
+    for (let round = 0; round < ROUNDS && context.aborted === undefined; round++) {
+      const limit = noWait ? 0 : timeout && began + timeout.after - performance.now();
+      let step = yield* this.#ask({ ...migration, limit, mayQueue });
+      if (!(step instanceof PgError) && step.type === 'queue') {
+        mayQueue = false;
+        step = yield* this.#queue(step.locks);
+      }
+      if (step instanceof PgError) return step;
+      if (step.type === 'timed-out' && when !== 'perhaps')
+        return timedOut(step.user, noWait ? undefined : timeout?.error);
+      const hadLease = context.transaction.lease?.state === 'granted';
+      const error = yield* leaseFor(context, this.#style, { kind: DDL, locks: false });
+      if (error !== undefined || step.type === 'timed-out' || (step.type === 'run' && hadLease)) return error;
+      if (step.type === 'deadlock') break;
+    }
+    return undefined;
+  }
+
+  *#ask(migration: Migration): Procedure<MigrationStep | PgError> {
+    const context = this.#context;
+    const answer: { step?: MigrationStep } = {};
+    void this.#migrations.wait(migration).then((step) => {
+      answer.step = step;
+      context.wake();
+    });
+    context.waitsToRepeat = true;
+    const error = yield* waitActively(context, {
+      style: this.#style,
+      summary: this.#tables.summary,
+      sparesSnapshot: this.#isLockTable || context.isSerializable,
+      isOver: () => answer.step !== undefined || context.cancelled || context.aborted !== undefined,
+    });
+    context.waitsToRepeat = false;
+    if (answer.step === undefined) this.#migrations.stop(migration.gid);
+    return error ?? (context.cancelled ? undefined : answer.step) ?? CANCELLED;
+  }
+
+  /** Waits in the server's lock queue, within a savepoint so that it can leave the queue for another node's sake. */
+  *#queue(locks: readonly RelationLock[]): Procedure<MigrationStep | PgError> {
+    const context = this.#context;
+    const gid = context.transactionName();
+    const saved = context.injectFixed(this.#style, SAVEPOINT);
+    yield* answered(saved);
+    if (saved.error !== undefined) return saved.error;
+    const sent = locks.map(([relation, mode]) =>
+      context.inject(this.#style, `/* ${this.#tables.summary} */ LOCK TABLE ONLY ${inAscii(relation)} IN ${mode} MODE`),
+    );
+    const state = { isContested: false };
+    void this.#migrations.contested(gid).then(() => {
+      state.isContested = true;
+      context.wake();
+    });
+    while (!context.isSettled && !state.isContested) yield;
+    this.#migrations.stop(gid);
+    const leaves = !context.isSettled && context.aborted === undefined;
+    if (leaves) context.backend.interrupt(() => !context.isSettled && !context.backend.isLost, context.wake);
+    yield* answered(...sent);
+    yield* uncancelled(context);
+    const error = sent.find(({ failed }) => failed !== undefined)?.error;
+    const endings = error === undefined ? ['RELEASE'] : ['ROLLBACK TO', 'RELEASE'];
+    const ended = endings.map((command) => context.injectFixed(this.#style, `${command} ${SAVEPOINT}`));
+    yield* answered(...ended);
+    if (context.cancelled || context.link.status !== 'T') return ended[0].error ?? CANCELLED;
+    if (leaves && error?.sqlstate === CANCELLED.sqlstate) return { type: 'ask-again' };
+    return error !== undefined && ENDS_WAIT.has(error.sqlstate) ? error : { type: 'run' };
+  }
+}
+
+/** Rewrites the quoted parts of a name so that they mean the same in every client_encoding. */
+const inAscii = (relation: string): string =>
+  relation.replace(/(?:"[^"]*")+/g, (part) => {
+    const escape = (character: string): string => `\\+${character.codePointAt(0)!.toString(16).padStart(6, '0')}`;
+    return `U&${part.replace(/[^ -[\]-~]/gu, escape)}`;
+  });
+
+/** `error` is that of the session's timeout, or undefined for NOWAIT. */
+function timedOut({ relation, pid, node }: NodeUser, error: PgError | undefined): PgError {
+  const name = relation.replace(/^(?:(?:"[^"]*")+|[^.]*)\."?|"$/g, '').replaceAll('""', '"');
+  const detail = `Process ${pid} on node ${node} holds a lock on ${relation}.`;
+  return new PgError(error?.sqlstate ?? '55P03', error?.message ?? `could not obtain lock on relation "${name}"`, {
+    detail,
+  });
+}
