@@ -172,6 +172,18 @@ describe.each(BOTH_VERSIONS)("the proxy's connection, on $name", ({ postgresBin:
       expect(await roleTables()).toBe(2);
     });
 
+    it('for each connection that uses a slot at the same time', async () => {
+      const other = await connect();
+      await proxy.query(`SET lock_timeout = '5s'; SELECT pg_advisory_lock(1)`);
+      const waiting = other.query(`SELECT multimaster.ask_as('app', 'SELECT pg_advisory_xact_lock(1)', 'test')`);
+      await expect.poll(() => value('SELECT count(*)::int FROM pg_locks WHERE NOT granted')).toBe(1);
+      expect([await asApp('SELECT'), await asApp('SELECT')]).toEqual(['{1}', '{1}']);
+      await proxy.query('RESET lock_timeout; SELECT pg_advisory_unlock(1)');
+      await waiting;
+      await other.end();
+      expect(await roleTables()).toBe(3);
+    });
+
     it('through an upgrade, until the node leaves', async () => {
       await proxy.query(`UPDATE multimaster.installation SET fingerprint = 'older'`);
       await installCatalog(proxy, OPTIONS);

@@ -1,5 +1,6 @@
 import type { CatalogModule } from '../module.ts';
 import { CRON_HISTORY } from './extensions.ts';
+import { IS_SUPERUSER_SESSION } from './superuser.ts';
 
 /** SQL: whether a table `c` has no trigger while the guard is on, or has one while it is off. */
 const IS_UNGUARDED = `c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
@@ -33,7 +34,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT g.proxy FROM multimaster.guard g
   WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND multimaster.is_active()
     -- A superuser may repair a node by hand. Work that starts inside the server has nobody to see a warning.
-    AND (current_setting('is_superuser') = 'off' OR current_setting('application_name') = 'pg_cron'
+    AND (NOT ${IS_SUPERUSER_SESSION} OR current_setting('application_name') = 'pg_cron'
       OR (SELECT a.backend_type <> 'client backend' FROM pg_stat_get_activity(pg_backend_pid()) a))
 $function$;
 

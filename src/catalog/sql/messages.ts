@@ -12,9 +12,7 @@ import type { CatalogModule } from '../module.ts';
 import { HIDE_PREPARE } from './extensions.ts';
 import { requireProxy } from './proxy-calls.ts';
 import { MARK_MESSAGE } from './session-marks.ts';
-
-/** The role that the session has logged in as or has set, whichever function is running. */
-export const OUTER_ROLE = `coalesce(nullif(current_setting('role'), 'none')::name, session_user)`;
+import { OUTER_ROLE } from './superuser.ts';
 
 /**
  * The last name in a transaction counts. Only deferred triggers can run a client's code after the session has emitted

@@ -1,6 +1,7 @@
 import type { CatalogModule } from '../module.ts';
 import { EXACT_TRIGGER } from './exact-values.ts';
 import { GENERATED_TRIGGER } from './generated-columns.ts';
+import { IS_SUPERUSER_SESSION } from './superuser.ts';
 
 const IS_OWN = `t.tgname IN ('${GENERATED_TRIGGER}', '${EXACT_TRIGGER}', 'multimaster_guard')`;
 
@@ -35,7 +36,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.show_own_triggers(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF current_setting('is_superuser') = 'on'
+  IF ${IS_SUPERUSER_SESSION}
     -- Past the proxy the guard stays out of reach.
     OR multimaster.is_origin() AND current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on'
     OR NOT EXISTS (SELECT FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid

@@ -1,5 +1,6 @@
 import type { CatalogModule } from '../module.ts';
 import { getSealed } from './seal.ts';
+import { IS_SUPERUSER_SESSION } from './superuser.ts';
 
 /**
  * The beginning of a statement by which a session calls a function that is only for the proxy. The session removes the
@@ -29,7 +30,7 @@ CREATE OR REPLACE FUNCTION multimaster.is_proxy_call(stack text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF starts_with(current_query(), '${PROXY_MARK}') AND strpos(stack, chr(10)) = 0 THEN RETURN true; END IF;
-  RETURN current_setting('is_superuser') = 'on' OR ${getSealed('marked_at_gate')} = 'on';
+  RETURN ${IS_SUPERUSER_SESSION} OR ${getSealed('marked_at_gate')} = 'on';
 END
 $function$;
 `,

@@ -9,6 +9,12 @@ const roleTables = (from: string, to: string): string => `pg_class c
     WHERE c.relname > (${from})::name AND c.relname < (${to})::name
       AND c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 't'`;
 
+/** The slots that belong to one connection each. */
+const PRIVATE_SLOT = '^(apply|subscription)';
+
+/** The first key of the advisory locks by which transactions claim role tables: "pgmm" in ASCII. */
+const CLAIM = 0x70676d6d;
+
 /** Ends the subtransaction of a question. */
 const ANSWERED = 'PGMM3';
 
@@ -26,8 +32,9 @@ const ANSWERED = 'PGMM3';
  * A role table has the kind of a TOAST table and no entry in `pg_shdepend`. It thus appears in no dump or list of
  * tables, its owner cannot alter or lock it, and it does not prevent DROP ROLE.
  *
- * The call locks the role table, so each of the proxy's connections has its own, under the name of its _slot_. Without
- * a slot, the table is created for one call, which takes some milliseconds.
+ * Two connections must not use a role table at the same time. Role tables are kept under the name of a _slot_. Where
+ * connections share a slot, a transaction claims a table that is free, or adds one. Without a slot, the table is
+ * created for one call, which takes some milliseconds.
  *
  * The functions whose names begin with `run_as` do not pin settings, because the statements need the caller's.
  */
@@ -133,16 +140,24 @@ BEGIN
 END
 $function$;
 
--- Returns the index of the slot's role table, which it creates if necessary.
+-- Returns the index of a role table of the slot that no other transaction uses. Creates one if necessary.
 CREATE OR REPLACE FUNCTION multimaster.run_as_index(role oid, slot text) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
   prefix text := 'role ' || slot || ' ' || role::text || ' ';
+  relation oid;
   index oid;
 BEGIN
-  SELECT (SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c.oid) INTO index
-  FROM ${roleTables('prefix', `prefix || '~'`)} LIMIT 1;
-  RETURN coalesce(index, multimaster.create_role_table(role, slot));
+  FOR relation IN SELECT c.oid FROM ${roleTables('prefix', `prefix || '~'`)}
+  LOOP
+    IF slot !~ '${PRIVATE_SLOT}' THEN
+      CONTINUE WHEN NOT pg_try_advisory_xact_lock(${CLAIM}, relation::integer);
+    END IF;
+    -- The transaction that had claimed the table may have dropped it.
+    SELECT i.indexrelid INTO index FROM pg_index i WHERE i.indrelid = relation;
+    IF FOUND THEN RETURN index; END IF;
+  END LOOP;
+  RETURN multimaster.create_role_table(role, slot);
 END
 $function$;
 

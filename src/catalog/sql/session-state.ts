@@ -1,6 +1,6 @@
 import type { CatalogModule } from '../module.ts';
 import { callsUserFunction } from './generated-columns.ts';
-import { OUTER_ROLE } from './messages.ts';
+import { OUTER_ROLE } from './superuser.ts';
 
 /** What an expression of the catalog calls by number: current_setting(text) and current_setting(text, boolean). */
 const CURRENT_SETTING = ':funcid (2077|3294) ';

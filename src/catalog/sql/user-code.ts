@@ -1,7 +1,7 @@
 import type { CatalogModule } from '../module.ts';
 import { madeByOwn } from './own-rows.ts';
 
-/** The error of class Transaction Rollback by which `check_role` reports that a table has changed. */
+/** The error of class Transaction Rollback by which a replay learns that a table or a role has changed. */
 export const ROLE_CHANGED = '40MM1';
 
 /** Empty tables. A lock on them keeps ordinary roles from giving the name of a schema, or of a type, to another one. */
@@ -136,7 +136,14 @@ CREATE OR REPLACE FUNCTION multimaster.check_role(relation regclass, columns nam
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF multimaster.is_role_for(relation, columns, role, types) THEN RETURN true; END IF;
-  RAISE EXCEPTION 'table % was changed during the replay', relation USING ERRCODE = '${ROLE_CHANGED}';
+  RETURN multimaster.raise_changed(relation);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.raise_changed(relation regclass) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RAISE EXCEPTION 'table % or a role was changed during the replay', relation USING ERRCODE = '${ROLE_CHANGED}';
 END
 $function$;
 

@@ -1,30 +1,48 @@
+import { isSuperuser } from '../../catalog/sql/superuser.ts';
 import { SCHEMA_NAMES, TYPE_NAMES } from '../../catalog/sql/user-code.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Statement } from './statements.ts';
-import { nameArray, needsOwner, type TableAccess } from './table-access.ts';
+import { nameArray, needsOwner, reachesAllRows, type TableAccess } from './table-access.ts';
 
 /** ROW SHARE is for queries, and ROW EXCLUSIVE for writes. */
 export type TableLock = 'ROW SHARE' | 'ROW EXCLUSIVE';
 
-const checks = new WeakMap<TableAccess, Record<TableLock, readonly Statement[]>>();
-
-/** The statements that fail unless the description is still safe to use, and keep it so until the transaction ends. */
-export function accessChecks(access: TableAccess, lock: TableLock): readonly Statement[] {
-  let known = checks.get(access);
-  if (known === undefined) checks.set(access, (known = writeChecks(access)));
-  return known[lock];
+/** The statements that fail unless the description of a table is still safe to use. */
+interface AccessChecks extends Record<TableLock, readonly Statement[]> {
+  /** Follows those of a lock, if statements will run as the owner. */
+  readonly owner: Statement;
 }
 
-function writeChecks(access: TableAccess): Record<TableLock, readonly Statement[]> {
-  const { name, owner, columns, types } = access;
+const checks = new WeakMap<TableAccess, AccessChecks>();
+
+/** The lock keeps the table as it is until the transaction ends. */
+export function accessChecks(access: TableAccess): AccessChecks {
+  let known = checks.get(access);
+  if (known === undefined) checks.set(access, (known = writeChecks(access)));
+  return known;
+}
+
+/** A role can be changed from any database, and that invalidates no plan. So roles are checked at each execution. */
+function writeChecks(access: TableAccess): AccessChecks {
+  const { columns, types, ownerId } = access;
+  const [name, owner] = [literal(access.name), literal(access.owner)];
   const statement = (sql: string): Statement => ({ key: sql, sql, parameters: [] });
-  const tables = [SCHEMA_NAMES, ...(types === '' ? [] : [TYPE_NAMES]), `ONLY ${name}`].join(', ');
-  const role = needsOwner(access) ? literal(owner) : 'NULL';
+  const requireAll = (facts: readonly string[]): string =>
+    `CASE WHEN ${facts.join(' AND ')} THEN true ELSE multimaster.raise_changed(${name}) END`;
+  const tables = [SCHEMA_NAMES, ...(types === '' ? [] : [TYPE_NAMES]), `ONLY ${access.name}`].join(', ');
+  const role = needsOwner(access) ? owner : 'NULL';
   const check = statement(
-    `SELECT multimaster.check_role(${literal(name)}, ${nameArray(columns)}, ${role}, ${literal(types)}, '${TYPE_NAMES}')`,
+    `SELECT multimaster.check_role(${name}, ${nameArray(columns)}, ${role}, ${literal(types)}, '${TYPE_NAMES}'), ` +
+      requireAll(access.superusers.map(isSuperuser)),
   );
+  const ofOwner = [
+    `pg_catalog.pg_get_userbyid(${ownerId}) = ${owner}`,
+    `${isSuperuser(ownerId)} = ${access.isOfSuperuser}`,
+    ...(access.needsView ? [] : [reachesAllRows(owner, name)]),
+  ];
   return {
     'ROW SHARE': [statement(`LOCK TABLE ${tables} IN ROW SHARE MODE`), check],
     'ROW EXCLUSIVE': [statement(`LOCK TABLE ${tables} IN ROW EXCLUSIVE MODE`), check],
+    owner: statement(`SELECT ${requireAll(ofOwner)}`),
   };
 }

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { literal } from '../../runtime/sql-text.ts';
 import { parse } from '../../sql/parser.ts';
+import { accessChecks } from './access-checks.ts';
 import { ArrayText } from './bulk/array-text.ts';
 import { insertCopied } from './bulk/copied-rows.ts';
 import type { RowCheck, StatementPipeline } from './pipeline.ts';
@@ -51,6 +52,8 @@ export class RoleBatch implements TableSink {
   readonly #pipeline: StatementPipeline;
   readonly #statements = new ArrayText();
   readonly #checks: (RowCheck | undefined)[] = [];
+  /** The tables whose owners were checked. */
+  readonly #used = new Set<TableAccess>();
   /** The views that exist until the batch is sent, by the names of their tables. */
   readonly #views = new Map<string, string>();
   /** The table of the next statements, if they use its view. */
@@ -67,7 +70,10 @@ export class RoleBatch implements TableSink {
   }
 
   /** The next statements are about this table. */
-  use({ name, owner, needsView }: TableAccess): void {
+  use(access: TableAccess): void {
+    const { name, owner, needsView } = access;
+    if (!this.#used.has(access)) this.#pipeline.prepared(accessChecks(access).owner);
+    this.#used.add(access);
     this.#viewed = undefined;
     if (!needsView) return;
     let view = this.#views.get(name);

@@ -71,7 +71,7 @@ export class RolePipeline {
     const held = this.#checked.get(access);
     if (held === lock || held === 'ROW EXCLUSIVE') return;
     this.#checked.set(access, lock);
-    for (const statement of accessChecks(access, lock)) this.#pipeline.prepared(statement);
+    for (const statement of accessChecks(access)[lock]) this.#pipeline.prepared(statement);
   }
 
   #sendBatch(): void {

@@ -22,7 +22,9 @@ const column = (name: string, more: Partial<ColumnInfo> = {}): ColumnInfo => ({
 const access = (name: string): TableAccess => ({
   name: `"public"."${name}"`,
   owner: 'app',
+  ownerId: '16384',
   isOfSuperuser: false,
+  superusers: ['10'],
   hasCode: false,
   needsView: false,
   columns: null,

@@ -1,0 +1,18 @@
+/**
+ * SQL: whether a role is a superuser now, whatever the snapshot. Only a superuser has this privilege on a system
+ * catalog (pg_class_aclmask_ext in aclchk.c), and PostgreSQL answers from its cache of roles.
+ */
+export const isSuperuser = (role: string): string =>
+  `pg_catalog.has_table_privilege(${role}, 'pg_catalog.pg_authid'::pg_catalog.regclass, 'TRUNCATE')`;
+
+/** The role that the session has logged in as or has set, whichever function is running. */
+export const OUTER_ROLE = `coalesce(nullif(current_setting('role'), 'none')::name, session_user)`;
+
+const OUTER_ROLE_ID = `to_regrole(quote_ident(${OUTER_ROLE}))`;
+
+/**
+ * The setting `is_superuser` alone would keep its value after ALTER ROLE. The name of a role that was set is not enough
+ * either, because it can pass to another role; a session user's name is always current.
+ */
+export const IS_SUPERUSER_SESSION = `(${isSuperuser(OUTER_ROLE_ID)}
+    AND (current_setting('role') = 'none' OR current_setting('is_superuser') = 'on')) IS TRUE`;
