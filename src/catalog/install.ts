@@ -15,6 +15,7 @@ import { GATE } from './sql/gate.ts';
 import { GENERATED_COLUMNS } from './sql/generated-columns.ts';
 import { GUARD } from './sql/guard.ts';
 import { HELD } from './sql/held.ts';
+import { IDENTITY_COLUMNS } from './sql/identity-columns.ts';
 import { IDENTITY } from './sql/identity.ts';
 import { IMPORTED_TABLES } from './sql/imported-tables.ts';
 import { JOB_GUARD } from './sql/job-guard.ts';
@@ -36,6 +37,7 @@ import { CLAIM_SQL, OWN_OBJECTS, RELEASE_SQL } from './sql/own-objects.ts';
 import { OWN_PRIVILEGES } from './sql/own-privileges.ts';
 import { OWN_TRIGGERS } from './sql/own-triggers.ts';
 import { OWNERS } from './sql/owners.ts';
+import { PARTITION_MOVES } from './sql/partition-moves.ts';
 import { PINNED_SETTINGS } from './sql/pinned-settings.ts';
 import { PROXY_CALLS } from './sql/proxy-calls.ts';
 import { REFILL } from './sql/refill.ts';
@@ -122,6 +124,8 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SUBSCRIPTIONS,
   WAIVED_CHECKS,
   REPLAY_AS,
+  IDENTITY_COLUMNS,
+  PARTITION_MOVES,
   SECOND_RUN,
   WRITING_FUNCTIONS,
   ROWS,

@@ -116,7 +116,8 @@ CREATE OR REPLACE FUNCTION multimaster.is_proxy_call(stack text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF starts_with(current_query(), ';/*pgmm*/') AND strpos(stack, chr(10)) = 0 THEN RETURN true; END IF;
-  RETURN current_setting('is_superuser') = 'on' OR multimaster.get_sealed('marked_at_gate', statement_timestamp()) = 'on';
+  RETURN (pg_catalog.has_table_privilege(to_regrole(quote_ident(coalesce(nullif(current_setting('role'), 'none')::name, session_user))), 'pg_catalog.pg_authid'::pg_catalog.regclass, 'TRUNCATE')
+    AND (current_setting('role') = 'none' OR current_setting('is_superuser') = 'on')) IS TRUE OR multimaster.get_sealed('marked_at_gate', statement_timestamp()) = 'on';
 END
 $function$;
 
@@ -1486,7 +1487,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT g.proxy FROM multimaster.guard g
   WHERE current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' AND multimaster.is_active()
     -- A superuser may repair a node by hand. Work that starts inside the server has nobody to see a warning.
-    AND (current_setting('is_superuser') = 'off' OR current_setting('application_name') = 'pg_cron'
+    AND (NOT (pg_catalog.has_table_privilege(to_regrole(quote_ident(coalesce(nullif(current_setting('role'), 'none')::name, session_user))), 'pg_catalog.pg_authid'::pg_catalog.regclass, 'TRUNCATE')
+    AND (current_setting('role') = 'none' OR current_setting('is_superuser') = 'on')) IS TRUE OR current_setting('application_name') = 'pg_cron'
       OR (SELECT a.backend_type <> 'client backend' FROM pg_stat_get_activity(pg_backend_pid()) a))
 $function$;
 
@@ -1765,18 +1767,26 @@ BEGIN
 END
 $function$;
 
--- Returns the index of the slot's role table, which it creates if necessary.
+-- Returns the index of a role table of the slot that no other transaction uses. Creates one if necessary.
 CREATE OR REPLACE FUNCTION multimaster.run_as_index(role oid, slot text) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
   prefix text := 'role ' || slot || ' ' || role::text || ' ';
+  relation oid;
   index oid;
 BEGIN
-  SELECT (SELECT i.indexrelid FROM pg_index i WHERE i.indrelid = c.oid) INTO index
-  FROM pg_class c
+  FOR relation IN SELECT c.oid FROM pg_class c
     WHERE c.relname > (prefix)::name AND c.relname < (prefix || '~')::name
-      AND c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 't' LIMIT 1;
-  RETURN coalesce(index, multimaster.create_role_table(role, slot));
+      AND c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 't'
+  LOOP
+    IF slot !~ '^(apply|subscription)' THEN
+      CONTINUE WHEN NOT pg_try_advisory_xact_lock(1885826413, relation::integer);
+    END IF;
+    -- The transaction that had claimed the table may have dropped it.
+    SELECT i.indexrelid INTO index FROM pg_index i WHERE i.indrelid = relation;
+    IF FOUND THEN RETURN index; END IF;
+  END LOOP;
+  RETURN multimaster.create_role_table(role, slot);
 END
 $function$;
 
@@ -1939,6 +1949,7 @@ BEGIN
         AND CASE WHEN a.atttypid >= 16384 THEN multimaster.is_user_type(a.atttypid) END)
     OR EXISTS (
       SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R')
+        AND NOT (t.tgisinternal AND pg_catalog.starts_with(t.tgname, 'multimaster_identity '))
         AND NOT (t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc))
     OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R'))
     OR EXISTS (SELECT FROM (
@@ -1981,7 +1992,14 @@ CREATE OR REPLACE FUNCTION multimaster.check_role(relation regclass, columns nam
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF multimaster.is_role_for(relation, columns, role, types) THEN RETURN true; END IF;
-  RAISE EXCEPTION 'table % was changed during the replay', relation USING ERRCODE = '40MM1';
+  RETURN multimaster.raise_changed(relation);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.raise_changed(relation regclass) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RAISE EXCEPTION 'table % or a role was changed during the replay', relation USING ERRCODE = '40MM1';
 END
 $function$;
 
@@ -2396,7 +2414,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.show_own_triggers(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF current_setting('is_superuser') = 'on'
+  IF (pg_catalog.has_table_privilege(to_regrole(quote_ident(coalesce(nullif(current_setting('role'), 'none')::name, session_user))), 'pg_catalog.pg_authid'::pg_catalog.regclass, 'TRUNCATE')
+    AND (current_setting('role') = 'none' OR current_setting('is_superuser') = 'on')) IS TRUE
     -- Past the proxy the guard stays out of reach.
     OR multimaster.is_origin() AND current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on'
     OR NOT EXISTS (SELECT FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid
@@ -3441,13 +3460,16 @@ BEGIN
 END
 $function$;
 
--- Runs statements about an owner's tables, and returns their numbers of rows.
+DROP FUNCTION IF EXISTS multimaster.replay_as(name, text[], text, name, name, regclass, text[]);
+
+-- Runs statements about an owner's tables, and returns their numbers of rows. Given a question instead, it returns the
+-- answer, which is an array of numbers.
 --
 -- "path" is the search path of the client, whose role is "writer". The owner uses a schema of it only if that cannot
 -- give the writer the owner's rights. If "relation" is given, a superuser owns it, so its code is safe for the writer.
 -- The writer then runs the statements if it has the privileges; if not, it wrote through a function or view.
 CREATE OR REPLACE FUNCTION multimaster.replay_as(owner name, statements text[], path text, writer name,
-  session_role name, relation regclass, privileges text[]) RETURNS bigint[]
+  session_role name, relation regclass, privileges text[], question text) RETURNS bigint[]
 LANGUAGE plpgsql AS $function$
 DECLARE
   result record;
@@ -3461,10 +3483,13 @@ BEGIN
       path := multimaster.trusted_path(owner, path);
     END IF;
   END IF;
-  result := multimaster.run_as(owner, statements, $$SELECT pg_catalog.current_setting('multimaster.checksums', true)$$,
+  result := multimaster.run_as(owner, statements,
+    coalesce(question, $$SELECT pg_catalog.current_setting('multimaster.checksums', true)$$),
     current_setting('multimaster.slot'), session_role, concat(coalesce(nullif(path, ''), 'pg_catalog'), ', pg_temp'));
   -- The operation has restored the settings, but not the advisory locks.
-  nothing := concat(set_config('multimaster.checksums', coalesce(result.answer, ''), true), pg_advisory_unlock_all());
+  nothing := pg_advisory_unlock_all();
+  IF question IS NOT NULL THEN RETURN result.answer; END IF;
+  nothing := set_config('multimaster.checksums', coalesce(result.answer, ''), true);
   RETURN result.counts;
 END
 $function$;
@@ -3489,6 +3514,124 @@ BEGIN
   FROM pg_trigger t
   WHERE t.tgrelid = relation AND t.tgenabled = 'A' AND t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc;
 END
+$function$;
+
+-- ==== IDENTITY_COLUMNS: install
+CREATE OR REPLACE FUNCTION multimaster.on_identity() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  wanted text := coalesce(current_setting('multimaster.identity_values', true), '');
+BEGIN
+  IF wanted = '' THEN RETURN new; END IF;
+  -- Any role's code can change the setting during a replay, so the role must be one that could replace the row.
+  IF NOT EXISTS (
+    SELECT FROM pg_class c WHERE c.oid = ANY (tg_relid || ARRAY(SELECT pg_partition_ancestors(tg_relid)::oid))
+      AND (pg_has_role(c.relowner, 'USAGE')
+        OR has_table_privilege(c.oid, 'INSERT') AND has_table_privilege(c.oid, 'DELETE'))
+  ) THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied for table %s', tg_table_name);
+  END IF;
+  RETURN jsonb_populate_record(new, wanted::jsonb);
+END
+$function$;
+
+-- Makes PostgreSQL read a table's triggers again. A change of a foreign key does so without a lock (inval.c).
+CREATE OR REPLACE FUNCTION multimaster.invalidate_table(relation oid) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  key pg_constraint;
+BEGIN
+  SELECT * INTO STRICT key FROM pg_constraint k WHERE k.conrelid = 'pg_class'::regclass AND k.contype = 'p';
+  key.oid := pg_nextoid('pg_constraint', 'oid', 'pg_constraint_oid_index');
+  key.conname := 'pgmm ' || key.oid;
+  key.contype := 'f';
+  key.conrelid := relation;
+  INSERT INTO pg_constraint VALUES (key.*);
+  DELETE FROM pg_constraint k WHERE k.oid = key.oid;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.open_identity(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  before_update_of_row CONSTANT smallint := 19;
+  leaf oid;
+BEGIN
+  EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', relation);
+  FOR leaf IN SELECT c.oid FROM pg_class c WHERE c.relkind = 'r'
+    AND c.oid = ANY (relation || ARRAY(SELECT p.relid FROM pg_partition_tree(relation) p))
+  LOOP
+    CONTINUE WHEN EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = leaf AND (t.tgisinternal AND pg_catalog.starts_with(t.tgname, 'multimaster_identity ')));
+    UPDATE pg_class c SET relhastriggers = true WHERE c.oid = leaf AND NOT c.relhastriggers;
+    INSERT INTO pg_trigger (oid, tgrelid, tgparentid, tgname, tgfoid, tgtype, tgenabled, tgisinternal,
+      tgconstrrelid, tgconstrindid, tgconstraint, tgdeferrable, tginitdeferred, tgnargs, tgattr, tgargs)
+    SELECT pg_nextoid('pg_trigger', 'oid', 'pg_trigger_oid_index'), leaf, 0,
+      concat_ws(' ', 'multimaster_identity', pg_current_xact_id(), c.xmin),
+      'multimaster.on_identity'::regproc, before_update_of_row, 'A', true, 0, 0, 0, false, false, 0, '', ''
+    FROM pg_class c WHERE c.oid = leaf;
+    PERFORM multimaster.invalidate_table(leaf);
+  END LOOP;
+END
+$function$;
+
+-- Fails unless the trigger was in effect all the time: VACUUM clears relhastriggers if it sees no trigger.
+CREATE OR REPLACE FUNCTION multimaster.close_identity(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  leaf oid;
+BEGIN
+  FOR leaf IN SELECT c.oid FROM pg_class c WHERE c.relkind = 'r'
+    AND c.oid = ANY (relation || ARRAY(SELECT p.relid FROM pg_partition_tree(relation) p))
+  LOOP
+    DELETE FROM pg_trigger t USING pg_class c WHERE c.oid = leaf AND t.tgrelid = leaf AND c.relhastriggers
+      AND t.tgname = concat_ws(' ', 'multimaster_identity', pg_current_xact_id(), c.xmin);
+    PERFORM multimaster.raise_changed(leaf) FROM pg_trigger t WHERE t.tgrelid = leaf AND (t.tgisinternal AND pg_catalog.starts_with(t.tgname, 'multimaster_identity '));
+    PERFORM multimaster.invalidate_table(leaf);
+  END LOOP;
+END
+$function$;
+
+-- ==== PARTITION_MOVES: install
+-- Returns the lowest table above both partitions, or null if its owner cannot move a row by an UPDATE of it.
+CREATE OR REPLACE FUNCTION multimaster.table_to_move(source regclass, target regclass) RETURNS oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  above oid[] := ARRAY(SELECT pg_partition_ancestors(source));
+  level integer := (SELECT min(array_position(above, a.relid::oid)) FROM pg_partition_ancestors(target) a);
+  ancestor oid := above[level];
+  owner oid := (SELECT c.relowner FROM pg_class c WHERE c.oid = ancestor);
+BEGIN
+  -- The UPDATE can run the code of every partition.
+  IF EXISTS (
+    WITH RECURSIVE below (relation) AS (
+      SELECT ancestor UNION ALL SELECT i.inhrelid FROM below b JOIN pg_inherits i ON i.inhparent = b.relation)
+    SELECT FROM below b JOIN pg_class c ON c.oid = b.relation
+    WHERE c.relkind = 'f' OR c.relowner <> owner AND NOT multimaster.is_superuser(c.relowner)
+  ) OR EXISTS (
+    SELECT FROM unnest(ARRAY[source, target]) p (relation)
+    WHERE ARRAY(
+        SELECT a.attname FROM pg_attribute a WHERE a.attrelid = p.relation AND a.attgenerated <> '' ORDER BY 1) <> ARRAY(
+        SELECT a.attname FROM pg_attribute a WHERE a.attrelid = ancestor AND a.attgenerated <> '' ORDER BY 1)
+  -- PostgreSQL refuses to move a row out of a referenced table that lies in between.
+  ) OR level > 2 AND EXISTS (
+    SELECT FROM pg_constraint k WHERE k.confrelid = ANY (above[2:level - 1]) AND k.conparentid = 0
+  ) THEN RETURN NULL; END IF;
+  RETURN ancestor;
+END
+$function$;
+
+-- Returns the columns of the partition keys above a partition, with the equality operators that prune the others.
+CREATE OR REPLACE FUNCTION multimaster.partition_keys(relation regclass) RETURNS TABLE (name name, equals text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT a.attname, format('OPERATOR(%s.%s)', o.oprnamespace::regnamespace, o.oprname)
+  FROM pg_partition_ancestors(relation) above
+  JOIN pg_partitioned_table p ON p.partrelid = above.relid
+  CROSS JOIN unnest(p.partattrs::int2[], p.partclass::oid[]) k (attnum, opclass)
+  JOIN pg_attribute a ON a.attrelid = p.partrelid AND a.attnum = k.attnum
+  JOIN pg_opclass c ON c.oid = k.opclass
+  JOIN pg_amop m ON m.amopfamily = c.opcfamily AND m.amoplefttype = c.opcintype AND m.amoprighttype = c.opcintype
+    AND m.amopstrategy = CASE p.partstrat WHEN 'h' THEN 1 ELSE 3 END
+  JOIN pg_operator o ON o.oid = m.amopopr
 $function$;
 
 -- ==== SECOND_RUN: install

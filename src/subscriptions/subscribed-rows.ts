@@ -1,5 +1,6 @@
 import { copyIn } from '../reclone/logical-copy/copy-stream.ts';
 import { BulkChanges } from '../replication/apply/bulk/bulk-changes.ts';
+import { IdentityColumns, sendRow } from '../replication/apply/identity-columns.ts';
 import { StatementPipeline } from '../replication/apply/pipeline.ts';
 import type { TableSink } from '../replication/apply/role-batch.ts';
 import { RolePipeline } from '../replication/apply/role-pipeline.ts';
@@ -30,6 +31,7 @@ export class SubscribedRows {
   readonly #connection: ServerConnection;
   readonly #pipeline: RolePipeline;
   readonly #inserts: BulkChanges;
+  readonly #identity: IdentityColumns;
   readonly #tables = new WeakMap<Relation, TableStatements>();
   readonly #keyed = new WeakSet<Relation>();
   #lookups = 0;
@@ -37,6 +39,7 @@ export class SubscribedRows {
   constructor(connection: ServerConnection) {
     this.#connection = connection;
     this.#pipeline = new RolePipeline(new StatementPipeline(connection, STATEMENT_CACHE));
+    this.#identity = new IdentityColumns(this.#pipeline);
     this.#inserts = new BulkChanges(
       {
         one: (table, change) => this.#send(table, change),
@@ -94,6 +97,7 @@ export class SubscribedRows {
   /** Waits until all is written. Statements are prepared anew afterwards, as the types of columns may change. */
   async settle(): Promise<void> {
     this.#inserts.flush();
+    this.#identity.close();
     this.#pipeline.forget();
     const error = await this.#pipeline.settle();
     this.#pipeline.begin();
@@ -135,7 +139,9 @@ export class SubscribedRows {
 
   #send(table: TableStatements, change: RowChange): void {
     const oldIsKey = change.oldIsKey || this.#keyed.has(table.relation);
-    this.#sinkFor(table).prepared(table.build({ ...change, oldIsKey }, true), (rows) => {
+    const statement = table.build({ ...change, oldIsKey }, true);
+    if (statement.identity !== undefined) this.#identity.open(table);
+    sendRow(this.#sinkFor(table), statement, (rows) => {
       if (rows === 0) this.missing += 1;
     });
   }

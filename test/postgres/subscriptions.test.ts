@@ -101,6 +101,11 @@ describe('a cluster that subscribes to an ordinary server', () => {
     await c.expectSame();
   });
 
+  it('sets an identity column that the publisher has renewed', async () => {
+    await publisher.query('INSERT INTO account (n) VALUES (-1); UPDATE account SET id = DEFAULT WHERE n = -1');
+    await expectArrived('account');
+  });
+
   it('takes in another publication, with its filter and columns, and fills its own columns', async () => {
     await publisher.query(`INSERT INTO some_of VALUES (1, 'a', 'x'), (2, 'b', 'x');
       CREATE PUBLICATION filtered FOR TABLE some_of (id, shown) WHERE (id % 2 = 0)`);

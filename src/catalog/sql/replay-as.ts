@@ -36,13 +36,16 @@ BEGIN
 END
 $function$;
 
--- Runs statements about an owner's tables, and returns their numbers of rows.
+DROP FUNCTION IF EXISTS multimaster.replay_as(name, text[], text, name, name, regclass, text[]);
+
+-- Runs statements about an owner's tables, and returns their numbers of rows. Given a question instead, it returns the
+-- answer, which is an array of numbers.
 --
 -- "path" is the search path of the client, whose role is "writer". The owner uses a schema of it only if that cannot
 -- give the writer the owner's rights. If "relation" is given, a superuser owns it, so its code is safe for the writer.
 -- The writer then runs the statements if it has the privileges; if not, it wrote through a function or view.
 CREATE OR REPLACE FUNCTION multimaster.replay_as(owner name, statements text[], path text, writer name,
-  session_role name, relation regclass, privileges text[]) RETURNS bigint[]
+  session_role name, relation regclass, privileges text[], question text) RETURNS bigint[]
 LANGUAGE plpgsql AS $function$
 DECLARE
   result record;
@@ -56,10 +59,13 @@ BEGIN
       path := multimaster.trusted_path(owner, path);
     END IF;
   END IF;
-  result := multimaster.run_as(owner, statements, $$SELECT pg_catalog.current_setting('multimaster.checksums', true)$$,
+  result := multimaster.run_as(owner, statements,
+    coalesce(question, $$SELECT pg_catalog.current_setting('multimaster.checksums', true)$$),
     current_setting('${SLOT}'), session_role, concat(coalesce(nullif(path, ''), 'pg_catalog'), ', pg_temp'));
   -- The operation has restored the settings, but not the advisory locks.
-  nothing := concat(set_config('multimaster.checksums', coalesce(result.answer, ''), true), pg_advisory_unlock_all());
+  nothing := pg_advisory_unlock_all();
+  IF question IS NOT NULL THEN RETURN result.answer; END IF;
+  nothing := set_config('multimaster.checksums', coalesce(result.answer, ''), true);
   RETURN result.counts;
 END
 $function$;

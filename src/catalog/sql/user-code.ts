@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { SETS_IDENTITY } from './identity-columns.ts';
 import { madeByOwn } from './own-rows.ts';
 
 /** The error of class Transaction Rollback by which a replay learns that a table or a role has changed. */
@@ -101,6 +102,7 @@ BEGIN
         AND CASE WHEN a.atttypid >= ${FIRST_USER_OID} THEN multimaster.is_user_type(a.atttypid) END)
     OR EXISTS (
       SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R')
+        AND NOT ${SETS_IDENTITY}
         AND NOT (t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc))
     OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R'))
     OR EXISTS (SELECT FROM (${EXPRESSIONS} OFFSET 0

@@ -17,7 +17,8 @@ import { RolePipeline } from './role-pipeline.ts';
 import { ReplayRole } from './role.ts';
 import { scanForSessions, sessionsOf } from './session-messages.ts';
 import type { SignedStatements } from './signed-statements.ts';
-import { divergence, TransactionReplay, type Manner, type TableCache } from './transaction-replay.ts';
+import type { TableCache } from './statements.ts';
+import { divergence, TransactionReplay, type Manner } from './transaction-replay.ts';
 import { WaivedChecks } from './waived-checks.ts';
 
 /** Where a transaction's records come from; `read` may be called again from the start. */
@@ -253,6 +254,7 @@ export class ApplySession {
       attempt,
       error,
       usedBulk: replay.hasBulk,
+      assumedIdentity: replay.assumesIdentity,
       usedClientRole: role.usedClientRole,
       findSessions: () => this.#findSessions(source),
       waiveCheck: () => waived.waive(error),

@@ -32,6 +32,8 @@ export interface FailedAttempt {
   readonly error: PgError;
   /** True if one statement changed several rows that the origin changed one by one. */
   readonly usedBulk: boolean;
+  /** True if an UPDATE assumed that an identity column outside the key stays. */
+  readonly assumedIdentity: boolean;
   readonly usedClientRole: boolean;
   /** Scans the transaction for session messages that the attempt did not know. True if the next attempt has some. */
   findSessions(): Promise<boolean>;
@@ -59,6 +61,8 @@ const RETRY_RULES: readonly RetryRule[] = [
   { applies: (failed) => failed.waiveKeys(), retry: 'same' },
   // Combined changes can meet a duplicate that the same changes one by one do not.
   { applies: ({ error, usedBulk }) => usedBulk && DUPLICATE.test(error.sqlstate), retry: 'next' },
+  // An UPDATE of an identity column has missed its row, and left the old key in place.
+  { applies: ({ error, assumedIdentity }) => assumedIdentity && DUPLICATE.test(error.sqlstate), retry: 'next' },
   // The client may have written the row in another role's function.
   { applies: ({ error, usedClientRole }) => usedClientRole && DEPENDS_ON_ROLE.test(error.sqlstate), retry: 'next' },
   // A session message follows its rows, so the replay of a large transaction can fail before it reads the message.

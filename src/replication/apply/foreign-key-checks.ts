@@ -1,9 +1,10 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import type { RowChange } from '../pgoutput/tuples.ts';
+import { sendProbes, type Probe } from './foreign-key-probes.ts';
 import { placeForeignKey, type PlacedForeignKey } from './placed-foreign-key.ts';
-import { sameValue, TableStatements, type Statement } from './statements.ts';
-import { needsOwner } from './table-access.ts';
+import type { TableSink } from './role-batch.ts';
+import { sameValue, TableStatements } from './statements.ts';
 import { loadTableInfo } from './table-info.ts';
 
 /** One distinct key whose parent must exist. */
@@ -12,23 +13,9 @@ export interface ForeignKeyCheck {
   readonly placed: PlacedForeignKey;
   /** Of what is at the positions of the foreign key. */
   readonly values: readonly (Buffer | null)[];
-  /** False where the row may have had this key before, and no parent then either: its constraint may be NOT VALID. */
+  /** False until a row is known to have got this key. PostgreSQL neither checks nor locks the parent of an old key. */
   isNew: boolean;
 }
-
-/**
- * To be run before an update that does not say whether it changes a key. It finds no row where the key is new and has
- * no parent.
- */
-export interface Probe {
-  readonly placed: PlacedForeignKey;
-  readonly statement: Statement;
-  /** What is checked at the end, in a careful replay. */
-  readonly check: ForeignKeyCheck | undefined;
-}
-
-/** How such updates are checked: by a probe each, at the end by their distinct keys, or both. */
-export type Checking = 'probe' | 'late' | 'both';
 
 /** Distinct keys that are remembered before they are checked on the way. */
 const MANY = 10_000;
@@ -86,6 +73,8 @@ export class ForeignKeyChecks {
   #confirmed = new Set<string>();
   /** Keys whose parents were not there at the last check. */
   #left = 0;
+  /** The probes that have not been sent. */
+  readonly #probes = new Map<PlacedForeignKey, Probe[]>();
 
   /**
    * Twice as many as were left over: where children come before their parents, each row would have all checked again.
@@ -139,23 +128,30 @@ export class ForeignKeyChecks {
     return this.#checks.values();
   }
 
-  /** Remembers what a row change has to have checked. */
-  add(table: TableStatements, change: RowChange, checking: Checking): Probe[] {
-    const before: Probe[] = [];
-    if (change.row === undefined) return before;
+  /** Remembers what a row change has to have checked. `probe` must follow before the change is sent. */
+  add(table: TableStatements, change: RowChange): void {
+    if (change.row === undefined) return;
+    const before = change.old ?? change.row;
     for (const placed of table.foreignKeys) {
       const answer = changed(table, placed, change);
       if (answer === 'no') continue;
       const values = keyOf(placed, change);
       if (values === undefined) continue;
-      const isNew = answer === 'yes';
-      // A probe reads both tables, which different roles may have to do.
-      const how = [table.info.access, placed.foreignKey.parentAccess].some(needsOwner) ? 'late' : checking;
-      const check = isNew || how !== 'probe' ? this.#remember({ table, placed, values, isNew }) : undefined;
-      if (!isNew && how !== 'late')
-        before.push({ placed, statement: table.keyOrParent(placed, change, values), check });
+      const check = this.#remember({ table, placed, values, isNew: answer === 'yes' });
+      if (check.isNew) continue;
+      const probes = this.#probes.get(placed) ?? [];
+      probes.push({ values: [...table.keyColumns.map((i) => before[i] ?? null), ...values], check });
+      this.#probes.set(placed, probes);
     }
-    return before;
+  }
+
+  /** Sends the probes for the table's changes so far. */
+  probe(table: TableStatements, sink: TableSink): void {
+    for (const placed of table.foreignKeys) {
+      const probes = this.#probes.get(placed);
+      this.#probes.delete(placed);
+      if (probes !== undefined) sendProbes(sink, table, placed, probes);
+    }
   }
 
   #remember(check: ForeignKeyCheck): ForeignKeyCheck {

@@ -42,6 +42,12 @@ export function placeForeignKey(relation: Relation, info: TableInfo, foreignKey:
   };
 }
 
+/** For a statement that the owner must parse, because it contains the expression of a generated column. */
+export const constant = (value: Buffer | null): string =>
+  value === null
+    ? 'NULL'
+    : `pg_catalog.convert_from(pg_catalog.decode('${value.toString('hex')}', 'hex'), pg_catalog.pg_client_encoding())`;
+
 /** Finds the parent and locks it, as ri_triggers.c does; `placeholders` are those of what is at `positions`. */
 export function parentSql(placed: PlacedForeignKey, placeholders: readonly string[]): string {
   const values = placed.key(placeholders);

@@ -12,11 +12,13 @@ import type { TableAccess } from './table-access.ts';
 export interface TableSink {
   prepared(statement: Statement, check?: RowCheck): void;
   once(sql: string, parameters?: readonly (Buffer | null)[], check?: RowCheck): void;
+  /** Runs a query whose value is an array of numbers. */
+  ask(statement: Statement, onAnswer: (numbers: number[]) => void): void;
   /** Inserts rows that are in the text format of COPY. */
   copy(table: TableStatements, data: Buffer): void;
 }
 
-/** The arguments of `multimaster.replay_as()` other than the statements. */
+/** The arguments of `multimaster.replay_as()` other than the statements and the question. */
 export type RoleChoice = readonly [
   owner: string,
   path: string | null,
@@ -26,8 +28,9 @@ export type RoleChoice = readonly [
   privileges: string | null,
 ];
 
-const REPLAY_AS = 'SELECT multimaster.replay_as($2, $1, $3, $4, $5, $6, $7)';
+const REPLAY_AS = 'SELECT multimaster.replay_as($2, $1, $3, $4, $5, $6, $7, $8)';
 const NULL = Buffer.from('NULL');
+const NO_STATEMENTS = Buffer.from('{}');
 const COMMA = Buffer.from(',');
 const CLOSE = Buffer.from(')');
 
@@ -39,6 +42,8 @@ function constant(value: Buffer | null): Buffer[] {
   const quote = Buffer.from(`${tag}$`);
   return [quote, value, quote];
 }
+
+export const numbersOf = (array: string): number[] => (array.match(/\d+/g) ?? []).map(Number);
 
 /** Inside a function, EXECUTE counts only the rows that a statement returns. */
 const returningRows = (sql: string): string => (parse(sql)?.at(0)?.name === 'SelectStmt' ? sql : `${sql} RETURNING 1`);
@@ -86,16 +91,24 @@ export class RoleBatch implements TableSink {
     this.#viewed = { table: name, view };
   }
 
-  prepared({ key, sql, parameters }: Statement, check?: RowCheck): void {
-    const isCounted = check !== undefined;
+  prepared(statement: Statement, check?: RowCheck): void {
+    this.#statements.value(this.#execute(statement, check !== undefined));
+    this.#checks.push(check);
+  }
+
+  ask(statement: Statement, onAnswer: (numbers: number[]) => void): void {
+    this.#sendStatements();
+    this.#call(NO_STATEMENTS, this.#execute(statement, false), onAnswer);
+  }
+
+  #execute({ key, sql, parameters }: Statement, isCounted: boolean): Buffer {
     const name = this.#pipeline.nameOf(`${isCounted} ${this.#viewed?.view ?? ''} ${key}`, () =>
       this.#throughView(isCounted ? returningRows(sql) : sql),
     );
     const parts: Buffer[] = [Buffer.from(`EXECUTE ${name}${parameters.length > 0 ? '(' : ''}`)];
     for (const [at, value] of parameters.entries())
       parts.push(...constant(value), at < parameters.length - 1 ? COMMA : CLOSE);
-    this.#statements.value(Buffer.concat(parts));
-    this.#checks.push(check);
+    return Buffer.concat(parts);
   }
 
   /** A statement without parameters is also parsed by the role, so it may contain a user's expression. */
@@ -115,16 +128,23 @@ export class RoleBatch implements TableSink {
     return viewed === undefined ? sql : sql.replaceAll(viewed.table, viewed.view);
   }
 
+  #call(statements: Buffer, question: Buffer | null, onResult: (numbers: number[]) => void): void {
+    const choice = this.choice.map((text) => (text === null ? null : Buffer.from(text)));
+    const parameters = [statements, ...choice, question];
+    this.#pipeline.value({ key: REPLAY_AS, sql: REPLAY_AS, parameters }, (text) => onResult(numbersOf(text)));
+  }
+
+  #sendStatements(): void {
+    const checks = this.#checks.splice(0);
+    if (checks.length === 0) return;
+    this.#call(this.#statements.take(), null, (counts) => {
+      for (const [at, check] of checks.entries()) check?.(counts[at]);
+    });
+  }
+
   /** Adds the call to the pipeline. */
   send(): void {
-    const choice = this.choice.map((text) => (text === null ? null : Buffer.from(text)));
-    this.#pipeline.value(
-      { key: REPLAY_AS, sql: REPLAY_AS, parameters: [this.#statements.take(), ...choice] },
-      (text) => {
-        const counts = text.slice(1, -1).split(',');
-        for (const [at, check] of this.#checks.entries()) check?.(Number(counts[at]));
-      },
-    );
+    this.#sendStatements();
     for (const view of this.#views.values())
       this.#pipeline.once(`SELECT multimaster.execute_quietly(${literal(`DROP VIEW ${view}`)})`);
   }

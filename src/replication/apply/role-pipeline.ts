@@ -1,7 +1,7 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { accessChecks, type TableLock } from './access-checks.ts';
 import type { RowCheck, StatementPipeline } from './pipeline.ts';
-import { RoleBatch, type RoleChoice, type TableSink } from './role-batch.ts';
+import { numbersOf, RoleBatch, type RoleChoice, type TableSink } from './role-batch.ts';
 import type { Statement } from './statements.ts';
 import { needsOwner, type TableAccess } from './table-access.ts';
 
@@ -37,6 +37,7 @@ export class RolePipeline {
     this.#asProxy = {
       prepared: (statement, check) => pipeline.prepared(statement, check),
       once: (sql, parameters, check) => pipeline.once(sql, parameters, check),
+      ask: (statement, onAnswer) => pipeline.value(statement, (text) => onAnswer(numbersOf(text))),
       copy: (table, data) => pipeline.copy(table.copySql, data),
     };
   }

@@ -2,9 +2,9 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { RowChange } from '../pgoutput/tuples.ts';
 import type { RowLocks } from '../row-locks/lock-record.ts';
-import type { ForeignKeyCheck, Probe } from './foreign-key-checks.ts';
+import type { ForeignKeyCheck } from './foreign-key-checks.ts';
 import type { RowCheck, StatementSink } from './pipeline.ts';
-import { parentSql } from './placed-foreign-key.ts';
+import { constant, parentSql } from './placed-foreign-key.ts';
 import { lockRows } from './replayed-locks.ts';
 import type { TableSink } from './role-batch.ts';
 import type { RolePipeline, Writer } from './role-pipeline.ts';
@@ -45,12 +45,6 @@ const RESET_SETTINGS = `SELECT pg_catalog.set_config(key, NULL, true) FROM pg_ca
 const PRIVILEGES = { insert: '{INSERT}', update: '{SELECT,INSERT,UPDATE,DELETE}', delete: '{SELECT,DELETE}' };
 
 const RUN_FOR_ORIGIN = 'SELECT multimaster.run_for_origin($1)';
-
-/** For a statement that the owner must parse, because it contains the expression of a generated column. */
-const constant = (value: Buffer | null): string =>
-  value === null
-    ? 'NULL'
-    : `pg_catalog.convert_from(pg_catalog.decode('${value.toString('hex')}', 'hex'), pg_catalog.pg_client_encoding())`;
 
 function generatedKey({ relation }: TableStatements, key: string): PgError {
   return new PgError('0A000', `cannot check foreign key "${key}" of table "${relation.name}" on the other nodes`, {
@@ -122,12 +116,6 @@ export class ReplayRole {
       ...session,
       privileges: asClient ? PRIVILEGES[type] : null,
     });
-  }
-
-  /** Adds a foreign key query that has to see a row before the row is changed; see ForeignKeyChecks.add. */
-  checkBeforeChange(table: TableStatements, { placed, statement }: Probe, onRows: RowCheck): void {
-    this.#pipeline.forTable(placed.foreignKey.parentAccess, 'ROW SHARE');
-    this.#pipeline.forTable(table.info.access, 'ROW EXCLUSIVE').prepared(statement, onRows);
   }
 
   /**

@@ -1,6 +1,5 @@
 import { PgError } from '../../runtime/errors.ts';
 import { readRelation, type Relation } from '../pgoutput/messages.ts';
-import type { RowChange } from '../pgoutput/tuples.ts';
 import { SENT_ROWS, SENT_STATEMENTS } from '../decode/transaction-records.ts';
 
 /**
@@ -31,8 +30,8 @@ export class SentRows {
     this.#early.set(relation.id, relation);
   }
 
-  isAwaited(change: RowChange): boolean {
-    return this.#early.has(change.relation);
+  isAwaited(relation: number): boolean {
+    return this.#early.has(relation);
   }
 
   finish(): void {
@@ -47,8 +46,8 @@ export class SentRows {
     return true;
   }
 
-  isStatement(change: RowChange): boolean {
-    return change.relation === this.#statements;
+  isStatement(relation: number): boolean {
+    return relation === this.#statements;
   }
 
   /** What tells a definition of a relation from every other one. */

@@ -12,8 +12,31 @@ export interface Statement {
   readonly parameters: readonly (Buffer | null)[];
 }
 
+/** The statement for one row change. */
+export interface RowStatement extends Statement {
+  /** The values that an UPDATE must give to identity columns, as JSON; see identity-columns.ts. */
+  readonly identity?: Buffer;
+}
+
+/** What was found out about local tables, shared by the transactions of one session until the schema changes. */
+export interface TableCache {
+  /** By the bytes of the origin's RELATION message: another definition there is another key here. */
+  readonly statements: Map<string, TableStatements>;
+  /** Counts the tables looked up, so that each has an identity of its own. */
+  lookups: number;
+  /** True if it was filled after a schema statement, whose transaction may be rolled back. */
+  isTentative?: boolean;
+}
+
+/** A column's position, and the SQL of the value that was sent for it. */
+type Assignment = readonly [column: number, sent: string];
+
 export const tableName = (relation: { schema: string; name: string }): string =>
   `${quote(relation.schema)}.${quote(relation.name)}`;
+
+/** SQL: whether two lists of values have the same bytes. Bare row constructors would use each type's own `*=`. */
+const sameImage = (a: readonly string[], b: readonly string[]): string =>
+  `ROW(${a.join(', ')})::record OPERATOR(pg_catalog.*=) ROW(${b.join(', ')})::record`;
 
 /** Collects parameters and gives their placeholders. */
 class Parameters {
@@ -38,6 +61,7 @@ interface Match {
  * comes as text and takes the column's type, so only the same columns have to exist on both sides.
  */
 export class TableStatements {
+  readonly id: string;
   readonly relation: Relation;
   readonly info: TableInfo;
   readonly name: string;
@@ -46,9 +70,8 @@ export class TableStatements {
   readonly foreignKeys: readonly PlacedForeignKey[];
   /** Positions of the columns that replay writes: what the server generates, it generates here too. */
   readonly writtenColumns: readonly number[];
-  readonly #keyColumns: readonly number[];
+  readonly keyColumns: readonly number[];
   readonly #sql = new Map<string, string>();
-  readonly #prefix: string;
   /** GENERATED ALWAYS AS IDENTITY outside the key: whether an UPDATE changed it isn't said. */
   readonly #hiddenIdentity: readonly number[];
   readonly #identityKey: readonly number[];
@@ -59,10 +82,10 @@ export class TableStatements {
     this.info = info;
     this.name = tableName(relation);
     this.only = info.isPartitioned === true ? this.name : `ONLY ${this.name}`;
-    this.#prefix = `${id} `;
+    this.id = id;
     const places = relation.columns.map((_, i) => i);
     this.writtenColumns = places.filter((i) => this.#column(i)?.generated !== true);
-    this.#keyColumns = places.filter((i) => relation.columns[i].key);
+    this.keyColumns = places.filter((i) => relation.columns[i].key);
     const always = places.filter((i) => this.#column(i)?.identityAlways === true);
     this.#hiddenIdentity = always.filter((i) => !relation.columns[i].key);
     this.#identityKey = always.filter((i) => relation.columns[i].key);
@@ -83,11 +106,10 @@ export class TableStatements {
   }
 
   /**
-   * The statement that carries out a change. `careful` makes an UPDATE of a table with an identity column outside its
-   * key a DELETE and INSERT, which is the only way to set one, and finds rows without a key by their text where nothing
-   * else does.
+   * The statement that carries out a change. `careful` assumes that an UPDATE has changed an identity column outside
+   * the key, and finds rows without a key by their text where nothing else does.
    */
-  build(change: RowChange, careful: boolean): Statement {
+  build(change: RowChange, careful: boolean): RowStatement {
     const { old, row } = change;
     if (change.type === 'delete') {
       if (old === undefined) throw new Error(`delete without the old row on ${this.name}`);
@@ -95,11 +117,18 @@ export class TableStatements {
     }
     if (row === undefined) throw new Error(`${change.type} without a row on ${this.name}`);
     if (change.type === 'insert') return this.#insert(row);
-    const byKey = old === undefined || change.oldIsKey;
     const identityChanged = old !== undefined && this.#identityKey.some((i) => !sameValue(old[i], row[i]));
-    if (identityChanged || (careful && this.#hiddenIdentity.length > 0))
-      return this.#replace(old ?? row, row, byKey, careful);
-    return this.#update(old ?? row, row, byKey, careful);
+    const setsIdentity = identityChanged || (careful && this.#hiddenIdentity.length > 0);
+    const statement = this.#update(change, careful, setsIdentity);
+    if (!setsIdentity) return statement;
+    const values = this.relation.columns.flatMap(({ name }, i) =>
+      this.#always(i) ? [[name, row[i]?.toString() ?? null] as const] : [],
+    );
+    return { ...statement, identity: Buffer.from(JSON.stringify(Object.fromEntries(values))) };
+  }
+
+  get hasHiddenIdentity(): boolean {
+    return this.#hiddenIdentity.length > 0;
   }
 
   get copySql(): string {
@@ -120,44 +149,79 @@ export class TableStatements {
     return `INSERT INTO ${this.name} (${names}) OVERRIDING SYSTEM VALUE VALUES (${values})`;
   }
 
-  #update(before: Tuple, row: Tuple, byKey: boolean, careful: boolean): Statement {
+  /**
+   * Under a BEFORE UPDATE trigger, even one that does not fire, PostgreSQL locks the row FOR UPDATE if the statement
+   * names a unique column. That would conflict with foreign key checks, so such a column is set only if it changes.
+   */
+  #update({ old, oldIsKey, row = [] }: RowChange, careful: boolean, setsIdentity: boolean): Statement {
     const parameters = new Parameters();
-    const written = this.writtenColumns.filter((i) => row[i] !== undefined && !this.#always(i));
-    const sent = written.map((i) => parameters.add(row[i]));
-    const { condition, shape } = this.match(before, byKey, parameters, careful);
-    // A changed identity shows as a missing row; the caller then replaces rows instead.
-    const unchanged = this.#hiddenIdentity.map((i) => `${this.#quoted(i)} = ${parameters.add(row[i])}`);
+    const byKey = old === undefined || oldIsKey;
+    const hasTrigger = setsIdentity || this.info.beforeUpdate === true;
+    const isUnique = (i: number): boolean => hasTrigger && this.#column(i)?.unique === true;
+    const stays = (i: number): boolean => this.relation.columns[i].key && sameValue((old ?? row)[i], row[i]);
+    const written = this.writtenColumns.filter(
+      (i) => row[i] !== undefined && !this.#always(i) && !(isUnique(i) && stays(i)),
+    );
+    const assignments = written.map((i): Assignment => [i, parameters.add(row[i])]);
+    const { condition, shape } = this.match(old ?? row, byKey, parameters, careful);
+    // A changed identity shows as a missing row, and a careful attempt follows.
+    const hidden = setsIdentity ? [] : this.#hiddenIdentity;
+    const unchanged = hidden.map((i) => `${this.#quoted(i)} = ${parameters.add(row[i])}`);
     const complete = written.length === this.writtenColumns.length;
-    const spares = careful && this.info.hasChecksums === true;
-    const kind = `${spares ? 'g' : 'u'}${complete ? '' : written.join(',')};${shape}`;
+    // PostgreSQL recomputes a generated column if one of its inputs is set, and under a trigger in any case.
+    const sparesInputs = careful && !hasTrigger && this.info.hasChecksums === true;
+    const kind = `${setsIdentity ? 'a' : sparesInputs ? 'g' : 'u'}${complete ? '*' : written.join(',')};${shape}`;
     return this.#statement(kind, parameters.values, () => {
-      const where = [condition(), ...unchanged].join(' AND ');
-      const set = written.map((i, at) => `${this.#quoted(i)} = ${this.newValue(i, sent[at])}`);
-      // Only an identity column is left: the row itself stays as it is, but it has to be there.
-      if (set.length === 0) return `SELECT FROM ${this.only} WHERE ${where} FOR UPDATE`;
-      if (spares) return this.#sparingUpdate(written, sent, set, where);
-      return `UPDATE ${this.only} SET ${set.join(', ')} WHERE ${where}`;
+      const partition = this.info.isThroughAncestor === true ? [`tableoid = ${this.info.oid}`] : [];
+      const where = [condition(), ...unchanged, ...partition].join(' AND ');
+      const update = (set: string): string => `UPDATE ${this.only} SET ${set} WHERE ${where}`;
+      if (written.length > 0 || this.#idleAssignment() !== undefined)
+        return this.updateSql(assignments, sparesInputs ? (i) => this.#isInput(i) : isUnique, update);
+      if (setsIdentity) return update(`${this.#quoted(this.writtenColumns[0])} = DEFAULT`);
+      return `SELECT FROM ${this.only} WHERE ${where} FOR NO KEY UPDATE`;
     });
   }
 
-  /** PostgreSQL computes a generated column anew where one that it is made of is set: so not those that stay. */
-  #sparingUpdate(written: readonly number[], sent: readonly string[], set: readonly string[], where: string): string {
-    const sources = [...this.info.columns.values()].flatMap(({ computed }) => computed?.from ?? []);
-    const isSource = (at: number): boolean => sources.includes(this.relation.columns[written[at]].name);
-    const image = (values: readonly string[]): string =>
-      `ROW(${values.filter((_, at) => isSource(at)).join(', ')})::record`;
-    const [here, told] = [written.map((i) => this.#quoted(i)), written.map((i, at) => sent[at] + this.#cast(i))];
-    const stay = `${image(here)} OPERATOR(pg_catalog.*=) ${image(told)}`;
-    const all = `UPDATE ${this.only} SET ${set.join(', ')} WHERE ${where}`;
-    const others = set.filter((_, at) => !isSource(at));
-    if (others.length === 0) return all;
-    return `WITH changed AS (${all} AND NOT ${stay} RETURNING 1),
-      spared AS (UPDATE ${this.only} SET ${others.join(', ')} WHERE ${where} AND ${stay} RETURNING 1)
+  #isInput(i: number): boolean {
+    const { name } = this.relation.columns[i];
+    return [...this.info.columns.values()].some(({ computed }) => computed?.from.includes(name) === true);
+  }
+
+  /** An assignment that changes nothing, of a column that is not unique if possible. */
+  #idleAssignment(alias = ''): string | undefined {
+    const settable = this.writtenColumns.filter((i) => !this.#always(i));
+    const column = settable.find((i) => this.#column(i)?.unique !== true) ?? settable.at(0);
+    return column === undefined ? undefined : `${this.#quoted(column)} = ${alias}${this.#quoted(column)}`;
+  }
+
+  /**
+   * An UPDATE that names the spared columns only for rows in which one of them changes. `update` writes a statement
+   * that ends in its condition, and `alias` precedes the names of the table's columns in it.
+   */
+  updateSql(
+    assignments: readonly Assignment[],
+    isSpared: (column: number) => boolean,
+    update: (set: string) => string,
+    alias = '',
+  ): string {
+    const setting = (some: readonly Assignment[]): string => {
+      const set = some.map(([i, sent]) => `${this.#quoted(i)} = ${this.#newValue(i, sent, alias + this.#quoted(i))}`);
+      return update((set.length > 0 ? set : [this.#idleAssignment(alias)]).join(', '));
+    };
+    const spared = assignments.filter(([i]) => isSpared(i));
+    if (spared.length === 0) return setting(assignments);
+    const cast = (i: number): string => `::${this.#column(i)?.base ?? this.#column(i)?.type ?? 'pg_catalog.text'}`;
+    const stay = sameImage(
+      spared.map(([i]) => alias + this.#quoted(i) + cast(i)),
+      spared.map(([i, sent]) => sent + cast(i)),
+    );
+    return `WITH changed AS (${setting(assignments)} AND NOT ${stay} RETURNING 1),
+      spared AS (${setting(assignments.filter(([i]) => !isSpared(i)))} AND ${stay} RETURNING 1)
       SELECT FROM changed UNION ALL SELECT FROM spared`;
   }
 
   /** Nobody checks again what stays as it was, which a constraint of its domain might not take now. */
-  newValue(i: number, sent: string, now = this.#quoted(i)): string {
+  #newValue(i: number, sent: string, now: string): string {
     const { base, type } = this.#column(i) ?? {};
     if (typeof base !== 'string') return sent;
     return `CASE WHEN ${now}::${base}::pg_catalog.text COLLATE pg_catalog."C" IS NOT DISTINCT FROM ${sent}::${base}::pg_catalog.text THEN ${now} ELSE ${sent}::${base}::${type} END`;
@@ -167,10 +231,10 @@ export class TableStatements {
     return this.#hiddenIdentity.includes(i) || this.#identityKey.includes(i);
   }
 
-  /** The same row anew; a value that was not sent is taken from the deleted one. */
-  #replace(before: Tuple, row: Tuple, byKey: boolean, careful: boolean): Statement {
+  /** An UPDATE as DELETE and INSERT, which a waiter would skip. A value that was not sent is the deleted row's. */
+  replace({ old, oldIsKey, row = [] }: RowChange, careful: boolean): Statement {
     const parameters = new Parameters();
-    const { condition, shape } = this.match(before, byKey, parameters, careful);
+    const { condition, shape } = this.match(old ?? row, old === undefined || oldIsKey, parameters, careful);
     const columns = this.writtenColumns;
     const values = columns.map((i) => {
       if (row[i] === undefined) return `d.${this.#quoted(i)}`;
@@ -178,13 +242,9 @@ export class TableStatements {
     });
     const unsent = columns.filter((i) => row[i] === undefined);
     return this.#statement(`r${unsent.join(',')};${shape}`, parameters.values, () => {
-      // A subscriber's table may have more columns than its publisher's.
-      const others = [...this.info.columns.values()]
-        .filter(({ name, generated }) => !generated && !this.relation.columns.some((sent) => sent.name === name))
-        .map(({ name }) => quote(name));
-      const names = [...columns.map((i) => this.#quoted(i)), ...others].join(', ');
+      const names = columns.map((i) => this.#quoted(i)).join(', ');
       return `WITH d AS (DELETE FROM ${this.only} WHERE ${condition()} RETURNING *)
-        INSERT INTO ${this.name} (${names}) OVERRIDING SYSTEM VALUE SELECT ${[...values, ...others].join(', ')} FROM d`;
+        INSERT INTO ${this.name} (${names}) OVERRIDING SYSTEM VALUE SELECT ${values.join(', ')} FROM d`;
     });
   }
 
@@ -194,25 +254,19 @@ export class TableStatements {
     return this.#statement(`d${shape}`, parameters.values, () => `DELETE FROM ${this.only} WHERE ${condition()}`);
   }
 
-  /**
-   * Finds the row, without a key, that an update will change, if its foreign key is still the new one; else its parent.
-   * Says found for both, so that a parent is locked only when PostgreSQL's own trigger would have locked it.
-   */
-  keyOrParent(placed: PlacedForeignKey, change: RowChange, values: readonly (Buffer | null)[]): Statement {
-    const parameters = new Parameters();
-    const { condition, shape } = this.match(
-      change.old ?? change.row ?? [],
-      change.old === undefined || change.oldIsKey,
-      parameters,
-    );
-    const sent = values.map((value) => parameters.add(value));
-    return this.#statement(`k${placed.foreignKey.name};${shape}`, parameters.values, () => {
-      const columns = placed.foreignKey.columns.map(quote).join(', ');
-      const image = placed.key(sent).join(', ');
-      return `SELECT WHERE CASE WHEN EXISTS (SELECT FROM ${this.only} WHERE ${condition()}
-          AND ROW(${columns})::record OPERATOR(pg_catalog.*=) ROW(${image})::record) THEN true
-        ELSE EXISTS (${parentSql(placed, sent)}) END`;
+  /** Finds a row by its key, if it has these values of a foreign key. `values` begins with those of the key. */
+  rowWith(placed: PlacedForeignKey, values: readonly (Buffer | null)[]): Statement {
+    const placeholders = values.map((_, at) => `$${at + 1}`);
+    return this.#statement(`k${placed.foreignKey.name}`, values, () => this.rowWithSql(placed, placeholders));
+  }
+
+  rowWithSql(placed: PlacedForeignKey, placeholders: readonly string[]): string {
+    const here = placed.foreignKey.columns.map((name) => {
+      const { bare, generated } = this.info.columns.get(name) ?? {};
+      return typeof bare === 'string' && generated === false ? `${quote(name)}::${bare}` : quote(name);
     });
+    const sent = placed.key(placeholders.slice(this.keyColumns.length));
+    return `SELECT FROM ${this.only} t WHERE ${this.#keySql(placeholders)} AND ${sameImage(here, sent)}`;
   }
 
   /** Finds the parent and takes FOR KEY SHARE on it, as PostgreSQL's own trigger does. */
@@ -255,16 +309,16 @@ export class TableStatements {
   }
 
   #matchKey(before: Tuple, parameters: Parameters): Match {
-    const columns = this.#keyColumns;
-    if (columns.length === 0) throw new Error(`${this.name} has no replica identity`);
-    const first = parameters.values.length + 1;
-    for (const i of columns) parameters.add(before[i]);
-    // With its type: for the operators of records and of other polymorphic types a bare parameter could be anything.
-    const condition = () =>
-      columns
-        .map((i, at) => `${this.#quoted(i)} ${this.#column(i)?.equals ?? '='} $${first + at}${this.#cast(i)}`)
-        .join(' AND ');
-    return { condition, shape: '' };
+    if (this.keyColumns.length === 0) throw new Error(`${this.name} has no replica identity`);
+    const placeholders = this.keyColumns.map((i) => parameters.add(before[i]));
+    return { condition: () => this.#keySql(placeholders), shape: '' };
+  }
+
+  /** With casts: for the operators of records and of other polymorphic types a bare parameter could be anything. */
+  #keySql(values: readonly string[]): string {
+    return this.keyColumns
+      .map((i, at) => `${this.#quoted(i)} ${this.#column(i)?.equals ?? '='} ${values[at]}${this.#cast(i)}`)
+      .join(' AND ');
   }
 
   #matchImage(before: Tuple, parameters: Parameters, careful: boolean): Match {
@@ -294,22 +348,25 @@ export class TableStatements {
       values.push(placeholder);
       if (!column.indexed) return;
       const isNull = before[i] === null;
-      lookups.push(`t.${this.#quoted(i)} ${isNull ? 'IS NULL' : `${column.equals ?? '='} ${placeholder}`}`);
+      lookups.push(`${this.#quoted(i)} ${isNull ? 'IS NULL' : `${column.equals ?? '='} ${placeholder}`}`);
     });
     // Two bare row constructors would be compared column by column, with each type's own `*=`.
     const [here, sent] = [`ROW(${names.join(', ')})::record`, `ROW(${values.join(', ')})::record`];
+    const inner = lookups.map((lookup) => `t.${lookup}`);
     const found = (image: string, place = 't.ctid') =>
-      `(SELECT ${place} FROM ${this.only} t WHERE ${[...lookups, image].join(' AND ')} LIMIT 1)`;
+      `(SELECT ${place} FROM ${this.only} t WHERE ${[...inner, image].join(' AND ')} LIMIT 1)`;
     const same = found(`${here} OPERATOR(pg_catalog.*=) ${sent}`);
     const text = `${here}::pg_catalog.text OPERATOR(pg_catalog.=) ${sent}::pg_catalog.text`;
-    if (this.info.isPartitioned === true) return `(tableoid, ctid) = ${found(text, 't.tableoid, t.ctid')}`;
+    // The lookups also prune the partitions of the outer statement.
+    if (this.info.isPartitioned === true)
+      return [...lookups, `(tableoid, ctid) = ${found(text, 't.tableoid, t.ctid')}`].join(' AND ');
     return careful ? `ctid = COALESCE(${same}, ${found(text)})` : `ctid = ${same}`;
   }
 
   #statement(kind: string, parameters: readonly (Buffer | null)[], write: () => string): Statement {
     let sql = this.#sql.get(kind);
     if (sql === undefined) this.#sql.set(kind, (sql = write()));
-    return { key: this.#prefix + kind, sql, parameters };
+    return { key: `${this.id} ${kind}`, sql, parameters };
   }
 }
 

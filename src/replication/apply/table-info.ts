@@ -1,5 +1,6 @@
 import { HAS_CONDITION } from '../../catalog/sql/firing.ts';
 import { GENERATED_TRIGGER } from '../../catalog/sql/generated-columns.ts';
+import { SETS_IDENTITY } from '../../catalog/sql/identity-columns.ts';
 import { MAY_NOT_HOLD } from '../../catalog/sql/waived-checks.ts';
 import { checksOf, computedWith, writerAmong } from '../../catalog/sql/writing-functions.ts';
 import { PgError } from '../../runtime/errors.ts';
@@ -44,6 +45,8 @@ export interface ColumnInfo {
   readonly computed?: { readonly expression: string; readonly from: readonly string[] } | null;
   /** GENERATED ALWAYS AS IDENTITY: an UPDATE can't set it. */
   readonly identityAlways: boolean;
+  /** Part of a unique index that a foreign key could reference. */
+  readonly unique?: boolean;
   /** Leads a B-tree index, so rows without a key are better looked for through it. */
   readonly indexed: boolean;
   /**
@@ -60,6 +63,7 @@ export interface ColumnInfo {
 
 /** What replay has to know of a local table beyond what the origin's RELATION message says. */
 export interface TableInfo {
+  readonly oid: string;
   readonly access: TableAccess;
   readonly columns: ReadonlyMap<string, ColumnInfo>;
   readonly foreignKeys: readonly ForeignKey[];
@@ -74,6 +78,13 @@ export interface TableInfo {
   readonly isView: boolean;
   /** Only a subscription brings rows for such a table: other nodes send those of its partitions. */
   readonly isPartitioned?: boolean;
+  /** Of a partition: the OID of the topmost table. */
+  readonly root?: string | null;
+  /** True if this describes partition `oid` under the name of a table above it; see partition-moves.ts. */
+  readonly isThroughAncestor?: boolean;
+  /** Has a row trigger BEFORE INSERT, or BEFORE UPDATE, whether or not it fires on replay. */
+  readonly beforeInsert?: boolean;
+  readonly beforeUpdate?: boolean;
   /** Has triggers of the user that fire on replay, and may look at anything. */
   readonly hasTriggers: boolean;
   /** Its generated columns are compared with the origin's; see catalog/sql/generated-columns.ts. */
@@ -132,6 +143,9 @@ const COLUMNS = `
             AND d.refclassid = 'pg_catalog.pg_class'::pg_catalog.regclass AND d.refobjid = f.attrelid AND d.refobjsubid = f.attnum)))
       FROM pg_catalog.pg_attrdef g WHERE a.attgenerated = 's' AND g.adrelid = a.attrelid AND g.adnum = a.attnum),
     'identityAlways', a.attidentity = 'a',
+    'unique', EXISTS (
+      SELECT FROM pg_catalog.pg_index i WHERE i.indrelid = c.oid AND i.indisunique AND i.indexprs IS NULL
+        AND i.indpred IS NULL AND a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1])),
     'indexed', EXISTS (SELECT FROM (${INDEXED}) x WHERE x.attnum = a.attnum AND x.n = 1),
     'equals', (
       SELECT ${operator('ao.amopopr')}
@@ -182,6 +196,14 @@ const CALLS_FUNCTIONS = `c.relchecks > 0
   OR EXISTS (SELECT FROM pg_catalog.pg_index i
     WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))`;
 
+/** Bits of `pg_trigger.tgtype`. */
+const BEFORE_INSERT_OF_ROW = 7;
+const BEFORE_UPDATE_OF_ROW = 19;
+
+const hasTrigger = (type: number): string => `EXISTS (
+    SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND t.tgtype & ${type} = ${type}
+      AND NOT ${SETS_IDENTITY})`;
+
 async function loadWriters(connection: ServerConnection, schema: string, name: string): Promise<TableInfo['writers']> {
   const table = `${literal(`${quote(schema)}.${quote(name)}`)}::pg_catalog.regclass`;
   const [[ofCheck, other]] = await connection.query(
@@ -193,6 +215,7 @@ async function loadWriters(connection: ServerConnection, schema: string, name: s
 function query(schema: string, name: string, columns: readonly string[] | null, serverVersion: number): string {
   return `
 SELECT pg_catalog.json_build_object(
+  'oid', c.oid,
   'access', ${accessSql('c', columns)},
   'columns', (${COLUMNS}),
   'foreignKeys', (${foreignKeys(serverVersion)}),
@@ -201,6 +224,9 @@ SELECT pg_catalog.json_build_object(
   'deferrable', EXISTS (SELECT ${DEFERRABLE}),
   'isView', c.relkind = 'm',
   'isPartitioned', c.relkind = 'p',
+  'root', CASE WHEN c.relispartition THEN pg_catalog.pg_partition_root(c.oid)::pg_catalog.oid END,
+  'beforeInsert', ${hasTrigger(BEFORE_INSERT_OF_ROW)},
+  'beforeUpdate', ${hasTrigger(BEFORE_UPDATE_OF_ROW)},
   'hasTriggers', EXISTS (
     SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R')
       AND NOT ${HAS_CONDITION}),
@@ -224,29 +250,16 @@ export async function loadTableInfo(
   const rows = await connection.query(query(schema, name, columns, connection.serverVersion));
   const text = rows[0]?.[0];
   if (typeof text !== 'string') throw new PgError('42P01', `table "${schema}"."${name}" does not exist on this node`);
-  const found = JSON.parse(text) as {
-    access: TableAccess;
+  const { callsFunctions, ...found } = JSON.parse(text) as Omit<TableInfo, 'columns' | 'foreignKeys' | 'text'> & {
     columns: ColumnInfo[] | null;
     foreignKeys: ForeignKey[] | null;
-    uncheckedConstraint: string | null;
-    deferrable: boolean;
-    isView: boolean;
-    isPartitioned: boolean;
-    hasTriggers: boolean;
-    hasChecksums: boolean;
     callsFunctions: boolean;
   };
   return {
-    access: found.access,
+    ...found,
     columns: new Map((found.columns ?? []).map((column) => [column.name, column])),
     foreignKeys: found.foreignKeys ?? [],
-    uncheckedConstraint: found.uncheckedConstraint,
-    deferrable: found.deferrable,
-    isView: found.isView,
-    isPartitioned: found.isPartitioned,
-    hasTriggers: found.hasTriggers,
-    hasChecksums: found.hasChecksums,
-    writers: found.callsFunctions ? await loadWriters(connection, schema, name) : undefined,
+    writers: callsFunctions ? await loadWriters(connection, schema, name) : undefined,
     text,
   };
 }

@@ -20,16 +20,18 @@ import { PgError } from '../../runtime/errors.ts';
 import { Message, readLogicalMessage, readRelationId, readTruncate, type Relation } from '../pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
 import { BulkChanges, type Together } from './bulk/bulk-changes.ts';
+import { DelayedDeletes, type TableRecord } from './delayed-deletes.ts';
 import { ExtensionScripts } from './extension-scripts.ts';
 import { FilledViews } from './filled-views.ts';
 import {
   ForeignKeyChecks,
   foreignKeyViolation,
   functionsMaySkipChecks,
-  type Checking,
   type ForeignKeyCheck,
 } from './foreign-key-checks.ts';
 import { decodeLocks, LOCKS_RECORD, type Locks, type RowLocks } from '../row-locks/lock-record.ts';
+import { IdentityColumns, sendRow } from './identity-columns.ts';
+import { asUpdate, PartitionMoves } from './partition-moves.ts';
 import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES, PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
 import type { TakeRun } from './record-reader.ts';
 import { Refill } from './refill.ts';
@@ -40,7 +42,7 @@ import type { RolePipeline } from './role-pipeline.ts';
 import type { ReplayRole } from './role.ts';
 import { SchemaNames, type SchemaRename } from './schema-names.ts';
 import { SentRows } from './sent-rows.ts';
-import { tableName, TableStatements, type Statement } from './statements.ts';
+import { tableName, TableStatements, type Statement, type TableCache } from './statements.ts';
 import { loadTableInfo } from './table-info.ts';
 import { truncate } from './truncate.ts';
 import type { WaivedChecks } from './waived-checks.ts';
@@ -68,14 +70,6 @@ const CHANGE_LARGE_OBJECT = {
   key: 'large object',
   sql: 'SELECT multimaster.replay_large_object($1::pg_catalog.jsonb, $2::pg_catalog.bytea)',
 };
-
-/** What was found out about local tables, shared by the transactions of one session until the schema changes. */
-export interface TableCache {
-  /** By the bytes of the origin's RELATION message: another definition there is another key here. */
-  readonly statements: Map<string, TableStatements>;
-  /** Counts the tables looked up, so that each has an identity of its own. */
-  lookups: number;
-}
 
 /** A schema statement of the origin. */
 export interface ReplayedDdl {
@@ -113,7 +107,9 @@ export interface Manner {
   readonly large: boolean;
   /** Which changes are carried out many at a time; undefined: it has too few for that. */
   readonly together: Together | undefined;
-  /** The log has committed it, so its foreign keys have been validated. */
+  /**
+   * The log has committed it, so its foreign keys have been validated. This node is catching up, and has no writers.
+   */
   readonly isDecided: boolean;
 }
 
@@ -128,11 +124,13 @@ export class TransactionReplay {
   readonly #isDecided: boolean;
   /** A row without its parent does not count against the transaction. */
   #takesOrphans: boolean;
-  readonly #checking: Checking;
   readonly #tables = new Map<number, TableStatements>();
   readonly #relations = new Map<number, { readonly relation: Relation; readonly key: string }>();
   readonly #checks = new ForeignKeyChecks();
   readonly #bulk: BulkChanges | undefined;
+  readonly #deletes = new DelayedDeletes((change) => this.#write(change));
+  readonly #moves: PartitionMoves;
+  readonly #identity: IdentityColumns;
   readonly #schemas = new SchemaNames();
   readonly #scripts: ExtensionScripts;
   readonly #sent = new SentRows();
@@ -146,6 +144,8 @@ export class TransactionReplay {
   rows = 0;
   /** Some rows were changed by one statement that the origin has changed one after the other. */
   hasBulk = false;
+  /** An UPDATE has assumed that an identity column stays, and misses its row otherwise. */
+  assumesIdentity = false;
   /** It runs schema statements, whose tables only it can see until it commits. */
   changesSchema = false;
   /** An unexpected row count. The next attempt may explain it. */
@@ -157,12 +157,12 @@ export class TransactionReplay {
     this.#scripts = new ExtensionScripts(context.role.catalog);
     this.#views = new FilledViews(context.role.asProxy);
     this.#refill = new Refill(context.role.asProxy);
+    this.#identity = new IdentityColumns(context.role.asProxy);
+    this.#moves = new PartitionMoves(context.role, context.cache, () => this.#beforeLookup());
     this.#careful = careful;
     this.#large = large;
     this.#isDecided = isDecided;
     this.#takesOrphans = isDecided;
-    // The few updates of a small transaction are checked one by one; of a large one the distinct keys are fewer.
-    this.#checking = large ? 'late' : careful ? 'both' : 'probe';
     if (together !== undefined) {
       this.#bulk = new BulkChanges(
         {
@@ -184,23 +184,22 @@ export class TransactionReplay {
       case Message.insert:
       case Message.update:
       case Message.delete:
-        if (this.#scripts.running) return this.#onScriptRow(readRowChange(bytes));
-        return this.#bulk === undefined ? this.#onRow(readRowChange(bytes)) : this.#onBulkRow(this.#bulk, bytes);
+        return this.#scripts.running ? this.#onScriptRow(bytes) : this.#onRow(bytes);
       case Message.truncate:
-        this.#flushInserts();
+        this.#flushRows();
         this.#checkDeferred();
         return this.#truncate(bytes);
       case Message.message:
         return this.#onMessage(bytes);
       case STATEMENT_RECORD:
-        this.#flushInserts();
+        this.#flushRows();
         this.#checkDeferred();
         return this.#runNestedDdl(bytes.subarray(1));
       case LARGE_OBJECT_RECORD:
-        this.#flushInserts();
+        this.#flushRows();
         return this.#changeLargeObject(bytes);
       case LOCKS_RECORD:
-        this.#flushInserts();
+        this.#flushRows();
         return this.#lock(decodeLocks(bytes));
       default:
         return undefined;
@@ -210,6 +209,7 @@ export class TransactionReplay {
   /** Inserts that go on with the last record's COPY, and have no parents to look for. */
   readonly takeRun: TakeRun = (bytes, at) => {
     if (this.#bulk === undefined || bytes[at + 4] !== Message.insert || at + 9 > bytes.length) return at;
+    if (!this.#deletes.isEmpty) return at;
     const id = readRelationId(bytes, at + 4);
     const table = this.#tables.get(id);
     if (table === undefined || table.foreignKeys.length > 0 || table.info.isView || this.#scripts.running) return at;
@@ -220,6 +220,9 @@ export class TransactionReplay {
 
   /** Before everything else. */
   begin(): void {
+    const { cache } = this.#context;
+    if (cache.isTentative === true) cache.statements.clear();
+    cache.isTentative = false;
     this.#context.waived.begin();
     this.#role.asProxy.prepared(BEGIN);
   }
@@ -243,10 +246,7 @@ export class TransactionReplay {
     if (described === undefined) throw new Error(`relation ${id} was not described`);
     const { relation, key } = described;
     const { cache } = this.#context;
-    this.#flushInserts();
-    this.#views.close();
-    this.#role.resetSettings();
-    await this.#settled();
+    await this.#beforeLookup();
     const columns = relation.columns.map(({ name }) => name);
     const info = await loadTableInfo(this.#role.catalog, relation, columns).catch((error: unknown) => {
       if ((error as PgError).sqlstate !== UNDEFINED_TABLE) throw error;
@@ -261,6 +261,13 @@ export class TransactionReplay {
     const table = new TableStatements(relation, { ...info, foreignKeys }, String(++cache.lookups));
     cache.statements.set(key, table);
     this.#use(id, table);
+  }
+
+  #beforeLookup(): Promise<void> {
+    this.#bulk?.flush();
+    this.#views.close();
+    this.#role.resetSettings();
+    return this.#settled();
   }
 
   /** What was one statement at the origin comes row by row: keys may be there twice in between. */
@@ -282,14 +289,14 @@ export class TransactionReplay {
     this.#role.asProxy.once(DEFER);
   }
 
-  async #onScriptRow(change: RowChange): Promise<void> {
-    const isStatement = this.#sent.isStatement(change);
-    if (isStatement || !(await this.#isOfScript(this.#described(change.relation)))) await this.#onRow(change);
+  async #onScriptRow(record: Buffer): Promise<void> {
+    const id = readRelationId(record, 0);
+    if (this.#sent.isStatement(id) || !(await this.#isOfScript(this.#described(id)))) await this.#onRow(record);
   }
 
   async #isOfScript(relation: Relation): Promise<boolean> {
     if (!this.#scripts.running) return false;
-    this.#flushInserts();
+    this.#flushRows();
     await this.#settled();
     return this.#scripts.make(relation);
   }
@@ -300,62 +307,90 @@ export class TransactionReplay {
     return described.relation;
   }
 
-  #onRow(change: RowChange): Promise<void> | undefined {
-    if (this.#sent.isStatement(change)) {
-      this.#runForOrigin(change);
+  #onRow(record: Buffer): Promise<void> | undefined {
+    const id = readRelationId(record, 0);
+    if (this.#sent.isStatement(id)) {
+      this.#runForOrigin(readRowChange(record));
       return undefined;
     }
-    if (this.#sent.isAwaited(change)) return undefined;
-    const table = this.#tables.get(change.relation);
+    if (this.#sent.isAwaited(id)) return undefined;
+    const table = this.#tables.get(id);
     // After DDL a table that it didn't touch is not described again, but has to be looked up again.
-    if (table === undefined) return this.#load(change.relation).then(() => this.#onRow(change));
+    if (table === undefined) return this.#load(id).then(() => this.#onRow(record));
     this.rows += 1;
     if (table.info.isView) this.#openView(table.name);
-    this.#context.waived.openDomains();
-    const before = table.foreignKeys.length > 0 ? this.#checks.add(table, change, this.#checking) : [];
-    this.#flushInserts();
-    for (const probe of before) {
-      const { check } = probe;
-      this.#role.checkBeforeChange(table, probe, (rows) => {
-        if (check === undefined) this.#onParent(rows);
-        else check.isNew ||= rows === 0;
-      });
+    if (table.foreignKeys.length > 0) this.#checks.add(table, readRowChange(record));
+    const change = { table, record };
+    const deleted = this.#deletes.add(change);
+    return deleted === undefined ? this.#afterRow() : this.#move(deleted, change);
+  }
+
+  async #move(deleted: TableRecord, inserted: TableRecord): Promise<void> {
+    const route = this.#isDecided ? undefined : await this.#moves.route(deleted.table, inserted.table);
+    if (route === undefined) {
+      this.#write(deleted);
+      this.#write(inserted);
+    } else {
+      this.#bulk?.flush();
+      const statement = route.build(asUpdate(deleted, inserted), this.#careful);
+      if (statement.identity !== undefined) this.#identity.open(route);
+      const sink = this.#sinkFor(inserted.table, 'update', route);
+      // A generic plan would lock all partitions.
+      sink.once(MANY_VALUES);
+      sendRow(sink, statement, (rows) => this.#onRowResult(rows, deleted.table, 'update'));
+      sink.once(FEW_VALUES);
     }
-    this.#send(table, change);
-    return this.#afterRow();
+    await this.#afterRow();
+  }
+
+  /** Carries out a change, together with others as far as that can be. */
+  #write({ table, record }: TableRecord): void {
+    if (this.#bulk?.add(table, record) === true) return;
+    this.#bulk?.flush();
+    this.#send(table, readRowChange(record));
   }
 
   /** It belongs to the schema statement before it. Each comes as a row that is removed at once. */
   #runForOrigin({ type, row }: RowChange): void {
     if (type !== 'insert') return;
-    this.#flushInserts();
+    this.#flushRows();
     this.#views.close();
     this.#checkDeferred();
     this.#role.resetSettings();
+    this.#identity.close();
     this.#context.waived.close();
     this.#role.runForOrigin(row?.[0] ?? null);
   }
 
   #openView(name: string): void {
-    if (!this.#views.has(name)) this.#flushInserts();
+    if (!this.#views.has(name)) this.#flushRows();
     this.#views.open(name);
   }
 
-  #sinkFor(table: TableStatements, type: RowChange['type']): TableSink {
+  /** `named` is the table that the statements name, if they write a partition through it. */
+  #sinkFor(table: TableStatements, type: RowChange['type'], named = table): TableSink {
     const { name, info } = table;
     const { ofCheck = null, other = null } = info.writers ?? {};
     if (other !== null && type !== 'delete') throw writesAgain(name, other);
     this.#context.waived.openDomains();
     this.#context.waived.open(name, ofCheck !== null);
-    if (info.deferrable && info.access.hasCode) this.#context.waived.openKeys(name);
-    return this.#role.writeRows(table, type);
+    if (info.deferrable && named.info.access.hasCode) this.#context.waived.openKeys(name);
+    this.assumesIdentity ||= type === 'update' && !this.#careful && named.hasHiddenIdentity;
+    const sink = this.#role.writeRows(named, type);
+    if (type === 'update') this.#checks.probe(named, sink);
+    return sink;
   }
 
   #send(table: TableStatements, change: RowChange): void {
-    const statement = table.build(change, this.#careful);
+    let statement = table.build(change, this.#careful);
+    if (statement.identity !== undefined) {
+      // The trigger can need a lock in pg_class, which a transaction later in the log must not get first.
+      if (this.#isDecided) statement = table.replace(change, this.#careful);
+      else this.#identity.open(table);
+    }
     const { type } = change;
     const check = type === 'insert' ? undefined : (rows: number) => this.#onRowResult(rows, table, type);
-    this.#sinkFor(table, type).prepared(statement, check);
+    sendRow(this.#sinkFor(table, type), statement, check);
   }
 
   #onRowResult(rows: number, table: TableStatements, type: RowChange['type']): void {
@@ -366,20 +401,6 @@ export class TransactionReplay {
   readonly #onParent = (rows: number): void => {
     if (rows === 0) this.doubt ??= 'a parent row is missing';
   };
-
-  /** One of many: carried out together with others as far as that can be. */
-  #onBulkRow(bulk: BulkChanges, record: Buffer): Promise<void> | undefined {
-    const table = this.#tables.get(readRelationId(record, 0));
-    if (table === undefined) return this.#onRow(readRowChange(record));
-    if (table.info.isView) this.#openView(table.name);
-    if (table.foreignKeys.length > 0) {
-      const change = readRowChange(record);
-      if (this.#checks.add(table, change, this.#checking).length > 0) return this.#onRow(change);
-    }
-    if (!bulk.add(table, record)) return this.#onRow(readRowChange(record));
-    this.rows += 1;
-    return this.#afterRow();
-  }
 
   #afterRow(): Promise<void> | undefined {
     if (this.#checks.areMany) return this.#checkOnTheWay();
@@ -407,12 +428,14 @@ export class TransactionReplay {
     this.#sinkFor(table, 'insert').copy(table, data);
   }
 
-  #flushInserts(): void {
+  #flushRows(): void {
+    this.#deletes.flush();
     this.#bulk?.flush();
   }
 
   async #truncate(bytes: Buffer): Promise<void> {
     const { relations, cascade, restartIdentity } = readTruncate(bytes);
+    this.#identity.close();
     const names: string[] = [];
     for (const id of relations) {
       const relation = this.#described(id);
@@ -433,7 +456,7 @@ export class TransactionReplay {
   }
 
   #endRefill(): void {
-    this.#flushInserts();
+    this.#flushRows();
     this.#checkDeferred();
     this.#role.resetSettings();
     this.#refill.end();
@@ -477,9 +500,10 @@ export class TransactionReplay {
   #onMessage(bytes: Buffer): Promise<void> | undefined {
     const { prefix, content } = readLogicalMessage(bytes);
     if (prefix === DIGEST_PREFIX) this.#digest = asBytea(content);
+    if (prefix === GID_PREFIX) this.#deletes.flush();
     if (prefix === GID_PREFIX || prefix === DIGEST_PREFIX) return undefined;
     // A trigger may notify between any two rows, which then would be replayed one by one.
-    if (prefix !== NOTIFY_PREFIX) this.#flushInserts();
+    if (prefix !== NOTIFY_PREFIX) this.#flushRows();
     if (prefix === ROWS_PREFIX) {
       this.#sent.message(content);
       return undefined;
@@ -527,6 +551,7 @@ export class TransactionReplay {
     // By the names and keys that the tables had.
     if (this.#checks.size > 0) await this.#checkOnTheWay();
     role.resetSettings();
+    this.#identity.close();
     this.#context.waived.close();
     role.asProxy.once(PLAN_FREELY);
     // The message precedes the statement's changes in this node's WAL too, for nodes that catch up from it.
@@ -539,6 +564,7 @@ export class TransactionReplay {
     if (runsScript) this.#scripts.begin();
     await this.#settled();
     cache.statements.clear();
+    cache.isTentative = true;
     this.#tables.clear();
     pipeline.forget();
     if (this.#checks.size > 0) await this.#checks.lookAgain(role.catalog, () => String(++cache.lookups));
@@ -548,29 +574,39 @@ export class TransactionReplay {
   /** Everything is in: the last checks, and the message that says in the WAL what the transaction is called. */
   async finish(names: string): Promise<void> {
     if (this.#refill.isOpen) this.#endRefill();
-    this.#flushInserts();
+    this.#flushRows();
     this.#views.close();
+    this.#identity.close();
     this.#sent.finish();
     const { role, waived } = this.#context;
     role.resetSettings();
     if (this.#careful || this.#large) {
       await this.#settled();
       if (this.doubt !== undefined) return;
-      const missing = (await this.#missingParents()).filter(({ isNew }) => isNew && !this.#takesOrphans);
-      if (missing.length > 0 && !(await functionsMaySkipChecks(this.#role.catalog)))
+      const missing = await this.#missingParents();
+      if (missing.length > 0 && !this.#takesOrphans && !(await functionsMaySkipChecks(this.#role.catalog)))
         for (const check of missing) await this.#refuseIfChildIsLeft(check);
     } else {
-      for (const check of this.#checks) role.findParent(check, this.#onParent);
+      for (const check of await this.#newKeys()) role.findParent(check, this.#onParent);
     }
     waived.close();
     if (this.#changesCronJobs) role.asProxy.once(RELOAD_CRON_JOBS);
     if (this.#digest !== undefined && !this.#isDecided) role.asProxy.once(COMPARE_DIGEST, [this.#digest]);
     role.asProxy.prepared({ key: 'emit', sql: EMIT, parameters: [Buffer.from(GID_PREFIX), Buffer.from(names)] });
+    // ROLLBACK follows, and statements that were left in the pipeline would run outside the transaction.
+    if (this.doubt !== undefined) await this.#settled();
+  }
+
+  /** Waits for the answers of probes, if there are any. */
+  async #newKeys(): Promise<ForeignKeyCheck[]> {
+    const checks = [...this.#checks];
+    if (checks.some(({ isNew }) => !isNew)) await this.#settled();
+    return checks.filter(({ isNew }) => isNew);
   }
 
   async #missingParents(): Promise<ForeignKeyCheck[]> {
     const missing: ForeignKeyCheck[] = [];
-    for (const check of this.#checks) {
+    for (const check of await this.#newKeys()) {
       const { pipeline } = this.#context;
       this.#role.findParent(check, (rows) => {
         if (rows === 0) missing.push(check);
@@ -583,7 +619,7 @@ export class TransactionReplay {
 
   /** Parents that are there already need not be remembered; the others may yet come. */
   async #checkOnTheWay(): Promise<void> {
-    this.#flushInserts();
+    this.#bulk?.flush();
     this.#checks.keepOnly(await this.#missingParents());
   }
 

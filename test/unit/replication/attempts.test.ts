@@ -8,6 +8,7 @@ function failed(sqlstate: string, more: Partial<FailedAttempt> = {}): FailedAtte
     attempt: ATTEMPTS[0],
     error: new PgError(sqlstate, 'the statement failed'),
     usedBulk: false,
+    assumedIdentity: false,
     usedClientRole: false,
     findSessions: () => Promise.resolve(false),
     waiveCheck: () => false,

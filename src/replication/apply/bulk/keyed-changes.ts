@@ -3,7 +3,7 @@ import { NOT_SENT, TuplePlaces } from '../../pgoutput/tuple-places.ts';
 import { readRowChange } from '../../pgoutput/tuples.ts';
 import type { TableStatements } from '../statements.ts';
 import { ArrayText } from './array-text.ts';
-import { changeByKey, columnInfo } from './many-rows.ts';
+import { changeByKey } from './many-rows.ts';
 import { MANY, type BulkSink, type Gathering } from './sink.ts';
 
 /** Bytes of values that travel in one statement. */
@@ -38,7 +38,7 @@ export class KeyedChanges implements Gathering {
     this.type = type;
     this.table = table;
     this.#sink = sink;
-    this.#key = table.relation.columns.flatMap(({ key }, i) => (key ? [i] : []));
+    this.#key = table.keyColumns;
     this.#settable = type === Message.update ? table.writtenColumns.filter((i) => !this.#key.includes(i)) : [];
   }
 
@@ -47,9 +47,7 @@ export class KeyedChanges implements Gathering {
    * tells.
    */
   static suits(table: TableStatements): boolean {
-    const { relation } = table;
-    const isHidden = (i: number) => !relation.columns[i].key && columnInfo(table, i)?.identityAlways === true;
-    return relation.columns.some(({ key }) => key) && !relation.columns.some((_, i) => isHidden(i));
+    return table.keyColumns.length > 0 && !table.hasHiddenIdentity;
   }
 
   get size(): number {

@@ -1,4 +1,5 @@
 import { quote } from '../../../runtime/sql-text.ts';
+import type { PlacedForeignKey } from '../placed-foreign-key.ts';
 import type { TableStatements } from '../statements.ts';
 import type { ColumnInfo } from '../table-info.ts';
 
@@ -25,11 +26,14 @@ function value(table: TableStatements, i: number, at: number, from = 's'): strin
 
 const quoted = (table: TableStatements, i: number): string => quote(table.relation.columns[i].name);
 
-function assignments(table: TableStatements, written: readonly number[], from: string): string[] {
-  return written.map((i, at) => {
-    const column = quoted(table, i);
-    return `${column} = ${table.newValue(i, value(table, i, at, from), `t.${column}`)}`;
-  });
+/** Updates rows `t` with the values in `from`. statements.ts says why a trigger makes it spare unique columns. */
+function update(table: TableStatements, written: readonly number[], from: string, found: string): string {
+  return table.updateSql(
+    written.map((i, at) => [i, value(table, i, at, from)]),
+    (i) => table.info.beforeUpdate === true && columnInfo(table, i)?.unique === true,
+    (set) => `UPDATE ONLY ${table.name} t SET ${set} FROM ${found}`,
+    't.',
+  );
 }
 
 /** Inserts rows. Parameters: an array for each written column. */
@@ -58,8 +62,18 @@ export function changeByKey(table: TableStatements, written: readonly number[], 
     LATERAL (SELECT k.ctid AS at FROM ONLY ${table.name} k WHERE ${conditions.join(' AND ')} OFFSET 0) f
     WHERE t.ctid = f.at`;
   if (written.length === 0) return `DELETE FROM ONLY ${table.name} t USING ${found}`;
-  const set = assignments(table, written, 's');
-  return `UPDATE ONLY ${table.name} t SET ${set.join(', ')} FROM ${found}`;
+  return update(table, written, 's', found);
+}
+
+/**
+ * Returns the numbers of the rows that lack these values of a foreign key. Parameters: an array for each column of the
+ * table's key, for each position of the foreign key, and of the rows' numbers.
+ */
+export function rowsWithout(table: TableStatements, placed: PlacedForeignKey): string {
+  const columns = [...table.keyColumns, ...placed.positions];
+  const values = columns.map((i, at) => value(table, i, at));
+  return `SELECT ARRAY(SELECT s.v${columns.length + 1} FROM ${sent(table, columns, ['pg_catalog.int4[]'])}
+    WHERE NOT EXISTS (${table.rowWithSql(placed, values)} OFFSET 0))`;
 }
 
 const image = (values: readonly string[]): string =>
@@ -92,7 +106,9 @@ export function changeByImage(table: TableStatements, written: readonly number[]
   const old = image(columns.map((_, at) => `s.v${written.length + at + 1}`));
   const here = image(columns.map((i) => `t.${quoted(table, i)}`));
   const last = written.length + columns.length + 1;
-  const set = assignments(table, written, 'w');
+  const found = `found w WHERE t.ctid = w.at AND ${here} = w.image`;
+  const change =
+    written.length === 0 ? `DELETE FROM ONLY ${table.name} t USING ${found}` : update(table, written, 'w', found);
   return `WITH wanted AS MATERIALIZED (
       SELECT s.*, pg_catalog.hashtextextended(s.image, 0) AS hash FROM (SELECT s.*, ${old} AS image FROM ${arrays}) s),
     here AS MATERIALIZED (
@@ -101,8 +117,7 @@ export function changeByImage(table: TableStatements, written: readonly number[]
         WHERE ${lookup(table, indexed, written.length)} OFFSET 0) x
       WHERE x.hash IN (SELECT hash FROM wanted)),
     found AS MATERIALIZED (SELECT w.*, h.at FROM wanted w JOIN here h ON h.hash = w.hash AND h.n = w.v${last})
-    ${set.length === 0 ? `DELETE FROM ONLY ${table.name} t USING found w` : `UPDATE ONLY ${table.name} t SET ${set.join(', ')} FROM found w`}
-    WHERE t.ctid = w.at AND ${here} = w.image`;
+    ${change.replace(/^WITH /, ', ')}`;
 }
 
 /** Locks all rows with these images, and reads the table once for that. Parameters: an array for each column. */

@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, vi } from 'vitest';
 import { ForeignKeyChecks, foreignKeyViolation } from '../../../../src/replication/apply/foreign-key-checks.ts';
 import { TableStatements } from '../../../../src/replication/apply/statements.ts';
 import type { TableAccess } from '../../../../src/replication/apply/table-access.ts';
@@ -51,6 +51,7 @@ function table(
 ): TableStatements {
   const relation = readRelation(m.relation(1, 'public', 't', columns));
   const info: TableInfo = {
+    oid: '16385',
     access: access('t'),
     columns: new Map(columns.map((c) => [c.name, c])),
     foreignKeys,
@@ -106,10 +107,13 @@ describe('statements', () => {
     expect(sql).toContain('t."a" IS NULL AND');
   });
 
-  it('replace a row whose identity changed', () => {
+  it('pass a changed identity beside the UPDATE, or replace the row', () => {
     const always = table([{ ...column('id', { identityAlways: true }), key: true }, column('v')]);
     const change = m.update(1, ['2', undefined], { kind: 'K', row: ['1', null] });
-    expect(shown(always.build(readRowChange(change), false))).toEqual([
+    const update = always.build(readRowChange(change), false);
+    expect(shown(update)).toEqual(['UPDATE ONLY "public"."t" SET "v" = "v" WHERE "id" = $1::integer', '1']);
+    expect(update.identity?.toString()).toBe('{"id":"2"}');
+    expect(shown(always.replace(readRowChange(change), false))).toEqual([
       'WITH d AS (DELETE FROM ONLY "public"."t" WHERE "id" = $1::integer RETURNING *) INSERT INTO "public"."t" ("id", "v") ' +
         'OVERRIDING SYSTEM VALUE SELECT $2::integer, d."v" FROM d',
       ...['1', '2'],
@@ -130,10 +134,13 @@ describe('statements', () => {
 
 describe('foreign key checks', () => {
   const child = table([{ ...column('id'), key: true }, column('a'), column('v')], [PARENT]);
-  const look = (late: boolean, ...messages: Buffer[]) => {
+  const look = (...messages: Buffer[]) => {
     const checks = new ForeignKeyChecks();
-    const before = messages.flatMap((message) => checks.add(child, readRowChange(message), late ? 'late' : 'probe'));
-    return { before: before.length, keys: [...checks].map(({ values }) => values.map(String).join()) };
+    for (const message of messages) checks.add(child, readRowChange(message));
+    const sink = { prepared: vi.fn(), once: vi.fn(), ask: vi.fn(), copy: vi.fn() };
+    checks.probe(child, sink);
+    const keys = [...checks].filter(({ isNew }) => isNew).map(({ values }) => values.map(String).join());
+    return { before: sink.prepared.mock.calls.length, keys };
   };
 
   it('look at each key that was inserted once, and at no NULL', () => {
@@ -143,23 +150,22 @@ describe('foreign key checks', () => {
       ['3', null],
       ['4', '6'],
     ].map(([id = null, a = null]) => m.insert(1, [id, a, 'v']));
-    expect(look(false, ...messages)).toEqual({ before: 0, keys: ['5', '6'] });
+    expect(look(...messages)).toEqual({ before: 0, keys: ['5', '6'] });
   });
 
   it('ask the row before an update that does not say whether the key changes', () => {
-    expect(look(false, m.update(1, ['1', '5', 'v']))).toEqual({ before: 1, keys: [] });
-    expect(look(true, m.update(1, ['1', '5', 'v']))).toEqual({ before: 0, keys: ['5'] });
-    expect(look(false, m.update(1, ['1', undefined, 'v']), m.update(1, ['1', null, 'v']))).toEqual({
+    expect(look(m.update(1, ['1', '5', 'v']))).toEqual({ before: 1, keys: [] });
+    expect(look(m.update(1, ['1', undefined, 'v']), m.update(1, ['1', null, 'v']))).toEqual({
       before: 0,
       keys: [],
     });
-    expect(look(false, m.remove(1, 'K', ['1', null, null]))).toEqual({ before: 0, keys: [] });
+    expect(look(m.remove(1, 'K', ['1', null, null]))).toEqual({ before: 0, keys: [] });
   });
 
   it('know from the old row whether the key changed', () => {
     const old = { kind: 'O', row: ['1', '5', 'v'] } as const;
-    expect(look(false, m.update(1, ['1', '5', 'w'], old))).toEqual({ before: 0, keys: [] });
-    expect(look(false, m.update(1, ['1', '6', 'v'], old))).toEqual({ before: 0, keys: ['6'] });
+    expect(look(m.update(1, ['1', '5', 'w'], old))).toEqual({ before: 0, keys: [] });
+    expect(look(m.update(1, ['1', '6', 'v'], old))).toEqual({ before: 0, keys: ['6'] });
   });
 
   it('keep keys apart that look alike when they are joined', () => {
@@ -172,14 +178,14 @@ describe('foreign key checks', () => {
       ['1,1:2', ''],
       ['1', '1:2,'],
     ] as const) {
-      checks.add(t, readRowChange(m.insert(1, ['1', a, v])), 'probe');
+      checks.add(t, readRowChange(m.insert(1, ['1', a, v])));
     }
     expect(checks.size).toBe(4);
   });
 
   it('say it as PostgreSQL does', () => {
     const checks = new ForeignKeyChecks();
-    checks.add(child, readRowChange(m.insert(1, ['1', '5', null])), 'probe');
+    checks.add(child, readRowChange(m.insert(1, ['1', '5', null])));
     const [check] = [...checks];
     expect(foreignKeyViolation(check)).toMatchObject({
       sqlstate: '23503',

@@ -1,0 +1,49 @@
+import type { CatalogModule } from '../module.ts';
+
+const generatedColumns = (relation: string): string => `ARRAY(
+        SELECT a.attname FROM pg_attribute a WHERE a.attrelid = ${relation} AND a.attgenerated <> '' ORDER BY 1)`;
+
+/** What replication/apply/partition-moves.ts needs to know. These functions lock no table of a user. */
+export const PARTITION_MOVES: CatalogModule = {
+  install: `
+-- Returns the lowest table above both partitions, or null if its owner cannot move a row by an UPDATE of it.
+CREATE OR REPLACE FUNCTION multimaster.table_to_move(source regclass, target regclass) RETURNS oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  above oid[] := ARRAY(SELECT pg_partition_ancestors(source));
+  level integer := (SELECT min(array_position(above, a.relid::oid)) FROM pg_partition_ancestors(target) a);
+  ancestor oid := above[level];
+  owner oid := (SELECT c.relowner FROM pg_class c WHERE c.oid = ancestor);
+BEGIN
+  -- The UPDATE can run the code of every partition.
+  IF EXISTS (
+    WITH RECURSIVE below (relation) AS (
+      SELECT ancestor UNION ALL SELECT i.inhrelid FROM below b JOIN pg_inherits i ON i.inhparent = b.relation)
+    SELECT FROM below b JOIN pg_class c ON c.oid = b.relation
+    WHERE c.relkind = 'f' OR c.relowner <> owner AND NOT multimaster.is_superuser(c.relowner)
+  ) OR EXISTS (
+    SELECT FROM unnest(ARRAY[source, target]) p (relation)
+    WHERE ${generatedColumns('p.relation')} <> ${generatedColumns('ancestor')}
+  -- PostgreSQL refuses to move a row out of a referenced table that lies in between.
+  ) OR level > 2 AND EXISTS (
+    SELECT FROM pg_constraint k WHERE k.confrelid = ANY (above[2:level - 1]) AND k.conparentid = 0
+  ) THEN RETURN NULL; END IF;
+  RETURN ancestor;
+END
+$function$;
+
+-- Returns the columns of the partition keys above a partition, with the equality operators that prune the others.
+CREATE OR REPLACE FUNCTION multimaster.partition_keys(relation regclass) RETURNS TABLE (name name, equals text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT a.attname, format('OPERATOR(%s.%s)', o.oprnamespace::regnamespace, o.oprname)
+  FROM pg_partition_ancestors(relation) above
+  JOIN pg_partitioned_table p ON p.partrelid = above.relid
+  CROSS JOIN unnest(p.partattrs::int2[], p.partclass::oid[]) k (attnum, opclass)
+  JOIN pg_attribute a ON a.attrelid = p.partrelid AND a.attnum = k.attnum
+  JOIN pg_opclass c ON c.oid = k.opclass
+  JOIN pg_amop m ON m.amopfamily = c.opcfamily AND m.amoplefttype = c.opcintype AND m.amoprighttype = c.opcintype
+    AND m.amopstrategy = CASE p.partstrat WHEN 'h' THEN 1 ELSE 3 END
+  JOIN pg_operator o ON o.oid = m.amopopr
+$function$;
+`,
+};

@@ -1,0 +1,46 @@
+import { ArrayText } from './bulk/array-text.ts';
+import { rowsWithout } from './bulk/many-rows.ts';
+import { MANY } from './bulk/sink.ts';
+import { constant, type PlacedForeignKey } from './placed-foreign-key.ts';
+import type { TableSink } from './role-batch.ts';
+import type { TableStatements } from './statements.ts';
+import { needsOwner } from './table-access.ts';
+
+/**
+ * Logical decoding does not say whether an UPDATE has changed a foreign key, so a probe reads the row before the replay
+ * changes it. Any earlier moment of the transaction will do, because each new value since then has its own check.
+ */
+export interface Probe {
+  /** The row's key, and then the values of the foreign key. */
+  readonly values: readonly (Buffer | null)[];
+  /** The answer sets `isNew` unless the row has these values. */
+  readonly check: { isNew: boolean };
+}
+
+/** Sends the probes of one foreign key. They neither read nor lock the referenced table. */
+export function sendProbes(
+  sink: TableSink,
+  table: TableStatements,
+  placed: PlacedForeignKey,
+  probes: readonly Probe[],
+): void {
+  const ownerParses = placed.hasGenerated && needsOwner(table.info.access);
+  if (probes.length < MANY || ownerParses) {
+    for (const { values, check } of probes) {
+      const onRows = (rows: number): void => {
+        check.isNew ||= rows === 0;
+      };
+      if (ownerParses) sink.once(table.rowWithSql(placed, values.map(constant)), [], onRows);
+      else sink.prepared(table.rowWith(placed, values), onRows);
+    }
+    return;
+  }
+  const arrays = probes[0].values.map(() => new ArrayText());
+  for (const { values } of probes) for (const [at, value] of values.entries()) arrays[at].value(value);
+  const parameters = [...arrays.map((array) => array.take()), Buffer.from(`{${[...probes.keys()].join()}}`)];
+  const sql = rowsWithout(table, placed);
+  sink.ask({ key: sql, sql, parameters }, (numbers) => {
+    const changed = new Set(numbers);
+    for (const [at, { check }] of probes.entries()) check.isNew ||= changed.has(at);
+  });
+}

@@ -1,0 +1,38 @@
+import { IDENTITY_VALUES } from '../../catalog/sql/identity-columns.ts';
+import type { RowCheck, StatementSink } from './pipeline.ts';
+import type { TableSink } from './role-batch.ts';
+import type { RowStatement, TableStatements } from './statements.ts';
+
+const SET_VALUES = { key: IDENTITY_VALUES, sql: `SELECT pg_catalog.set_config('${IDENTITY_VALUES}', $1, true)` };
+
+/** The tables in which one transaction can set identity columns; see catalog/sql/identity-columns.ts. */
+export class IdentityColumns {
+  readonly #asProxy: StatementSink;
+  /** By OID, because a table's code could rename it. */
+  readonly #open = new Set<string>();
+
+  constructor(asProxy: StatementSink) {
+    this.#asProxy = asProxy;
+  }
+
+  /** Must precede the choice of a sink for a statement that has `identity`. */
+  open({ info: { oid } }: TableStatements): void {
+    if (this.#open.has(oid)) return;
+    this.#open.add(oid);
+    this.#asProxy.once('SELECT multimaster.open_identity($1)', [Buffer.from(oid)]);
+  }
+
+  /** Must precede a schema statement, TRUNCATE and PREPARE. */
+  close(): void {
+    for (const oid of this.#open) this.#asProxy.once('SELECT multimaster.close_identity($1)', [Buffer.from(oid)]);
+    this.#open.clear();
+  }
+}
+
+/** Sends the statement with the values of its identity columns, if it has any. */
+export function sendRow(sink: TableSink, statement: RowStatement, check?: RowCheck): void {
+  if (statement.identity === undefined) return sink.prepared(statement, check);
+  sink.prepared({ ...SET_VALUES, parameters: [statement.identity] });
+  sink.prepared(statement, check);
+  sink.prepared({ ...SET_VALUES, parameters: [Buffer.alloc(0)] });
+}

@@ -1,0 +1,86 @@
+import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
+import { MANY } from './bulk/sink.ts';
+import type { TableRecord } from './delayed-deletes.ts';
+import type { ReplayRole } from './role.ts';
+import { TableStatements, type TableCache } from './statements.ts';
+import { loadTableInfo, type ColumnInfo } from './table-info.ts';
+
+/** The UPDATE that has the effect of both changes. Its columns are in the order of the deleted row's partition. */
+export function asUpdate(deleted: TableRecord, inserted: TableRecord): RowChange {
+  const { row = [] } = readRowChange(inserted.record);
+  const values = new Map(inserted.table.relation.columns.map(({ name }, i) => [name, row[i]]));
+  const ordered = deleted.table.relation.columns.map(({ name }) => values.get(name));
+  return { ...readRowChange(deleted.record), type: 'update', row: ordered };
+}
+
+/**
+ * Decides how one transaction moves rows between partitions. A concurrent statement skips a row that was deleted, but
+ * fails with 40001 at one that an UPDATE of a partitioned table has moved. Where replay cannot use such an UPDATE, it
+ * locks the partition, so that other writers take their snapshots after the commit.
+ */
+export class PartitionMoves {
+  readonly #role: ReplayRole;
+  readonly #cache: TableCache;
+  readonly #settle: () => Promise<void>;
+  /** By source and target. They depend on roles, so they are not kept for the next transaction. */
+  readonly #routes = new Map<string, TableStatements | undefined>();
+  readonly #counts = new Map<TableStatements, number>();
+  readonly #locked = new Set<TableStatements>();
+
+  /** `settle` makes the connection ready for a catalog query. */
+  constructor(role: ReplayRole, cache: TableCache, settle: () => Promise<void>) {
+    this.#role = role;
+    this.#cache = cache;
+    this.#settle = settle;
+  }
+
+  /** Returns the table to update for one move, or locks the source and returns undefined. */
+  async route(source: TableStatements, target: TableStatements): Promise<TableStatements | undefined> {
+    if (this.#locked.has(source)) return undefined;
+    const key = `${source.id} ${target.id}`;
+    if (!this.#routes.has(key)) this.#routes.set(key, await this.#find(source, target));
+    const route = this.#routes.get(key);
+    const count = (this.#counts.get(source) ?? 0) + 1;
+    this.#counts.set(source, count);
+    // Without a key, each UPDATE may have to read the whole partition.
+    if (route !== undefined && (source.relation.identity !== 'f' || count <= MANY)) return route;
+    this.#locked.add(source);
+    this.#role.asProxy.once(`LOCK TABLE ${source.only} IN EXCLUSIVE MODE`);
+    return undefined;
+  }
+
+  async #find(source: TableStatements, target: TableStatements): Promise<TableStatements | undefined> {
+    await this.#settle();
+    const found = await this.#role.catalog.query(`SELECT n.nspname, c.relname
+      FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+      WHERE c.oid = (SELECT multimaster.table_to_move(${source.info.oid}, ${target.info.oid}))`);
+    if (found.length === 0) return undefined;
+    const [schema, name] = found[0] as [string, string];
+    const key = `move ${JSON.stringify([source.id, schema, name])}`;
+    const route = this.#cache.statements.get(key) ?? (await this.#through(source, schema, name));
+    this.#cache.statements.set(key, route);
+    return route;
+  }
+
+  /** Describes a partition under the name of a table above it. */
+  async #through(source: TableStatements, schema: string, name: string): Promise<TableStatements> {
+    const { catalog } = this.#role;
+    const { oid } = source.info;
+    const above = await loadTableInfo(catalog, { schema, name }, null);
+    const keys = await catalog.query(`SELECT name, equals FROM multimaster.partition_keys(${oid})`);
+    const operators = new Map(keys as [string, string][]);
+    const columns = new Map<string, ColumnInfo>();
+    for (const column of source.info.columns.values())
+      columns.set(column.name, {
+        ...column,
+        identityAlways: above.columns.get(column.name)?.identityAlways === true,
+        // A move locks the row FOR UPDATE in any case.
+        unique: false,
+        // The operator of enums does not accept a domain.
+        indexed: column.indexed || (operators.has(column.name) && column.bare === null),
+        equals: column.equals ?? operators.get(column.name) ?? null,
+      });
+    const info = { ...above, oid, columns, foreignKeys: [], isThroughAncestor: true };
+    return new TableStatements({ ...source.relation, schema, name }, info, String(++this.#cache.lookups));
+  }
+}
