@@ -12,6 +12,7 @@ import type { ContentionOptions } from './contention.ts';
 import { failover } from './failover.ts';
 import type { FailoverOptions } from './failover.ts';
 import { loading, LOADING_NAMES } from './loading.ts';
+import { locks } from './locks.ts';
 import { BenchError } from './pgbench.ts';
 import { pooler, POOLER_PARTS } from './pooler.ts';
 import type { PoolerOptions } from './pooler.ts';
@@ -145,6 +146,13 @@ function loadingCommand(): Command {
     });
 }
 
+function locksCommand(): Command {
+  return new Command('locks')
+    .description('time and memory for listing the row locks of large transactions')
+    .option('--postgres-bin <dir>', 'programs of an installed PostgreSQL (default: the one from npm)')
+    .action(({ postgresBin }: Pick<CommonFlags, 'postgresBin'>) => locks(postgresBin));
+}
+
 function poolerCommand(): Command {
   return common(new Command('pooler'))
     .description('queries beside pgbouncer, large results beside no proxy, and the memory of idle clients')
@@ -276,6 +284,7 @@ const program = new Command('bench')
   .addCommand(contentionCommand())
   .addCommand(failoverCommand())
   .addCommand(loadingCommand())
+  .addCommand(locksCommand())
   .addCommand(poolerCommand())
   .addCommand(profileCommand())
   .addCommand(sysbenchCommand())

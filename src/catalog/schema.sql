@@ -5500,7 +5500,6 @@ BEGIN
       USING relation::text, places;
     RETURN;
   END IF;
-  -- concat() calls the type's output function, whereas a cast to text can be the owner's.
   SELECT string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
     string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
   INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);
@@ -5520,6 +5519,63 @@ BEGIN
   END LOOP;
   RAISE EXCEPTION 'could not serialize access due to concurrent updates of locked rows of table %', relation
     USING ERRCODE = 'serialization_failure';
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.open_locked_rows_by_alias(relation regclass, columns name[], places tid[],
+  holder xid) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  locked refcursor := 'pgmm_locked_rows';
+  alias regclass := pg_nextoid('pg_class', 'oid', 'pg_class_oid_index');
+  texts text;
+  fields text;
+  answer json;
+BEGIN
+  -- The owner's code may have taken some before open_locked_rows() failed.
+  PERFORM pg_advisory_unlock_all();
+  SELECT string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
+    string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
+  INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);
+  DECLARE
+    is_done boolean := false;
+  BEGIN
+    -- The holder's lock protects the file, but the holder may end at any time. Whoever then drops or replaces the
+    -- file has to change this row first.
+    PERFORM FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' FOR SHARE;
+    IF NOT FOUND OR NOT EXISTS (
+      SELECT FROM pg_locks l WHERE l.granted GROUP BY l.virtualtransaction
+      HAVING bool_or(l.transactionid = holder AND l.mode = 'ExclusiveLock')
+        AND bool_and(l.mode <> 'AccessExclusiveLock') FILTER (
+          WHERE l.locktype = 'relation' AND l.relation = open_locked_rows_by_alias.relation))
+    THEN
+      RAISE EXCEPTION 'could not obtain lock on relation %', relation USING ERRCODE = 'lock_not_available';
+    END IF;
+    EXECUTE (
+      SELECT format('INSERT INTO pg_class SELECT %s FROM pg_class WHERE oid = $1',
+        string_agg(coalesce(changes ->> a.attname, a.attname), ', ' ORDER BY a.attnum))
+      FROM pg_attribute a, CAST($json${"oid":"$2","relname":"concat('alias ', $2)","relnamespace":"'multimaster'::regnamespace","reltype":"0","relchecks":"0","relhasindex":"false","relhasrules":"false","relhastriggers":"false","relhassubclass":"false","relrowsecurity":"false","relispartition":"false"}$json$ AS json) changes
+      WHERE a.attrelid = 'pg_class'::regclass AND a.attnum > 0) USING relation, alias;
+    EXECUTE (
+      SELECT format('INSERT INTO pg_attribute SELECT %s FROM pg_attribute WHERE attrelid = $1',
+        string_agg(coalesce(changes ->> a.attname, a.attname), ', ' ORDER BY a.attnum))
+      FROM pg_attribute a, CAST($json${"attrelid":"$2","atthasdef":"false","attnotnull":"false","attgenerated":"''"}$json$ AS json) changes
+      WHERE a.attrelid = 'pg_attribute'::regclass AND a.attnum > 0) USING relation, alias;
+    -- Nothing would remove the statistics of the alias. A scan by ctid prunes no page.
+    SET LOCAL track_counts = off;
+    SET LOCAL enable_seqscan = off;
+    SET LOCAL enable_tidscan = on;
+    EXECUTE format('SELECT json_agg(ARRAY[%s]::text[]) FROM ONLY %s '
+      'WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', texts, alias)
+      INTO answer USING alias::text, places;
+    is_done := true;
+    RAISE SQLSTATE 'PGMM5';
+  EXCEPTION WHEN SQLSTATE 'PGMM5' THEN
+    IF NOT is_done THEN RAISE; END IF;
+  END;
+  -- The transaction has an ID now, but nothing to keep.
+  SET LOCAL synchronous_commit = off;
+  OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
 END
 $function$;
 

@@ -3,9 +3,10 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vites
 import { createCatalog } from '../../src/catalog/install.ts';
 import { decodeLocks, type Locks } from '../../src/replication/row-locks/lock-record.ts';
 import { LockSurvey } from '../../src/replication/row-locks/lock-survey.ts';
+import { OpenTransactionLocks } from '../../src/replication/row-locks/open-locks.ts';
 import { connectForText } from '../../src/postgres/text-settings.ts';
 import { lsn, parseLsn, type Lsn } from '../../src/runtime/ids.ts';
-import type { ServerConnection } from '../../src/postgres/connection.ts';
+import type { ConnectionOptions, ServerConnection } from '../../src/postgres/connection.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { WITNESS } from './witness.ts';
@@ -22,10 +23,20 @@ function described(locks: Locks): string[] {
   return [...locks.tables.map(({ table, mode }) => `table ${table} ${mode}`), ...rows];
 }
 
+/** The same for records that follow each other in one buffer. */
+function describedList(list: Uint8Array | undefined): string[] {
+  const locks: string[][] = [];
+  for (let rest = Buffer.from(list ?? []); rest.length > 0; rest = rest.subarray(4 + rest.readUInt32BE(0)))
+    locks.push(described(decodeLocks(rest.subarray(4, 4 + rest.readUInt32BE(0)))));
+  return locks.flat();
+}
+
 describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %s', (_name, bin) => {
   let postgres: TestPostgres;
   let client: pg.Client;
   let other: pg.Client;
+  let migrator: pg.Client;
+  let options: ConnectionOptions;
   let connection: ServerConnection;
   let survey: LockSurvey;
   let count = 0;
@@ -36,13 +47,15 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     client = await postgres.connect({ options: '-c synchronous_commit=local' });
     other = await postgres.connect({ options: '-c synchronous_commit=local' });
     await createCatalog(client);
-    connection = await connectForText({
+    migrator = await postgres.connect({ options: '-c synchronous_commit=local' });
+    options = {
       host: postgres.host,
       port: postgres.port,
       user: 'postgres',
       database: 'postgres',
       applicationName: 'survey',
-    });
+    };
+    connection = await connectForText(options);
     survey = await LockSurvey.open(connection, 'live');
     // Keeps the WAL of whatever is under way, as a node's live slot does.
     await client.query("SELECT pg_create_logical_replication_slot('live', 'pgoutput', false, true)");
@@ -76,8 +89,25 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     return parseLsn(rows[0].at);
   }
 
-  /** What is found after these statements and PREPARE; `between` runs on another connection after the first. */
-  async function found(statements: readonly string[], between: readonly string[] = []): Promise<string[]> {
+  /** Returns when the migration waits for a lock. It is rolled back after it has run. */
+  async function queue(migration: string): Promise<{ done: Promise<unknown> }> {
+    const done = migrator.query(`BEGIN; ${migration}; ROLLBACK`);
+    await waitFor(
+      'the migration waits',
+      async () => (await other.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount === 1,
+    );
+    return { done };
+  }
+
+  /**
+   * What is found after these statements and PREPARE; `between` runs on another connection after the first, and
+   * `migration` waits for the transaction during the survey.
+   */
+  async function found(
+    statements: readonly string[],
+    between: readonly string[] = [],
+    migration?: string,
+  ): Promise<string[]> {
     const gid = `g${++count}`;
     const from = await position();
     await client.query('BEGIN');
@@ -91,7 +121,11 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
       [gid],
     );
     const question = { xid: Number(rows[0].xid), from, to: await position() };
-    const records = await survey.look(question).finally(() => client.query(`ROLLBACK PREPARED '${gid}'`));
+    const queued = migration === undefined ? undefined : await queue(migration);
+    const records = await survey.look(question).finally(async () => {
+      await client.query(`ROLLBACK PREPARED '${gid}'`);
+      await queued?.done;
+    });
     return records.flatMap((record) => described(decodeLocks(record.subarray(4)))).sort();
   }
 
@@ -261,6 +295,121 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     const rows = await found(['SELECT FROM t WHERE a >= 1000 FOR UPDATE']);
     expect(rows).toHaveLength(5000);
     expect(new Set(rows).size).toBe(5000);
+  });
+
+  it('does not confuse a row with a rolled-back version that had its place', async () => {
+    const from = await position();
+    await client.query('BEGIN; SAVEPOINT s');
+    const undone = await client.query('UPDATE parent SET v = 1 WHERE id = 3 RETURNING ctid');
+    await client.query('ROLLBACK TO s');
+    await other.query('VACUUM parent');
+    expect((await other.query('INSERT INTO parent VALUES (99) RETURNING ctid')).rows).toEqual(undone.rows);
+    await client.query('SELECT FROM parent WHERE id = 99 FOR UPDATE');
+    const list = await (await openLocks(from)).list().finally(() => client.query('ROLLBACK'));
+    expect(describedList(list)).toEqual(['table parent ROW SHARE', 'parent UPDATE 99']);
+  });
+
+  describe('while a migration waits for it', () => {
+    it.each([
+      'ALTER TABLE t ADD w int',
+      'ALTER TABLE t ALTER a TYPE bigint',
+      'DROP TABLE t',
+      'TRUNCATE t',
+      'REINDEX INDEX t_pkey',
+    ])('finds the rows: %s', async (migration) => {
+      const statements = ['SELECT FROM t WHERE a = 3 FOR KEY SHARE', 'SELECT FROM t WHERE a = 4 FOR UPDATE'];
+      expect(await found(statements, ['UPDATE t SET v = 1 WHERE a = 3'], migration)).toEqual([
+        't KEY SHARE 3|k3',
+        't UPDATE 4|k4',
+      ]);
+      const sameFile = "SELECT relname FROM pg_class WHERE relfilenode = pg_relation_filenode('t')";
+      expect((await other.query(sameFile)).rows).toEqual([{ relname: 't' }]);
+      expect((await other.query('TABLE t')).rowCount).toBe(50);
+    });
+
+    it('finds the rows of a partition', async () => {
+      const locks = await found(['SELECT FROM part WHERE id = 9 FOR UPDATE'], [], 'TRUNCATE part_low');
+      expect(locks).toEqual(['part_low UPDATE 9']);
+    });
+
+    it("reads dropped, added and toasted columns correctly, and runs no user's code", async () => {
+      await client.query(`CREATE ROLE app; GRANT CREATE ON SCHEMA public TO app; SET ROLE app; ${WITNESS};
+        CREATE DOMAIN checked AS int CHECK (witness(VALUE) IS NOT NULL);
+        CREATE TABLE odd (gone bigint, a checked NOT NULL CHECK (a > 0), twice int GENERATED ALWAYS AS (a * 2) STORED,
+          long text, nothing bool);
+        ALTER TABLE odd ALTER long SET STORAGE EXTERNAL; CREATE INDEX ON odd ((a + witness(1)));
+        INSERT INTO odd (gone, a, long) VALUES (7, 1, repeat('é', 9000));
+        ALTER TABLE odd DROP gone, ADD "P q" text[] DEFAULT '{x}', ENABLE ROW LEVEL SECURITY; RESET ROLE`);
+      const locks = await found(['SET LOCAL ROLE app; SELECT FROM odd FOR SHARE'], [], 'LOCK odd').finally(() =>
+        client.query('DROP OWNED BY app CASCADE; DROP ROLE app'),
+      );
+      expect(locks).toEqual([`odd SHARE 1|${'é'.repeat(9000)}|NULL|{x}`]);
+    });
+
+    it('fails if it cannot keep the migration from replacing the file', async () => {
+      const locks = found(['SELECT FROM t WHERE a = 3 FOR UPDATE'], [], 'GRANT SELECT ON t TO PUBLIC; TRUNCATE t');
+      await expect(locks).rejects.toMatchObject({ sqlstate: '55P03' });
+    });
+
+    it('reads no table that the transaction does not hold', async () => {
+      const read = "SELECT multimaster.open_locked_rows_by_alias('t', '{a}', '{}', pg_current_xact_id()::xid)";
+      await expect(other.query(read)).rejects.toMatchObject({ code: '55P03' });
+    });
+  });
+
+  it('finds rows of a table whose index the transaction has rebuilt', async () => {
+    const locks = await found(['SELECT FROM t WHERE a = 3 FOR UPDATE', 'REINDEX INDEX t_pkey']);
+    expect(locks).toEqual(['t UPDATE 3|k3', 'table t SHARE']);
+  });
+
+  async function openLocks(from: Lsn): Promise<OpenTransactionLocks> {
+    const { rows } = await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid');
+    const flushWal = async (): Promise<void> => {
+      await other.query("SELECT pg_logical_emit_message(true, 'x', 'x')");
+    };
+    return new OpenTransactionLocks(() => ({ connection: options, slot: 'live', flushWal }), rows[0].pid, from);
+  }
+
+  describe('while it is still open', () => {
+    const TABLE = 'table parent ROW EXCLUSIVE';
+    let open: OpenTransactionLocks;
+
+    beforeEach(async () => {
+      open = await openLocks(await position());
+      await client.query('BEGIN');
+      return () => client.query('ROLLBACK');
+    });
+
+    async function afterUpdate(condition: string): Promise<string[]> {
+      await client.query(`UPDATE parent SET v = v + 1 WHERE ${condition}`);
+      return describedList(await open.list());
+    }
+
+    it('lists the new rows of a large batch, and all rows now and then', async () => {
+      await other.query('INSERT INTO parent SELECT generate_series(51, 3550)');
+      expect(await afterUpdate('id > 50')).toHaveLength(3501);
+      expect(await afterUpdate('id = 1')).toEqual([TABLE, 'parent NO KEY UPDATE 1']);
+      expect(await open.list()).toBeUndefined();
+      expect(await afterUpdate('id = 2')).toEqual([TABLE, 'parent NO KEY UPDATE 2']);
+      expect(await afterUpdate('id = 3')).toHaveLength(3504);
+      await client.query('DELETE FROM parent WHERE id = 1');
+      const lists = await Promise.all([open.list(), open.list()]);
+      expect(describedList(lists[0]).filter((lock) => lock.startsWith('parent'))).toEqual(['parent UPDATE 1']);
+      expect(lists[1]).toBeUndefined();
+    });
+
+    it('lists the table instead of more than 50,000 rows', async () => {
+      await other.query('INSERT INTO parent SELECT generate_series(51, 50001)');
+      expect(await afterUpdate('true')).toEqual([TABLE, 'table parent EXCLUSIVE']);
+    });
+
+    it('lists the rows while a migration waits', async () => {
+      await afterUpdate('id = 1');
+      const { done } = await queue('ALTER TABLE parent ADD w int');
+      expect(await afterUpdate('id = 2')).toEqual([TABLE, 'parent NO KEY UPDATE 1', 'parent NO KEY UPDATE 2']);
+      await client.query('ROLLBACK');
+      await done;
+    });
   });
 
   it('says so when the WAL is not there', async () => {

@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { undone } from './table-owner.ts';
 
 /** The cursor that `open_locked_rows` opens. */
 export const LOCKED_ROWS_CURSOR = 'pgmm_locked_rows';
@@ -7,8 +8,48 @@ export const LOCKED_ROWS_CURSOR = 'pgmm_locked_rows';
 const ATTEMPTS = 100;
 
 /**
- * Reads the keys of locked rows for replication/row-locks/lock-survey.ts. Under FOR KEY SHARE, other transactions may
+ * Assigns `texts`, the expressions for the columns as text, and `fields`, which read those from a JSON array. concat()
+ * calls the type's output function, whereas a cast to text can be the owner's.
+ */
+const AS_TEXTS = `SELECT string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
+    string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
+  INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);`;
+
+/** Copies the rows of `relation` in a catalog, whose columns depend on the release. `$2` is the OID of the alias. */
+const copyRows = (catalog: string, key: string, changes: Readonly<Record<string, string>>): string => `EXECUTE (
+      SELECT format('INSERT INTO ${catalog} SELECT %s FROM ${catalog} WHERE ${key} = $1',
+        string_agg(coalesce(changes ->> a.attname, a.attname), ', ' ORDER BY a.attnum))
+      FROM pg_attribute a, CAST($json$${JSON.stringify({ [key]: '$2', ...changes })}$json$ AS json) changes
+      WHERE a.attrelid = '${catalog}'::regclass AND a.attnum > 0) USING relation, alias;`;
+
+const ALIAS_CLASS = copyRows('pg_class', 'oid', {
+  relname: `concat('alias ', $2)`,
+  relnamespace: `'multimaster'::regnamespace`,
+  reltype: '0',
+  relchecks: '0',
+  relhasindex: 'false',
+  relhasrules: 'false',
+  relhastriggers: 'false',
+  relhassubclass: 'false',
+  relrowsecurity: 'false',
+  relispartition: 'false',
+});
+const ALIAS_COLUMNS = copyRows('pg_attribute', 'attrelid', {
+  atthasdef: 'false',
+  attnotnull: 'false',
+  attgenerated: `''`,
+});
+
+/**
+ * Reads the keys of locked rows for replication/row-locks/row-keys.ts. Under FOR KEY SHARE, other transactions may
  * have updated a row since, so `currtid2` finds its current version.
+ *
+ * A query of the table queues behind an ALTER TABLE that waits for the holder of the rows. PostgreSQL lets only that
+ * holder pass, and a prepared transaction runs no queries. The rows are then read through an _alias_: a copy of the
+ * table's catalog rows, which has another OID and so another lock, but the same file and shared buffers. The alias is
+ * always rolled back, so no other session sees it. It has no index, constraint or policy, and thus no code of a user.
+ *
+ * CREATE TABLE must not make the alias: PostgreSQL prunes a new table without regard to other sessions' snapshots.
  */
 export const LOCKED_ROWS: CatalogModule = {
   install: `
@@ -29,10 +70,7 @@ BEGIN
       USING relation::text, places;
     RETURN;
   END IF;
-  -- concat() calls the type's output function, whereas a cast to text can be the owner's.
-  SELECT string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
-    string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
-  INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);
+  ${AS_TEXTS}
   -- The owner may lack the privilege for currtid2(), so a row can move between that call and the query.
   FOR attempt IN 1..${ATTEMPTS} LOOP
     moved := ARRAY(SELECT currtid2(relation::text, p) FROM unnest(places) p);
@@ -49,6 +87,45 @@ BEGIN
   END LOOP;
   RAISE EXCEPTION 'could not serialize access due to concurrent updates of locked rows of table %', relation
     USING ERRCODE = 'serialization_failure';
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.open_locked_rows_by_alias(relation regclass, columns name[], places tid[],
+  holder xid) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  locked refcursor := '${LOCKED_ROWS_CURSOR}';
+  alias regclass := pg_nextoid('pg_class', 'oid', 'pg_class_oid_index');
+  texts text;
+  fields text;
+  answer json;
+BEGIN
+  -- The owner's code may have taken some before open_locked_rows() failed.
+  PERFORM pg_advisory_unlock_all();
+  ${AS_TEXTS}
+  ${undone(`-- The holder's lock protects the file, but the holder may end at any time. Whoever then drops or replaces the
+    -- file has to change this row first.
+    PERFORM FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' FOR SHARE;
+    IF NOT FOUND OR NOT EXISTS (
+      SELECT FROM pg_locks l WHERE l.granted GROUP BY l.virtualtransaction
+      HAVING bool_or(l.transactionid = holder AND l.mode = 'ExclusiveLock')
+        AND bool_and(l.mode <> 'AccessExclusiveLock') FILTER (
+          WHERE l.locktype = 'relation' AND l.relation = open_locked_rows_by_alias.relation))
+    THEN
+      RAISE EXCEPTION 'could not obtain lock on relation %', relation USING ERRCODE = 'lock_not_available';
+    END IF;
+    ${ALIAS_CLASS}
+    ${ALIAS_COLUMNS}
+    -- Nothing would remove the statistics of the alias. A scan by ctid prunes no page.
+    SET LOCAL track_counts = off;
+    SET LOCAL enable_seqscan = off;
+    SET LOCAL enable_tidscan = on;
+    EXECUTE format('SELECT json_agg(ARRAY[%s]::text[]) FROM ONLY %s '
+      'WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', texts, alias)
+      INTO answer USING alias::text, places;`)}
+  -- The transaction has an ID now, but nothing to keep.
+  SET LOCAL synchronous_commit = off;
+  OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
 END
 $function$;
 `,

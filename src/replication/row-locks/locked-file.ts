@@ -1,0 +1,180 @@
+import { setImmediate } from 'node:timers/promises';
+import type { RelationFile } from './wal-record.ts';
+
+/** FOR KEY SHARE, FOR SHARE, FOR NO KEY UPDATE, FOR UPDATE, in this order. */
+export type LockStrength = 0 | 1 | 2 | 3;
+export const NO_LOCK = -1;
+
+/** The lock that a change takes, or `LEFT_PARTITION` for a row that an UPDATE has moved to another partition. */
+export type Change = LockStrength | typeof LEFT_PARTITION;
+export const LEFT_PARTITION = 4;
+
+/** The ctid of a row version as one integer: blocks have 32 bits, and offsets 16. */
+export type Place = number;
+export const place = (block: number, offset: number): Place => block * 65_536 + offset;
+const blockOf = (at: Place): number => Math.floor(at / 65_536);
+const offsetOf = (at: Place): number => at & 0xffff;
+export const formatPlace = (at: Place): string => `(${blockOf(at)},${offsetOf(at)})`;
+
+/** A list of MultiXactIds, the newest first. */
+export interface Multixacts {
+  readonly id: number;
+  readonly older: Multixacts | undefined;
+}
+
+export interface RowLock {
+  readonly place: Place;
+  /** A LockStrength or NO_LOCK. The members of the multixacts may have a stronger lock. */
+  readonly strength: number;
+  readonly multixacts: Multixacts | undefined;
+}
+
+/** Which rows to list. */
+export interface RowChoice {
+  /** Includes the locks that UPDATE and DELETE take by themselves. */
+  readonly withChanged: boolean;
+  /** Omits the rows whose locks were complete before this round. */
+  readonly sinceRound: number;
+}
+
+/** What the files of one transaction share. */
+export interface TransactionState {
+  /** The subtransactions that were rolled back. */
+  readonly aborted: ReadonlySet<number>;
+  readonly round: number;
+}
+
+/** Everything that the transaction holds of a row. If subtransaction `xid` is rolled back, `before` applies again. */
+interface RowState {
+  readonly xid: number;
+  readonly round: number;
+  readonly locked: number;
+  readonly changed: number;
+  readonly multixacts: Multixacts | undefined;
+  readonly before: RowState | undefined;
+}
+
+/** Has an array for each block. A Map with an entry for each row would stall the process whenever it grows. */
+class PlaceMap<Value> {
+  readonly blocks = new Map<number, (Value | undefined)[]>();
+
+  get(at: Place): Value | undefined {
+    return this.blocks.get(blockOf(at))?.[offsetOf(at)];
+  }
+
+  set(at: Place, value: Value): void {
+    let values = this.blocks.get(blockOf(at));
+    if (values === undefined) this.blocks.set(blockOf(at), (values = []));
+    values[offsetOf(at)] = value;
+  }
+}
+
+/** Rows that are looked up by one statement, and that one record names. */
+const BATCH = 1000;
+/** Rows that are examined before the event loop runs again. */
+const WITHOUT_PAUSE = 20_000;
+
+/**
+ * The rows of one relation that a transaction has locked or changed. Each event takes constant time. A row is known by
+ * its _original_ place, where other transactions see it, however often this transaction has updated it.
+ */
+export class LockedFile {
+  readonly file: RelationFile;
+  readonly #transaction: TransactionState;
+  readonly #rows = new PlaceMap<RowState>();
+  /** For each version that an UPDATE has written: the row's original place, and the subtransaction. */
+  readonly #originals = new PlaceMap<Place>();
+  readonly #writers = new PlaceMap<number>();
+  /** The rows of one statement share this object. */
+  #latest: RowState | undefined;
+
+  constructor(file: RelationFile, transaction: TransactionState) {
+    this.file = file;
+    this.#transaction = transaction;
+  }
+
+  lock(xid: number, at: Place, strength: LockStrength): void {
+    this.#raise(xid, at, strength, NO_LOCK);
+  }
+
+  lockInMultixact(xid: number, at: Place, multixact: number): void {
+    this.#raise(xid, at, NO_LOCK, NO_LOCK, multixact);
+  }
+
+  change(xid: number, at: Place, change: Change): void {
+    this.#raise(xid, at, NO_LOCK, change);
+  }
+
+  move(xid: number, from: Place, to: Place): void {
+    this.#originals.set(to, this.#original(from));
+    this.#writers.set(to, xid);
+  }
+
+  /** PostgreSQL may give the place of a version that was rolled back to another row. */
+  #original(at: Place): Place {
+    const writer = this.#writers.get(at);
+    return writer === undefined || this.#transaction.aborted.has(writer) ? at : this.#originals.get(at)!;
+  }
+
+  #surviving(newest: RowState | undefined): RowState | undefined {
+    let state = newest;
+    while (state !== undefined && this.#transaction.aborted.has(state.xid)) state = state.before;
+    return state;
+  }
+
+  /** A rollback that undoes a lock undoes all later ones too, so a lock that adds nothing need not be recorded. */
+  #raise(xid: number, at: Place, lock: number, change: number, multixact?: number): void {
+    const original = this.#original(at);
+    const before = this.#surviving(this.#rows.get(original));
+    const older = before?.multixacts;
+    const state: RowState = {
+      xid,
+      round: this.#transaction.round,
+      locked: Math.max(lock, before?.locked ?? NO_LOCK),
+      changed: Math.max(change, before?.changed ?? NO_LOCK),
+      multixacts: multixact === undefined || multixact === older?.id ? older : { id: multixact, older },
+      before,
+    };
+    if (before !== undefined && holdSame(before, state)) return this.#rows.set(original, before);
+    if (this.#latest === undefined || !areEqual(this.#latest, state)) this.#latest = state;
+    this.#rows.set(original, this.#latest);
+  }
+
+  /** Lists the rows in batches, none of them empty. The event loop runs meanwhile, but must add no events here. */
+  async *batches({ withChanged, sinceRound }: RowChoice): AsyncIterable<RowLock[]> {
+    const batch: RowLock[] = [];
+    let examined = 0;
+    for (const [block, states] of this.#rows.blocks) {
+      for (let offset = 0; offset < states.length; offset++) {
+        if (states[offset] === undefined) continue;
+        const state = this.#surviving(states[offset]);
+        const isChosen = state !== undefined && state.round >= sinceRound;
+        const lock = isChosen ? rowLock(place(block, offset), state, withChanged) : undefined;
+        if (lock !== undefined) batch.push(lock);
+        if (batch.length === BATCH) yield batch.splice(0);
+        if (++examined % WITHOUT_PAUSE === 0) await setImmediate();
+      }
+    }
+    if (batch.length > 0) yield batch;
+  }
+
+  /** Counts the rows, but stops soon after `limit`. */
+  async count(choice: RowChoice, limit: number): Promise<number> {
+    let count = 0;
+    for await (const batch of this.batches(choice)) if ((count += batch.length) > limit) break;
+    return count;
+  }
+}
+
+const holdSame = (a: RowState, b: RowState): boolean =>
+  a.locked === b.locked && a.changed === b.changed && a.multixacts?.id === b.multixacts?.id;
+
+const areEqual = (a: RowState, b: RowState): boolean =>
+  a.xid === b.xid && a.round === b.round && a.before === b.before && holdSame(a, b);
+
+function rowLock(at: Place, { locked, changed, multixacts }: RowState, withChanged: boolean): RowLock | undefined {
+  // A move is replayed as DELETE and INSERT, so a waiter would skip the row. It must fail instead, as on one server.
+  if (changed === LEFT_PARTITION) return undefined;
+  const mayExceedChange = locked > changed || (multixacts !== undefined && changed < 3);
+  return withChanged || mayExceedChange ? { place: at, strength: Math.max(locked, changed), multixacts } : undefined;
+}

@@ -1,0 +1,124 @@
+import { LOCKED_ROWS_CURSOR } from '../../catalog/sql/locked-rows.ts';
+import type { ServerConnection } from '../../postgres/connection.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { literal } from '../../runtime/sql-text.ts';
+import { FrontendWriter } from '../../wire/frontend.ts';
+import { tableName } from '../apply/statements.ts';
+import { byteRows, type ByteRow } from './byte-rows.ts';
+import type { LockMode, RowLocks } from './lock-record.ts';
+import { formatPlace, NO_LOCK, type LockStrength, type Place, type RowLock } from './locked-file.ts';
+import type { TransactionLocks } from './transaction-locks.ts';
+
+export type LockedTable = Omit<RowLocks, 'mode' | 'rows'>;
+
+/** Bytes of rows without a key that one record names: the other nodes read their whole table for each. */
+const KEYLESS_SIZE = 4 * 1024 * 1024;
+const MULTIXACTS_AT_ONCE = 1000;
+
+const MODES: readonly LockMode[] = ['KEY SHARE', 'SHARE', 'NO KEY UPDATE', 'UPDATE'];
+/** As pg_get_multixact_members() calls them: locks, then updates. */
+const MEMBER_MODES: ReadonlyMap<string, LockStrength> = new Map([
+  ['keysh', 0],
+  ['sh', 1],
+  ['fornokeyupd', 2],
+  ['nokeyupd', 2],
+  ['forupd', 3],
+  ['upd', 3],
+]);
+
+/** PostgreSQL can report a lock timeout as a cancel request, if the lock is granted in the same moment. */
+const LOCK_TIMEOUTS: ReadonlySet<string> = new Set(['55P03', '57014']);
+
+/**
+ * Finds the keys of one table's locked rows, which no other transaction can have changed. A row that the transaction
+ * has inserted is not visible from here, and no other node knows it either.
+ */
+export class RowKeys {
+  readonly #connection: ServerConnection;
+  readonly #table: LockedTable;
+  readonly #transaction: TransactionLocks;
+  /** True once a lock of the table, or of one of its indexes, was not available. */
+  #needsAlias = false;
+
+  constructor(connection: ServerConnection, table: LockedTable, transaction: TransactionLocks) {
+    this.#connection = connection;
+    this.#table = table;
+    this.#transaction = transaction;
+  }
+
+  async *of(batches: AsyncIterable<readonly RowLock[]>): AsyncIterable<RowLocks> {
+    const table = this.#table;
+    const groups = MODES.map((mode) => ({ mode, rows: [] as ByteRow[], size: 0 }));
+    for await (const batch of batches) {
+      for (const [strength, places] of await this.#byStrength(batch)) {
+        const group = groups[strength];
+        for (const row of await this.#keys(places)) {
+          group.rows.push(row);
+          for (const value of row) group.size += 8 + (value?.length ?? 0);
+        }
+        if (group.rows.length === 0 || (!table.byKey && group.size < KEYLESS_SIZE)) continue;
+        group.size = 0;
+        yield { ...table, mode: group.mode, rows: group.rows.splice(0) };
+      }
+    }
+    for (const { mode, rows } of groups) if (rows.length > 0) yield { ...table, mode, rows };
+  }
+
+  async #byStrength(rows: readonly RowLock[]): Promise<Map<number, Place[]>> {
+    const shared = await this.#memberStrengths([...new Set(rows.flatMap(multixactsOf))]);
+    const places = new Map<number, Place[]>();
+    for (const row of rows) {
+      const strength = multixactsOf(row).reduce((most, id) => Math.max(most, shared.get(id) ?? NO_LOCK), row.strength);
+      if (strength === NO_LOCK) continue;
+      const list = places.get(strength) ?? [];
+      list.push(row.place);
+      places.set(strength, list);
+    }
+    return places;
+  }
+
+  /** Returns the transaction's strongest lock in each multixact. */
+  async #memberStrengths(multixacts: readonly number[]): Promise<Map<number, number>> {
+    const strengths = new Map<number, number>();
+    for (let at = 0; at < multixacts.length; at += MULTIXACTS_AT_ONCE) {
+      const members = await this.#connection.query(`SELECT id, m.xid, m.mode
+        FROM pg_catalog.unnest('{${multixacts.slice(at, at + MULTIXACTS_AT_ONCE).join(',')}}'::pg_catalog.xid[]) id,
+          pg_catalog.pg_get_multixact_members(id) m`);
+      for (const [id, xid, mode] of members) {
+        if (!this.#transaction.includes(Number(xid))) continue;
+        const strength = MEMBER_MODES.get(mode ?? '') ?? NO_LOCK;
+        strengths.set(Number(id), Math.max(strength, strengths.get(Number(id)) ?? NO_LOCK));
+      }
+    }
+    return strengths;
+  }
+
+  /** A request for a lock may queue behind one that waits for the transaction, whose commit waits for these keys. */
+  async #keys(places: readonly Place[]): Promise<ByteRow[]> {
+    const { schema, table, columns } = this.#table;
+    const rows = `${literal(tableName({ schema, name: table }))}, ARRAY[${columns.map(literal).join(', ')}]::name[],
+      '{"${places.map(formatPlace).join('","')}"}'`;
+    if (!this.#needsAlias) {
+      try {
+        return await this.#fetch(`open_locked_rows(${rows})`, '1ms');
+      } catch (error) {
+        if (!(error instanceof PgError) || !LOCK_TIMEOUTS.has(error.sqlstate)) throw error;
+        this.#needsAlias = true;
+      }
+    }
+    return await this.#fetch(`open_locked_rows_by_alias(${rows}, '${this.#transaction.xid}')`, '1s');
+  }
+
+  async #fetch(call: string, lockTimeout: string): Promise<ByteRow[]> {
+    const sql = `SET LOCAL lock_timeout = '${lockTimeout}'; SELECT multimaster.${call};
+      FETCH ALL FROM ${LOCKED_ROWS_CURSOR}`;
+    // The first row is the function's result.
+    return (await byteRows(this.#connection, new FrontendWriter(sql.length + 64).query(sql).take())).slice(1);
+  }
+}
+
+function multixactsOf({ multixacts }: RowLock): number[] {
+  const ids: number[] = [];
+  for (let one = multixacts; one !== undefined; one = one.older) ids.push(one.id);
+  return ids;
+}
