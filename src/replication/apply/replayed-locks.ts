@@ -1,8 +1,8 @@
-import { literal } from '../../runtime/sql-text.ts';
+import { literal, quote } from '../../runtime/sql-text.ts';
 import type { Relation } from '../pgoutput/messages.ts';
 import type { RowLocks } from '../row-locks/lock-record.ts';
 import { ArrayText } from './bulk/array-text.ts';
-import { indexedColumn, lockByImage } from './bulk/many-rows.ts';
+import { columnInfo, indexedColumn, lockByImage } from './bulk/many-rows.ts';
 import { MANY } from './bulk/sink.ts';
 import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES } from './planning.ts';
 import type { RolePipeline } from './role-pipeline.ts';
@@ -28,10 +28,39 @@ export function lockedRelation(schema: string, { table, columns, byKey }: RowLoc
   };
 }
 
+/**
+ * Returns a statement that locks rows by an array for each column of their key, unless some column has no such array. A
+ * subquery with a locking clause is planned by itself, so it uses the key's index whatever the statistics say.
+ */
+function lockByKeys(table: TableStatements, { columns, mode }: RowLocks): string | undefined {
+  const arrays: string[] = [];
+  const conditions: string[] = [];
+  for (const [i, name] of columns.entries()) {
+    const { array = null, equals } = columnInfo(table, i) ?? {};
+    if (array === null) return undefined;
+    arrays.push(`pg_catalog.unnest($${i + 1}::${array}) AS v${i}`);
+    conditions.push(`t.${quote(name)} ${equals ?? '='} s.v${i}`);
+  }
+  return `SELECT pg_catalog.count(*) FROM (SELECT ${arrays.join(', ')}) s,
+    LATERAL (SELECT FROM ONLY ${table.name} t WHERE ${conditions.join(' AND ')} FOR ${mode}) l`;
+}
+
+function columnArray(rows: readonly (readonly (Buffer | null)[])[], column: number): Buffer {
+  const array = new ArrayText();
+  for (const row of rows) array.value(row[column]);
+  return array.take();
+}
+
 /** A row that is not here was removed by a transaction whose own replay will meet the lock at the origin. */
 export async function lockRows(pipeline: RolePipeline, table: TableStatements, locked: RowLocks): Promise<void> {
   const { byKey, mode } = locked;
   const rows = locked.rows.map((row) => row.map((value) => value && Buffer.from(value)));
+  const byKeys = byKey && rows.length >= MANY ? lockByKeys(table, locked) : undefined;
+  if (byKeys !== undefined) {
+    const keys = locked.columns.map((_, i) => columnArray(rows, i));
+    pipeline.forTable(table.info.access, 'ROW SHARE').once(byKeys, keys);
+    return await pipeline.room();
+  }
   if (byKey || rows.length < MANY || table.writtenColumns.length === 0) {
     for (const row of rows) {
       pipeline.forTable(table.info.access, 'ROW SHARE').prepared(table.lock(row, byKey, mode));
@@ -39,11 +68,7 @@ export async function lockRows(pipeline: RolePipeline, table: TableStatements, l
     }
     return;
   }
-  const parameters = table.writtenColumns.map((i) => {
-    const array = new ArrayText();
-    for (const row of rows) array.value(row[i]);
-    return array.take();
-  });
+  const parameters = table.writtenColumns.map((i) => columnArray(rows, i));
   const sink = pipeline.forTable(table.info.access, 'ROW SHARE');
   for (const sql of [MANY_VALUES, IN_ANY_ORDER]) sink.once(sql);
   const indexed = indexedColumn(table, (i) => !rows.every((row) => Buffer.isBuffer(row[i])));
