@@ -1,9 +1,11 @@
+import type { ErrorReport } from '../commit/core/types.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { LogIndex } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { periodically } from '../runtime/periodic.ts';
 import type { DatabaseReplica } from './database-replica.ts';
 import { Sweeper, type SweeperOptions } from './commit/sweeper.ts';
+import { decoderDeadlock } from './decode/decoder-blockers.ts';
 
 export interface HousekeepingOptions {
   /** By key, the first one first; undefined while PostgreSQL can't be used. */
@@ -16,11 +18,13 @@ export interface HousekeepingOptions {
   readonly noteCommitted: () => Promise<void>;
   /** What to tell when PostgreSQL as it is connected to now turns out to be of no use. */
   readonly unusable: () => (error: Error) => void;
+  readonly abortBackend: (pid: number, error: ErrorReport) => Promise<boolean>;
   readonly log: Logger;
 }
 
 const INTERVAL = 5000;
 const STANDBY_INTERVAL = 1000;
+const DEADLOCK_INTERVAL = 1000;
 /**
  * A database that rests is seen to once in so many rounds: the questions of dozens of them would keep PostgreSQL busy.
  */
@@ -51,6 +55,7 @@ export class Housekeeping {
   start(): void {
     this.#stops.push(periodically(INTERVAL, () => this.#seeToAll()));
     this.#stops.push(periodically(STANDBY_INTERVAL, () => void this.#checkStandbys()));
+    this.#stops.push(periodically(DEADLOCK_INTERVAL, () => void this.#unblockDecoders()));
   }
 
   #seeToAll(): void {
@@ -107,6 +112,18 @@ export class Housekeeping {
     await (home as DatabaseReplica | undefined)?.refuseOwnStandby().catch((error: unknown) => {
       if (error instanceof PgError && error.sqlstate === '55000') unusable(error);
     });
+  }
+
+  async #unblockDecoders(): Promise<void> {
+    const { databases, abortBackend, log } = this.#options;
+    const first = [...(databases()?.values() ?? [])].at(0);
+    if (first === undefined) return;
+    try {
+      for (const blocker of await first.lockQueries.decoderBlockers())
+        await abortBackend(blocker.pid, decoderDeadlock(blocker));
+    } catch (error) {
+      log.warn({ err: error }, 'could not query the locks that decoders wait for');
+    }
   }
 
   async fixGuards(which = (all: Databases): Databases => all): Promise<void> {

@@ -138,6 +138,7 @@ export class LocalReplica {
       isAbandoned: options.isAbandoned,
       neededHistory: options.neededHistory,
       noteCommitted: () => this.#commits.noteLast(),
+      abortBackend: (pid, error) => this.overruleBackend(pid, error),
       unusable: () => {
         const { generation } = this.#connector;
         return (error) => this.#connector.onClosed(error, generation, false);

@@ -2,6 +2,7 @@ import pg from 'pg';
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { installedBin } from '../support/postgres.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import { waitFor } from '../support/wait-for.ts';
 
 /** Statements of a session on one node before COMMIT. */
 type Session = readonly string[];
@@ -251,6 +252,55 @@ describe.each(versions)('locks without a write, over all nodes, on PostgreSQL %s
       '40001',
     ]);
     await c.expectSame();
+  });
+
+  it.each([
+    ['the proxy', ''],
+    ['its owner', ', CHECK (current_user IS NOT NULL)'],
+  ])('takes many rows with a key of several columns along, and no others, as %s', async (_who, check) => {
+    await c.run(
+      `CREATE TABLE pairs (v0 char(8), "B" int, v int, PRIMARY KEY ("B", v0)${check})`,
+      `INSERT INTO pairs SELECT '"{,' || a, b FROM generate_series(1, 20) a, generate_series(1, 20) b`,
+      'ALTER TABLE pairs OWNER TO pg_monitor',
+    );
+    const diagonal = [`SELECT FROM pairs WHERE v0 = '"{,' || "B" FOR SHARE`];
+    const change = (b: number): Session => [`UPDATE pairs SET v = 1 WHERE v0 = '"{,20' AND "B" = ${b}`];
+    expect(await race(diagonal, change(19))).toEqual([]);
+    expect(await race(diagonal, change(20))).toEqual(['40001']);
+    await c.on(1, 'DROP TABLE pairs');
+  });
+
+  const migrationWaits = (): Promise<unknown> =>
+    waitFor(
+      'the migration waits',
+      async () => (await c.client(1).query('SELECT FROM pg_locks WHERE NOT granted')).rowCount === 1,
+    );
+
+  it('ends the deadlock of a migration and the decoder, which needs the row type of its table', async () => {
+    await c.run('CREATE TABLE audited (id int PRIMARY KEY)', 'CREATE TABLE audit (id int PRIMARY KEY, old audited)');
+    await c.client(1).query('BEGIN; INSERT INTO audited VALUES (1); INSERT INTO audit SELECT id, a FROM audited a');
+    const migrator = await c.connect(1);
+    const failure = migrator.query('BEGIN; LOCK TABLE audited').catch((error: unknown) => error);
+    await migrationWaits();
+    await c.client(1).query('COMMIT');
+    expect(await failure).toMatchObject({ code: '40P01' });
+    await migrator.end();
+    expect((await c.on(2, 'TABLE audit')).rowCount).toBe(1);
+  });
+
+  it('takes exactly its rows along while a migration waits for it', async () => {
+    await c.client(1).query(`BEGIN; ${row('SHARE')}`);
+    await c.client(2).query(`BEGIN; ${VALUED}`);
+    await c.client(3).query('BEGIN; UPDATE t SET v = 1 WHERE id = 2');
+    const migrator = await c.connect(1);
+    const locked = migrator.query('BEGIN; LOCK TABLE t; ROLLBACK');
+    await migrationWaits();
+    await c.client(1).query('COMMIT');
+    await expect(c.client(2).query('COMMIT')).rejects.toMatchObject({ code: '40001' });
+    expect((await c.client(3).query('SELECT v FROM t WHERE id = 2')).rows).toHaveLength(1);
+    await c.client(3).query('ROLLBACK');
+    await locked;
+    await migrator.end();
   });
 
   // With the table read for each row it would be many minutes.

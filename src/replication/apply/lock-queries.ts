@@ -2,6 +2,7 @@ import type { Migration, RelationLock, TableUser } from '../../ports/migrations.
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { APPLICATION_NAME } from '../commit/origins.ts';
+import { readDecoderBlockers, type DecoderBlocker } from '../decode/decoder-blockers.ts';
 import type { ApplyPool } from './apply-pool.ts';
 import { BackendsAtWork } from './at-work.ts';
 import { findBlockers, readAllWaits, type Blocked } from './blockers.ts';
@@ -52,6 +53,11 @@ export class LockQueries {
 
   tableUsers(locks: readonly RelationLock[]): Promise<TableUser[]> {
     return findUsers(this.#client, locks);
+  }
+
+  /** Covers the decoders of all databases. */
+  decoderBlockers(): Promise<DecoderBlocker[]> {
+    return readDecoderBlockers(this.#client);
   }
 
   /** Terminates a backend that blocks a replay, unless it is one of the proxy's own connections. */
