@@ -57,6 +57,26 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
     expect(results.has('max_active_replication_origins')).toBe(server.major >= 18);
   });
 
+  it('names the keys that have used half of their range, and how to widen them', async () => {
+    const client = await server.connect();
+    await client.query(`CREATE SCHEMA k; CREATE SEQUENCE k.s; CREATE DOMAIN k.id AS integer;
+      CREATE TABLE k.t (fed k.id DEFAULT nextval('k.s'), wide bigint DEFAULT nextval('k.s'),
+        label text DEFAULT nextval('k.s'), young serial, widened serial,
+        down smallint GENERATED ALWAYS AS IDENTITY (INCREMENT -1 START -30000));
+      ALTER TABLE k.t ALTER widened TYPE bigint;
+      SELECT setval('k.s', 1073741824), setval('k.t_young_seq', 1073741823), setval('k.t_widened_seq', 1610612736)`);
+    const keys = async () => (await check(configFor(server))).get('keys of postgres');
+    const found = await keys();
+    expect([found?.status, found?.found.split(', ')]).toEqual([
+      'warning',
+      ['down has used 91%', 'fed has used 50%', 'widened has used 75%'].map((key) => `k.t.${key} of its range`),
+    ]);
+    await client.query(String(found?.cure).replace('Through a proxy:', ''));
+    expect(await keys()).toBeUndefined();
+    await client.query('DROP SCHEMA k CASCADE');
+    await client.end();
+  });
+
   it('finds that no logical copy can be given, where such copies are wanted', async () => {
     const wanted = configFor(server, 'reclone: { method: logical, tools_directory: /nowhere }');
     expect((await check(wanted)).get('pg_dump')).toMatchObject({

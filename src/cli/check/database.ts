@@ -4,6 +4,7 @@ import type { Config } from '../../config/schema.ts';
 import { connectToCheck } from './client.ts';
 import { connectionCure, hbaLine, quoteIdentifier } from './connection.ts';
 import { checkExtensions } from './extensions.ts';
+import { checkKeys } from './keys.ts';
 import { checkNotify } from './notify.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
@@ -55,7 +56,7 @@ async function checkTriggers(config: Config, name: string): Promise<CheckResult[
     if (login !== undefined) return [failed(title, login.why, `In ${name}, on every node:\n${login.cure}`)];
     const firing = await findFiringOnReplay(client);
     const others = [...(await checkNotify(client, name)), ...(await checkExtensions(client, name))];
-    others.push(...(await checkUnlogged(client, name)));
+    others.push(...(await checkUnlogged(client, name)), ...(await checkKeys(client, name)));
     if (firing.length === 0) return [ok(title, 'none fires on replay'), ...others];
     const found =
       `${firing.map(({ what }) => what).join(', ')}: these also fire on replay, so their effects would be ` +
