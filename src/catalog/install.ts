@@ -56,6 +56,8 @@ import { ENSURE_SECRET, SEAL } from './sql/seal.ts';
 import { SECOND_RUN } from './sql/second-run.ts';
 import { SEQUENCE_BLOCKS } from './sql/sequence-blocks.ts';
 import { SEQUENCE_BOUNDS } from './sql/sequence-bounds.ts';
+import { SEQUENCE_DUMP } from './sql/sequence-dump.ts';
+import { INSTALLING, SEQUENCE_MOVES } from './sql/sequence-moves.ts';
 import { SEQUENCE_ORDER } from './sql/sequence-order.ts';
 import { SEQUENCE_RENEWAL } from './sql/sequence-renewal.ts';
 import { SEQUENCES } from './sql/sequences.ts';
@@ -101,8 +103,10 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SEQUENCES,
   SEQUENCE_BLOCKS,
   SEQUENCE_BOUNDS,
+  SEQUENCE_MOVES,
   SEQUENCE_RENEWAL,
   SEQUENCE_ORDER,
+  SEQUENCE_DUMP,
   GUARD,
   // During an upgrade the event triggers of the earlier installation fire. A function that an ENABLE ALWAYS trigger
   // calls must therefore come before that trigger's own function.
@@ -215,7 +219,7 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
   try {
     await client.query('SET LOCAL session_replication_role = replica');
     await client.query(`SET LOCAL lock_timeout = '${LOCK_TIMEOUT}'`);
-    await client.query('SET LOCAL search_path = pg_catalog; SET LOCAL jit = off');
+    await client.query(`SET LOCAL search_path = pg_catalog; SET LOCAL jit = off; SET LOCAL ${INSTALLING} = on`);
     const installed = await readInstalled(client);
     checkInstalled(installed, options);
     const login = (await findLoginTriggers(client)).at(0);

@@ -367,10 +367,31 @@ BEGIN
 END
 $function$;
 
--- setval() for the proxy's own purposes, which is not recorded.
+-- setval() for the proxy's own purposes, which is not recorded. A client keeps its currval() and lastval().
 CREATE OR REPLACE FUNCTION multimaster.set_position(relation regclass, value bigint, is_called boolean) RETURNS bigint
-LANGUAGE sql SET search_path = pg_catalog, pg_temp SET multimaster.set_sequences = '' AS $function$
-  SELECT setval(relation, value, is_called)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  latest bigint;
+BEGIN
+  IF current_setting('multimaster.proxy', true) = 'on' THEN
+    BEGIN
+      latest := currval(relation);
+    EXCEPTION WHEN object_not_in_prerequisite_state THEN latest := NULL;
+    END;
+  END IF;
+  PERFORM setval_here(relation, value, is_called);
+  IF latest IS NULL THEN RETURN value; END IF;
+  -- Only setval() can restore currval(). It writes to a new file of the sequence, which the rollback discards.
+  BEGIN
+    PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s AS bigint MINVALUE %s MAXVALUE %s RESTART',
+      relation, least(s.seqmin, latest), greatest(s.seqmax, latest)))
+    FROM pg_sequence s WHERE s.seqrelid = relation;
+    PERFORM setval_here(relation, latest);
+    RAISE SQLSTATE 'MM000';
+  EXCEPTION WHEN SQLSTATE 'MM000' THEN
+    RETURN value;
+  END;
+END
 $function$;
 
 -- ==== SEQUENCES: install
@@ -559,7 +580,7 @@ CREATE OR REPLACE FUNCTION multimaster.sequence_now(
 DECLARE
   last bigint;
 BEGIN
-  SELECT sign(s.seqincrement), abs(s.seqincrement::numeric), s.seqstart::numeric * sign(s.seqincrement),
+  SELECT sign(s.seqincrement), abs(s.seqincrement::numeric), s.seqstart::numeric * sign(s.seqincrement::numeric),
     CASE WHEN s.seqincrement > 0 THEN s.seqmin ELSE -s.seqmax::numeric END,
     CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END
   INTO STRICT sign, step, start, low, high FROM pg_sequence s WHERE s.seqrelid = relation;
@@ -576,11 +597,16 @@ CREATE OR REPLACE FUNCTION multimaster.block_length(relation regclass, used nume
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   s pg_sequence;
+  step numeric;
   values numeric;
+  first numeric;
 BEGIN
   SELECT * INTO STRICT s FROM pg_sequence WHERE seqrelid = relation;
-  values := div(s.seqmax::numeric - s.seqmin, abs(s.seqincrement::numeric));
-  RETURN greatest(1, least(greatest(2 * used, least(32768, div(values, 512))), div(values, 64)));
+  step := abs(s.seqincrement::numeric);
+  values := div(CASE WHEN s.seqcycle THEN s.seqmax::numeric - s.seqmin
+    WHEN s.seqincrement > 0 THEN s.seqmax::numeric - s.seqstart ELSE s.seqstart::numeric - s.seqmin END, step);
+  first := least(greatest(div(32768, step), 2048), div(values, 512));
+  RETURN greatest(1, least(greatest(2 * used, first), div(values, 64)));
 END
 $function$;
 
@@ -593,12 +619,14 @@ DECLARE
     SELECT upper(r) - 1 FROM multimaster.sequence_block b, unnest(b.held) r
     WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used AND r @> first
   );
+  -- The position of an exhausted sequence may not fit into bigint.
+  since numeric := CASE WHEN first <= now.high THEN first END;
 BEGIN
   IF until < now.high THEN
     until := until - now.step * div(multimaster.block_length(relation, div(greatest(now.next - first, 0), now.step)), 4);
   END IF;
   INSERT INTO multimaster.sequence_run AS k VALUES (relation, pg_relation_filenode(relation), now.sign > 0, first,
-    CASE WHEN now.sign > 0 THEN first ELSE -until END, CASE WHEN now.sign > 0 THEN until ELSE -first END)
+    CASE WHEN now.sign > 0 THEN since ELSE -until END, CASE WHEN now.sign > 0 THEN until ELSE -since END)
   ON CONFLICT (sequence) DO UPDATE SET (filenode, ascending, first, quiet_low, quiet_high)
     = (excluded.filenode, excluded.ascending, excluded.first, excluded.quiet_low, excluded.quiet_high);
 END
@@ -690,6 +718,7 @@ DECLARE
   run multimaster.sequence_run;
   now record;
   gone numrange;
+  was_set boolean := moved;
   is_taken boolean;
   settled jsonb;
 BEGIN
@@ -752,6 +781,7 @@ BEGIN
       settled := jsonb_build_object('lost', relation::oid::bigint, 'sequence', relation::text);
       RAISE SQLSTATE 'MM000';
     END IF;
+    IF was_set THEN RETURN multimaster.begin_run(relation, run.first, now.next, nodes, false); END IF;
     settled := multimaster.take_values(relation, multimaster.room_after(relation, run.first, now.next),
       NOT isempty(gone), nodes, false);
     PERFORM multimaster.note_run(relation, run.first);
@@ -762,15 +792,18 @@ BEGIN
 END
 $function$;
 
--- After setval(): the other nodes give up their blocks if these begin before "next". Returns true if one did.
+-- After setval(): the other nodes give up their blocks if these begin before "next", or are out of step with it.
+-- Returns true if one did.
 CREATE OR REPLACE FUNCTION multimaster.retire_blocks(relation regclass, next numeric) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
+  step numeric := (multimaster.sequence_now(relation)).step;
   other multimaster.sequence_block;
 BEGIN
   FOR other IN
     SELECT * FROM multimaster.sequence_block b
-    WHERE b.sequence = relation AND b.node NOT IN (0, multimaster.own_node()) AND lower(b.held) < next FOR UPDATE
+    WHERE b.sequence = relation AND b.node NOT IN (0, multimaster.own_node())
+      AND (lower(b.held) < next OR mod(lower(b.held) - next, step) <> 0) FOR UPDATE
   LOOP
     UPDATE multimaster.sequence_block b SET held = b.held + other.held
     WHERE b.sequence = relation AND b.node = 0 AND other.used;
@@ -784,13 +817,23 @@ $function$;
 -- The sequence was created or restarted, or put somewhere: this node goes on with it, the others get values behind.
 CREATE OR REPLACE FUNCTION multimaster.begin_values(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  now record := multimaster.sequence_now(relation);
-  told jsonb;
 BEGIN
   DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
-  told := multimaster.take_values(relation, multimaster.room_after(relation, first, now.next), now.next > first, nodes, true);
-  PERFORM multimaster.note_run(relation, first);
+  RETURN multimaster.begin_run(relation, first, (multimaster.sequence_now(relation)).next, nodes, true);
+END
+$function$;
+
+-- Takes the values from "first" to "next", and a first block after them. The sequence may have jumped over those
+-- values, so they must not make this block or the next one larger.
+CREATE OR REPLACE FUNCTION multimaster.begin_run(
+  relation regclass, first numeric, next numeric, nodes integer[], is_fresh boolean
+) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  last numeric := greatest(first, next - (multimaster.sequence_now(relation)).step);
+  taken numrange := numrange(first, last) + multimaster.room_after(relation, last, next);
+  told jsonb := multimaster.take_values(relation, taken, next > first, nodes, is_fresh);
+BEGIN
+  PERFORM multimaster.note_run(relation, last);
   RETURN told;
 END
 $function$;
@@ -856,12 +899,12 @@ CREATE OR REPLACE FUNCTION multimaster.divide_values(relation regclass, blocks j
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own multimaster.sequence_block;
-  held_before nummultirange := (
-    SELECT b.held FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node()
-  );
+  before multimaster.sequence_block;
   told integer[] := ARRAY(SELECT (b ->> 0)::integer FROM jsonb_array_elements(blocks) b);
   now record;
 BEGIN
+  SELECT * INTO before FROM multimaster.sequence_block b
+  WHERE b.sequence = relation AND b.node = multimaster.own_node();
   IF is_fresh THEN
     DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
     PERFORM multimaster.leave_steps(relation);
@@ -870,16 +913,21 @@ BEGIN
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  now := multimaster.sequence_now(relation);
   -- This node may be moving at the same time (sequence-order.ts), so only the rows that were just written count.
   IF own.used AND NOT is_fresh
     AND (own.node = ANY (told) OR NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation))
-  THEN PERFORM multimaster.keep_used(relation, held_before, own.held); END IF;
-  -- What it has used stays its own.
-  IF is_fresh OR own.used IS NOT TRUE AND EXISTS (
+  THEN PERFORM multimaster.keep_used(relation, before.held, own.held); END IF;
+  -- A node that keeps its block does not read the sequence, which a move may have locked.
+  IF NOT is_fresh AND (own.used OR own.node <> ALL (told) AND NOT isempty(own.held)) THEN RETURN; END IF;
+  now := multimaster.sequence_now(relation);
+  IF is_fresh OR lower(own.held) <> lower(before.held) OR EXISTS (
     SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (told)
       AND CASE WHEN b.node = own.node THEN NOT isempty(b.held) AND NOT b.held @> now.next ELSE b.held @> now.next END
-  ) THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation)); END IF;
+  ) THEN
+    -- A new block begins in step with the origin's sequence, which setval() may have shifted.
+    PERFORM multimaster.vacate_block(relation, CASE WHEN before.used THEN before.held END,
+      coalesce(CASE WHEN NOT own.used THEN lower(own.held) END, multimaster.own_place(relation)));
+  END IF;
 END
 $function$;
 
@@ -1025,8 +1073,9 @@ BEGIN
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s CACHE %s', relation, s.seqcache));
   IF (multimaster.sequence_now(relation)).next <> run.first THEN RETURN; END IF;
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, s.seqstart));
-  -- One that is not called was restarted.
-  PERFORM multimaster.set_position(relation, s.seqstart, true),
+  -- A sequence that is not called counts as restarted. The position keeps the remainder that setval() may have given.
+  PERFORM multimaster.set_position(relation, greatest(s.seqmin, least(s.seqmax, multimaster.next_in_class(
+      s.seqstart, run.first * sign(s.seqincrement::numeric), s.seqincrement)))::bigint, true),
     multimaster.set_sealed('ready_for_bounds', transaction_timestamp(), concat(multimaster.get_sealed('ready_for_bounds', transaction_timestamp()), ' ', relation::oid));
 END
 $function$;
@@ -1134,6 +1183,134 @@ BEGIN
 END
 $function$;
 
+-- ==== SEQUENCE_MOVES: install
+CREATE TABLE IF NOT EXISTS multimaster.sequence_move ();
+COMMENT ON TABLE multimaster.sequence_move IS 'Always empty. Its lock keeps GRANT and moves of sequences apart.';
+
+-- Waits for the transactions that take values, and keeps others from doing so. The sequence gets a new file, so
+-- its next move is transactional, and the caller must call note_run() or roll back.
+CREATE OR REPLACE FUNCTION multimaster.lock_sequence(relation regclass) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, s.seqstart))
+  FROM pg_sequence s WHERE s.seqrelid = relation
+$function$;
+
+-- Like lock_sequence(), and also excludes readers and changes of privileges. Returns false after lock_timeout.
+CREATE OR REPLACE FUNCTION multimaster.try_lock_sequence(relation regclass) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  file oid := pg_relation_filenode(relation);
+BEGIN
+  -- LOCK TABLE refuses a sequence. This statement takes ACCESS EXCLUSIVE, and changes nothing.
+  PERFORM multimaster.execute_quietly(
+    format('ALTER SEQUENCE %s SET %s', relation, CASE c.relpersistence WHEN 'u' THEN 'UNLOGGED' ELSE 'LOGGED' END))
+  FROM pg_class c WHERE c.oid = relation;
+  -- The sequence was altered or dropped during the wait.
+  IF (file = pg_relation_filenode(relation)) IS NOT TRUE THEN RAISE lock_not_available; END IF;
+  LOCK TABLE multimaster.sequence_move IN SHARE MODE NOWAIT;
+  PERFORM multimaster.lock_sequence(relation);
+  RETURN true;
+EXCEPTION WHEN lock_not_available THEN
+  RETURN false;
+END
+$function$;
+
+-- try_lock_sequence() without waiting. A replay that waits would abort the transaction that holds the lock.
+CREATE OR REPLACE FUNCTION multimaster.lock_idle_sequence(sequence_oid regclass) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $function$
+BEGIN
+  IF EXISTS (SELECT FROM pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
+      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())) THEN RETURN false; END IF;
+  RETURN multimaster.try_lock_sequence(sequence_oid);
+END
+$function$;
+
+-- Moves a sequence that is in use from "block" to "place", or returns false if it is too near the block's end.
+-- Others take values until setval() returns, so the node must keep the whole block. If they can have passed its end,
+-- this fails, and so do their transactions at COMMIT.
+CREATE OR REPLACE FUNCTION multimaster.skip_to(relation regclass, block numrange, place numeric) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  cache bigint := (SELECT s.seqcache FROM pg_sequence s WHERE s.seqrelid = relation);
+  target bigint;
+  seen record;
+  most numeric;
+BEGIN
+  IF (place > now.next AND block @> now.next AND upper(block) - now.next >= greatest(2000, 250 * now.step) * cache) IS NOT TRUE THEN
+    RETURN false;
+  END IF;
+  target := now.sign * (place - now.step);
+  SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began, pg_sequence_last_value(relation) AS last,
+    setval_here(relation, target), pg_current_wal_insert_lsn() AS wal_ended, clock_timestamp() AS ended INTO seen;
+  SELECT least(extract(epoch FROM seen.ended - seen.began) * 1e6 * 20,
+    CASE WHEN c.relpersistence = 'p' THEN (seen.wal_ended - seen.wal_began) * 0.5 END)
+  INTO most FROM pg_class c WHERE c.oid = relation;
+  IF seen.last * now.sign + most * now.step * cache >= upper(block) THEN
+    RAISE EXCEPTION 'sequence % may have passed the end of its block', relation USING ERRCODE = '55P03';
+  END IF;
+  RETURN true;
+END
+$function$;
+
+-- Skips from "first" to "place". Returns false unless it is certain that nobody has taken the value "first".
+CREATE OR REPLACE FUNCTION multimaster.skip_unused(sequence_oid regclass, first numeric, place numeric) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  last bigint := pg_sequence_last_value(sequence_oid);
+  now record := multimaster.sequence_now(sequence_oid);
+  target bigint;
+  must_log boolean;
+  seen record;
+BEGIN
+  IF (now.next = first AND place - now.step >= now.low AND place > first) IS NOT TRUE THEN RETURN false; END IF;
+  target := now.sign * (place - now.step);
+  EXECUTE format('SELECT s.log_cnt = 0 AND c.relpersistence = ''p'' FROM %s s, pg_class c WHERE c.oid = $1',
+    sequence_oid) INTO must_log USING sequence_oid;
+  SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began,
+    pg_sequence_last_value(sequence_oid) AS last, setval_here(sequence_oid, target),
+    pg_current_wal_insert_lsn() AS wal_ended INTO seen;
+  IF seen.last IS DISTINCT FROM last THEN RETURN false; END IF;
+  -- A nextval() just before setval() would have written a record too.
+  IF must_log AND seen.wal_ended - seen.wal_began < 192 THEN RETURN true; END IF;
+  -- Its transaction cannot have committed, because it needs the row of the block. It can have left values in a cache.
+  PERFORM pg_stat_clear_snapshot();
+  RETURN (SELECT s.seqcache = 1 FROM pg_sequence s WHERE s.seqrelid = sequence_oid) AND NOT EXISTS (
+    SELECT FROM pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
+      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()) AND l.mode <> 'AccessShareLock' AND NOT EXISTS (
+      SELECT FROM pg_stat_get_activity(l.pid) a
+      WHERE a.pid = l.pid AND a.state = 'idle in transaction' AND a.state_change < seen.began));
+END
+$function$;
+
+-- Replay: another node has taken this node's block, so the sequence must continue at "place". Open transactions
+-- may keep the values in "spent".
+CREATE OR REPLACE FUNCTION multimaster.vacate_block(relation regclass, spent nummultirange, place numeric) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  first numeric := (
+    SELECT k.first FROM multimaster.sequence_run k
+    WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation));
+  -- After a skip within the old block, a transaction that still sees the old run would not claim its values.
+  block numrange := (SELECT r FROM unnest(spent) r WHERE r @> first AND upper(r) <= place);
+  is_locked boolean := false;
+  has_skipped boolean := false;
+BEGIN
+  -- A sequence without a run was created or restarted by this transaction.
+  IF first IS NOT NULL THEN is_locked := multimaster.lock_idle_sequence(relation); END IF;
+  IF first IS NOT NULL AND NOT is_locked THEN
+    BEGIN
+      has_skipped := multimaster.skip_to(relation, block, place) OR multimaster.skip_unused(relation, first, place);
+    -- The rewrite below waits for the transactions that may have another node's values, and so aborts them.
+    EXCEPTION WHEN lock_not_available THEN has_skipped := false;
+    END;
+  END IF;
+  IF has_skipped THEN PERFORM multimaster.note_run(relation, place);
+  ELSE PERFORM multimaster.put_sequence_to(relation, place, is_locked);
+  END IF;
+END
+$function$;
+
 -- ==== SEQUENCE_RENEWAL: install
 -- Extends the block. If another node uses the values that follow, the sequence continues behind all blocks.
 CREATE OR REPLACE FUNCTION multimaster.extend_values(relation regclass, nodes integer[]) RETURNS text
@@ -1161,7 +1338,9 @@ BEGIN
     SELECT FROM multimaster.sequence_block b
     WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && room
   ) THEN
-    room := multimaster.free_values(relation, multimaster.block_length(relation, div(now.next - run.first, now.step)));
+    -- The position is far beyond the block after a skip that was rolled back, so only values of the block count.
+    room := multimaster.free_values(relation, multimaster.block_length(relation,
+      div(least(now.next, upper(own.held)) - run.first, now.step)));
     IF room IS NULL THEN RETURN NULL; END IF;
     PERFORM multimaster.leave_block(relation, run.first, lower(room));
     run.first := lower(room);
@@ -1184,56 +1363,19 @@ DECLARE
 BEGIN
   -- Every nextval() queues behind the lock, so the wait is short while values are left.
   IF block @> now.next THEN PERFORM set_config('lock_timeout', '100ms', true); END IF;
-  BEGIN
-    -- The rest of the block is then free.
+  IF NOT multimaster.try_lock_sequence(relation) THEN
+    IF multimaster.skip_to(relation, block, place) THEN RETURN; END IF;
     PERFORM multimaster.lock_sequence(relation);
-    now := multimaster.sequence_now(relation);
-    PERFORM multimaster.put_sequence_to(relation, place);
-    UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(block * numrange(now.next, NULL))
-    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND block @> now.next;
-  EXCEPTION WHEN lock_not_available THEN
-    IF NOT multimaster.skip_to(relation, block, place) THEN RAISE; END IF;
-  END;
+  END IF;
+  now := multimaster.sequence_now(relation);
+  PERFORM multimaster.put_sequence_to(relation, place, true);
+  -- The rest of the block is free again.
+  UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(block * numrange(now.next, NULL))
+  WHERE b.sequence = relation AND b.node = multimaster.own_node() AND block @> now.next;
 END
 $function$;
 
--- Waits for the transactions that use the sequence, and keeps others out. The sequence gets a new file, so
--- its next move is transactional, and the caller must call note_run() or roll back.
-CREATE OR REPLACE FUNCTION multimaster.lock_sequence(relation regclass) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, s.seqstart))
-  FROM pg_sequence s WHERE s.seqrelid = relation
-$function$;
-
--- Moves a sequence that is in use from "block" to "place", or returns false if it is too near the block's end.
--- Others take values until setval() returns, so the node must keep the whole block. If they can have passed its end,
--- this fails, and so do their transactions at COMMIT.
-CREATE OR REPLACE FUNCTION multimaster.skip_to(relation regclass, block numrange, place numeric) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  now record := multimaster.sequence_now(relation);
-  cache bigint := (SELECT s.seqcache FROM pg_sequence s WHERE s.seqrelid = relation);
-  target bigint;
-  seen record;
-  most numeric;
-BEGIN
-  IF (place > now.next AND block @> now.next AND upper(block) - now.next >= 2000 * now.step * cache) IS NOT TRUE THEN
-    RETURN false;
-  END IF;
-  target := now.sign * (place - now.step);
-  SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began, pg_sequence_last_value(relation) AS last,
-    setval_here(relation, target), pg_current_wal_insert_lsn() AS wal_ended, clock_timestamp() AS ended INTO seen;
-  SELECT least(extract(epoch FROM seen.ended - seen.began) * 1e6 * 20,
-    CASE WHEN c.relpersistence = 'p' THEN (seen.wal_ended - seen.wal_began) * 0.5 END)
-  INTO most FROM pg_class c WHERE c.oid = relation;
-  IF seen.last * now.sign + most * now.step * cache >= upper(block) THEN
-    RAISE EXCEPTION 'sequence % may have passed the end of its block', relation USING ERRCODE = '55P03';
-  END IF;
-  RETURN true;
-END
-$function$;
-
--- The same after a duplicate key, for every sequence that may supply values to the table.
+-- extend_values() after a duplicate key, for every sequence that may supply values to the table.
 CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
@@ -1277,7 +1419,7 @@ END
 $function$;
 
 -- ==== SEQUENCE_ORDER: install
--- The front, if "asker" has a reserve to give in exchange. Before the first use, the front has the lowest block.
+-- The front, if "asker" has a block to give in exchange. Before the first use, the front has the lowest block.
 CREATE OR REPLACE FUNCTION multimaster.front_for(relation regclass, asker integer) RETURNS integer
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -1287,7 +1429,7 @@ BEGIN
       WHERE b.sequence = relation AND b.node <> 0 AND NOT isempty(b.held)
       ORDER BY b.used DESC, CASE WHEN b.used THEN -upper(b.held) ELSE lower(b.held) END LIMIT 1
     ) f
-    WHERE a.sequence = relation AND a.node = asker AND NOT a.used AND lower(a.held) >= upper(f.held)
+    WHERE a.sequence = relation AND a.node = asker AND f.node <> asker AND NOT isempty(a.held)
       AND EXISTS (
     SELECT FROM pg_sequence o WHERE o.seqrelid = relation AND o.seqcache = 1 AND NOT o.seqcycle
       AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid)));
@@ -1328,6 +1470,39 @@ BEGIN
 END
 $function$;
 
+-- The values that this node has left, or null if its sequence is not in its highest block. The caller has locked the
+-- sequence, which had "file" until then.
+CREATE OR REPLACE FUNCTION multimaster.rest_of_block(relation regclass, file oid) RETURNS nummultirange
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multirange(numrange(now.next, upper(b.held)))
+  FROM multimaster.sequence_block b JOIN multimaster.sequence_run k USING (sequence),
+    multimaster.sequence_now(relation) now
+  WHERE b.sequence = relation AND b.node = multimaster.own_node() AND k.filenode = file
+    AND CASE WHEN k.first <= now.next AND now.next < upper(b.held) THEN b.held @> numrange(k.first, upper(b.held)) END
+$function$;
+
+-- Turns the rest of this node's used block into a reserve. Returns the claims, or null if the sequence is in use.
+CREATE OR REPLACE FUNCTION multimaster.make_reserve(relation regclass) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  file oid := pg_relation_filenode(relation);
+  block nummultirange;
+  rest nummultirange;
+BEGIN
+  IF NOT multimaster.lock_idle_sequence(relation) THEN RETURN NULL; END IF;
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node IN (0, own) FOR UPDATE;
+  rest := multimaster.rest_of_block(relation, file);
+  IF rest IS NULL OR multimaster.front_for(relation, own) IS NULL THEN RETURN NULL; END IF;
+  SELECT b.held INTO block FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = own;
+  UPDATE multimaster.sequence_block b
+  SET used = b.node = 0, held = CASE b.node WHEN 0 THEN b.held + (block - rest) ELSE rest END
+  WHERE b.sequence = relation AND b.node IN (0, own);
+  PERFORM multimaster.put_sequence_to(relation, lower(rest), true);
+  RETURN jsonb_build_array(multimaster.told_values(relation, ARRAY[0, own], false))::text;
+END
+$function$;
+
 -- Exchanges the rest of the front's block for the recipient's reserve. Returns the claims, or null if it declines.
 CREATE OR REPLACE FUNCTION multimaster.hand_over(sequence_oid regclass, recipient integer) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
@@ -1336,30 +1511,27 @@ DECLARE
   file oid := pg_relation_filenode(sequence_oid);
   block nummultirange;
   reserve nummultirange;
-  rest numrange;
+  rest nummultirange;
 BEGIN
   IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
   -- Every nextval() would queue behind the lock, so a sequence in concurrent or long use stays here.
-  IF (SELECT count(*) > 2 OR bool_or(
+  IF (SELECT count(*) FILTER (WHERE l.mode <> 'AccessShareLock') > 2 OR bool_or(
       (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL)
         < now() - current_setting('lock_timeout')::interval)
     FROM pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
-      AND l.mode <> 'AccessShareLock'
       AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()))
   THEN RETURN NULL; END IF;
-  PERFORM multimaster.lock_sequence(sequence_oid);
+  IF NOT multimaster.try_lock_sequence(sequence_oid) THEN RETURN NULL; END IF;
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient)
   FOR UPDATE;
   IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
-  SELECT b.held, numrange(now.next, upper(b.held)) INTO block, rest
-  FROM multimaster.sequence_block b JOIN multimaster.sequence_run k USING (sequence),
-    multimaster.sequence_now(sequence_oid) now
-  WHERE b.sequence = sequence_oid AND b.node = own AND k.filenode = file
-    AND CASE WHEN k.first <= now.next AND now.next < upper(b.held) THEN b.held @> numrange(k.first, upper(b.held)) END;
-  IF NOT FOUND THEN RETURN NULL; END IF;
-  SELECT b.held INTO reserve FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node = recipient;
+  rest := multimaster.rest_of_block(sequence_oid, file);
+  SELECT b.held INTO block FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node = own;
+  SELECT b.held INTO reserve FROM multimaster.sequence_block b
+  WHERE b.sequence = sequence_oid AND b.node = recipient AND NOT b.used;
+  IF rest IS NULL OR reserve IS NULL THEN RETURN NULL; END IF;
   UPDATE multimaster.sequence_block b SET used = b.node <> own,
-    held = CASE b.node WHEN 0 THEN b.held + (block - multirange(rest)) WHEN own THEN reserve ELSE multirange(rest) END
+    held = CASE b.node WHEN 0 THEN b.held + (block - rest) WHEN own THEN reserve ELSE rest END
   WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient);
   PERFORM multimaster.put_sequence_to(sequence_oid, multimaster.own_place(sequence_oid), true);
   RETURN jsonb_build_array(multimaster.told_values(sequence_oid, ARRAY[0, own, recipient], false)
@@ -1372,35 +1544,38 @@ CREATE OR REPLACE FUNCTION multimaster.receive_values(sequence_oid regclass, rec
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF recipient <> multimaster.own_node() THEN RETURN; END IF;
-  IF EXISTS (SELECT FROM pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
-      AND l.mode <> 'AccessShareLock'
-      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()) AND l.pid IS NOT NULL) THEN
+  IF NOT multimaster.lock_idle_sequence(sequence_oid) THEN
     RAISE EXCEPTION 'could not move sequence % because it is in use', sequence_oid
       USING ERRCODE = 'serialization_failure';
   END IF;
-  PERFORM multimaster.put_sequence_to(sequence_oid, lower((b ->> 1)::nummultirange))
+  PERFORM multimaster.put_sequence_to(sequence_oid, lower((b ->> 1)::nummultirange), true)
   FROM jsonb_array_elements(blocks) b WHERE (b ->> 0)::integer = recipient;
 END
 $function$;
 
--- The sequences that this node should move ahead. Each move skips values, so "pause" is the least time between two.
-CREATE OR REPLACE FUNCTION multimaster.overtaken_sequences() RETURNS TABLE (sequence oid, pause float8)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT k.sequence::oid, CASE WHEN b.is_inside AND b.top - p.start > (p.high - p.start) * 0.0078125
-    THEN extract(epoch FROM interval '30 years') * 1000 * b.nodes * p.length / (p.high - b.top) ELSE 0 END
+-- The sequences that this node should move ahead: it has no block, or it is overtaken and may abandon its block.
+DROP FUNCTION IF EXISTS multimaster.overtaken_sequences();
+CREATE OR REPLACE FUNCTION multimaster.lagging_sequences() RETURNS SETOF oid
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
+  SELECT k.sequence::oid
   FROM multimaster.sequence_run k JOIN pg_sequence s ON s.seqrelid = k.sequence, multimaster.own_node() own,
   LATERAL (
     SELECT max(upper(b.held)) AS top, count(*) FILTER (WHERE b.node <> 0) AS nodes,
-      bool_or(b.node = own AND b.held @> k.first) AS is_inside,
-      bool_or(b.node NOT IN (0, own) AND b.used AND upper(b.held) > k.first) AS is_overtaken
+      range_agg(b.held) FILTER (WHERE b.node = own) AS held, bool_or(b.node = own AND b.used) AS used,
+      max(upper(b.held)) FILTER (WHERE b.node NOT IN (0, own) AND b.used) AS front
     FROM multimaster.sequence_block b WHERE b.sequence = k.sequence
   ) b, LATERAL (
-    SELECT s.seqstart::numeric * sign(s.seqincrement)::numeric AS start,
-      CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END AS high,
+    SELECT CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END AS high,
       abs(s.seqincrement::numeric) * multimaster.block_length(k.sequence, 0) AS length
   ) p
-  WHERE CASE WHEN b.is_overtaken OR NOT b.is_inside THEN p.high - b.top > 64 * p.length END
-    AND k.filenode = pg_relation_filenode(k.sequence) AND EXISTS (
+  WHERE CASE
+      WHEN b.held @> k.first AND (b.front > upper(b.held)) IS NOT TRUE THEN false
+      WHEN (p.high - b.top > 64 * p.length) IS NOT TRUE THEN false
+      WHEN (b.held @> k.first) IS NOT TRUE OR b.front - upper(b.held) > 32 * b.nodes * p.length THEN true
+      -- A node that has not entered its newest block gets no further one.
+      WHEN b.used AND b.held @> numrange(k.first, upper(b.held)) THEN p.length
+        <= 3 * (pg_sequence_last_value(k.sequence) * sign(s.seqincrement::numeric) - k.first)
+    END AND k.filenode = pg_relation_filenode(k.sequence) AND EXISTS (
     SELECT FROM pg_sequence o WHERE o.seqrelid = k.sequence AND o.seqcache = 1 AND NOT o.seqcycle
       AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid))
 $function$;
@@ -1424,11 +1599,7 @@ BEGIN
   FOREACH sequence_oid IN ARRAY relations LOOP
     BEGIN
       file := pg_relation_filenode(sequence_oid);
-      is_idle := true;
-      BEGIN
-        PERFORM multimaster.lock_sequence(sequence_oid);
-      EXCEPTION WHEN lock_not_available THEN is_idle := false;
-      END;
+      is_idle := multimaster.lock_idle_sequence(sequence_oid);
       PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own) FOR UPDATE;
       now := multimaster.sequence_now(sequence_oid);
       first := (SELECT k.first FROM multimaster.sequence_run k WHERE k.sequence = sequence_oid AND k.filenode = file);
@@ -1436,7 +1607,7 @@ BEGIN
       kept := (SELECT r FROM unnest(block) r WHERE r @> first AND NOT is_idle);
       room := multimaster.free_values(sequence_oid,
         multimaster.block_length(sequence_oid, CASE WHEN is_idle THEN 0 ELSE div(now.next - first, now.step) END));
-      IF first IS NULL OR room IS NULL OR (is_idle OR now.next > first AND upper(kept) - now.next >= 2000 * now.step * 1) IS NOT TRUE THEN
+      IF first IS NULL OR room IS NULL OR (is_idle OR now.next > first AND upper(kept) - now.next >= greatest(2000, 250 * now.step) * 1) IS NOT TRUE THEN
         RAISE lock_not_available;
       END IF;
       kept := coalesce(kept, 'empty');
@@ -1471,6 +1642,30 @@ BEGIN
   block := (SELECT r FROM unnest(held) r WHERE r @> first);
   place := (SELECT max(lower(r)) FROM unnest(held) r WHERE r >> block);
   IF multimaster.skip_to(relation, block, place) THEN PERFORM multimaster.note_run(relation, place); END IF;
+END
+$function$;
+
+-- ==== SEQUENCE_DUMP: install
+CREATE OR REPLACE FUNCTION multimaster.dumped_position(relation oid, INOUT last_value bigint, INOUT is_called boolean)
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
+  s pg_sequence;
+  sign numeric;
+  steps numeric;
+BEGIN
+  SELECT * INTO s FROM pg_sequence WHERE seqrelid = relation AND NOT seqcycle;
+  IF NOT FOUND OR has_sequence_privilege(caller, s.seqrelid, 'SELECT') IS NOT TRUE THEN RETURN; END IF;
+  sign := sign(s.seqincrement::numeric);
+  SELECT div(least(max(upper(r)) - 1, greatest(s.seqmax * sign, s.seqmin * sign)) - last_value * sign,
+    s.seqincrement * sign) INTO steps
+  FROM multimaster.sequence_block b, unnest(b.held) r
+  WHERE b.sequence = relation AND b.used AND upper(r) > last_value * sign
+    AND NOT (b.node = multimaster.own_node() AND lower(r) <= (last_value::numeric + s.seqincrement) * sign)
+  HAVING count(*) > 0;
+  IF steps IS NULL THEN RETURN; END IF;
+  last_value := last_value + steps * s.seqincrement;
+  is_called := true;
 END
 $function$;
 
@@ -1631,9 +1826,12 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_catalog_locks() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF NOT (current_setting('multimaster.proxy', true) IS NOT DISTINCT FROM 'on') THEN RETURN; END IF;
   -- The schema was renamed, which on_own_check() refuses.
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
+  IF tg_tag IN ('GRANT', 'REVOKE', 'DROP OWNED') AND tg_event = 'ddl_command_start'
+    AND current_setting('multimaster.installing', true) IS DISTINCT FROM 'on'
+  THEN LOCK TABLE multimaster.sequence_move IN ROW EXCLUSIVE MODE; END IF;
+  IF NOT (current_setting('multimaster.proxy', true) IS NOT DISTINCT FROM 'on') THEN RETURN; END IF;
   IF tg_event = 'ddl_command_end' THEN
     PERFORM multimaster.note_catalog_locks();
     RETURN;
@@ -7269,6 +7467,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (l.relation = 'pg_catalog.pg_transform'::regclass
       OR l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
+        AND l.relation <> 'multimaster.sequence_move'::regclass
         AND pg_table_is_visible(l.relation) IS NOT NULL
         AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\_toast\_temp\_%'))
   ) AND NOT multimaster.has_pending_triggers()
@@ -7674,6 +7873,10 @@ GRANT EXECUTE ON FUNCTION multimaster.claim_values(integer[], oid[]) TO PUBLIC;
 -- ==== SEQUENCE_BOUNDS: grants
 -- A client's session calls this before a schema statement.
 GRANT EXECUTE ON FUNCTION multimaster.ready_for_bounds(regclass, text) TO PUBLIC;
+
+-- ==== SEQUENCE_DUMP: grants
+-- The session of pg_dump calls this.
+GRANT EXECUTE ON FUNCTION multimaster.dumped_position(oid, bigint, boolean) TO PUBLIC;
 
 -- ==== CATALOG_WRITES: grants
 -- Every session calls these at COMMIT and around a schema statement.

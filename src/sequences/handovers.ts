@@ -10,6 +10,8 @@ const PATIENCE = 2000;
 const ATTEMPTS = 3;
 /** Milliseconds for a statement that has just been allowed to run to reach nextval(). */
 const HEAD_START = 3;
+/** Milliseconds for which a node stays in its used block after a failure, because the nodes' attempts conflict. */
+const BACKOFF = 2000;
 /** How many blocks a node asks for at once, and then per second. Each takes a commit. */
 const [BURST, PER_SECOND] = [50, 5];
 
@@ -24,25 +26,32 @@ export interface HandoversOptions {
 interface Front {
   readonly sequence: string;
   readonly node: NodeId;
+  /** True if this node has used its own block, and so has no reserve to give in exchange. */
+  readonly used: boolean;
 }
+
+const FRONTS = `SELECT f.sequence, f.node, b.used FROM multimaster.find_fronts($1) f JOIN multimaster.sequence_block b
+  ON b.sequence = pg_catalog.to_regclass(f.sequence) AND b.node = multimaster.own_node()`;
 
 /** Asks the front of a sequence for its block, and answers such requests (catalog/sql/sequence-order.ts). */
 export class Handovers {
   readonly #options: HandoversOptions;
   readonly #requests = new TokenBucket(BURST, PER_SECOND);
   /** By database and target. */
-  readonly #fetching = new Map<string, Promise<void>>();
+  readonly #fetching = new Map<string, Promise<boolean>>();
   /** By database and sequence: resolves when the statement that has asked has had its head start. */
   readonly #awaited = new Map<string, Promise<unknown>>();
   readonly #answers = new Map<number, (isDone: boolean) => void>();
+  /** By database and sequence: those whose handover has failed within BACKOFF. */
+  readonly #contended = new Set<string>();
   #lastId = 0;
 
   constructor(options: HandoversOptions) {
     this.#options = options;
   }
 
-  /** Tries to make this node the front of the sequences of a table, or of a sequence. Never rejects. */
-  fetch(database: string, target: string): Promise<void> {
+  /** Tries to make this node the front of the sequences of a table, or of a sequence. False if that has failed. */
+  fetch(database: string, target: string): Promise<boolean> {
     const key = JSON.stringify([database, target]);
     const known = this.#fetching.get(key);
     if (known !== undefined) return known;
@@ -51,17 +60,37 @@ export class Handovers {
     return fetched;
   }
 
-  async #fetch(database: string, target: string): Promise<void> {
+  async #fetch(database: string, target: string): Promise<boolean> {
     const { writer, isMember } = this.#options;
     const asked = new Set<string>();
-    const query = { name: 'fronts', text: 'SELECT * FROM multimaster.find_fronts($1)', values: [target] };
+    const keyOf = ({ node, sequence }: Front): string => `${node} ${sequence}`;
+    const query = { name: 'fronts', text: FRONTS, values: [target] };
     for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
       const found = await writer.run(database, (client) => client.ask<Front>(query));
-      const fronts = (found?.rows ?? []).filter((one) => isMember(one.node) && !asked.has(JSON.stringify(one)));
-      for (const front of fronts) asked.add(JSON.stringify(front));
-      if (fronts.length === 0 || !this.#requests.take(performance.now())) return;
-      if ((await Promise.all(fronts.map((front) => this.#ask(database, front)))).every(Boolean)) return;
+      if (found?.rows.length === 0) return true;
+      const fronts = (found?.rows ?? []).filter((one) => isMember(one.node) && !asked.has(keyOf(one)));
+      for (const front of fronts) asked.add(keyOf(front));
+      if (fronts.length === 0 || !this.#requests.take(performance.now())) return false;
+      const obtained = await Promise.all(fronts.map((front) => this.#obtain(database, front)));
+      if (obtained.every(Boolean)) return fronts.length === found?.rows.length;
     }
+    return false;
+  }
+
+  async #obtain(database: string, front: Front): Promise<boolean> {
+    const key = JSON.stringify([database, front.sequence]);
+    if (front.used && this.#contended.has(key)) return false;
+    const hasReserve = !front.used || (await this.#makeReserve(database, front));
+    if (hasReserve && (await this.#ask(database, front))) return true;
+    this.#contended.add(key);
+    setTimeout(() => this.#contended.delete(key), BACKOFF).unref();
+    return false;
+  }
+
+  async #makeReserve(database: string, { sequence }: Front): Promise<boolean> {
+    const { writer } = this.#options;
+    const call = { sql: 'multimaster.make_reserve(pg_catalog.to_regclass($1))', values: [sequence] };
+    return (await writer.run(database, (client) => writer.commit(client, database, call)))?.told !== undefined;
   }
 
   #ask(database: string, { sequence, node }: Front): Promise<boolean> {

@@ -4,12 +4,14 @@ import type { NodeId } from '../runtime/ids.ts';
 import type { ClaimWriter } from './claim-writer.ts';
 import { Handovers, withPatience, type HandoversOptions } from './handovers.ts';
 
-/** Milliseconds for which a node stays in a block that another node has overtaken. */
+/** Milliseconds from a change of blocks until this node checks whether it should move ahead. */
 const DELAY = 350;
 /** The nodes move one after the other, because simultaneous moves conflict. */
 const STAGGER = 80;
-/** Milliseconds between rounds while the node cannot write, or while the overtaken sequences must pause. */
+/** Milliseconds between rounds while the node cannot write. */
 const LONGEST_DELAY = 10_000;
+/** Milliseconds after a failed handover for which statements do not ask again. */
+const RETRY_DELAY = 1000;
 
 export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' | 'send'> {
   readonly self: NodeId;
@@ -21,22 +23,15 @@ export interface SequenceOrderOptions extends Pick<HandoversOptions, 'isMember' 
   readonly editionChanged: () => void;
 }
 
-interface Overtaken {
-  readonly sequence: number;
-  /** The least time between two of its moves, in milliseconds. */
-  readonly pause: number;
-}
-
 /** Keeps the values of sequences in time order (catalog/sql/sequence-order.ts). */
 export class SequenceOrder implements SequenceFronts {
   readonly handovers: Handovers;
   edition = 0;
   readonly #options: SequenceOrderOptions;
   readonly #timers = new Map<string, { readonly at: number; readonly timer: NodeJS.Timeout }>();
-  /** By database and OID, for sequences with so few values that they must pause. */
-  readonly #notBefore = new Map<string, number>();
   /** The databases whose last round has succeeded. */
   readonly #current = new Set<string>();
+  #retry: NodeJS.Timeout | undefined;
 
   constructor(options: SequenceOrderOptions) {
     this.#options = options;
@@ -44,6 +39,7 @@ export class SequenceOrder implements SequenceFronts {
   }
 
   stop(): void {
+    clearTimeout(this.#retry);
     for (const { timer } of this.#timers.values()) clearTimeout(timer);
   }
 
@@ -56,7 +52,13 @@ export class SequenceOrder implements SequenceFronts {
     this.#options.writer.keep(database);
     // A node that has been away is still in its old blocks.
     if (!this.#current.has(database)) await this.#round(database, 0);
-    await Promise.all(targets.map((target) => this.handovers.fetch(database, target)));
+    const fetched = await Promise.all(targets.map((target) => this.handovers.fetch(database, target)));
+    if (fetched.every(Boolean)) return;
+    // Sessions ask once in each edition, and this node may stay below the front without any change of blocks.
+    this.#retry ??= setTimeout(() => {
+      this.#retry = undefined;
+      this.#newEdition();
+    }, RETRY_DELAY).unref();
   }
 
   /** Another node's transaction has changed blocks, or may have. */
@@ -91,27 +93,21 @@ export class SequenceOrder implements SequenceFronts {
       return;
     }
     this.#current.add(database);
-    if (left !== 'none') this.#schedule(database, left === 'paused' ? LONGEST_DELAY : DELAY);
+    if (left !== 'none') this.#schedule(database, DELAY);
   }
 
-  /** Moves the overtaken sequences ahead, and returns which are left. */
-  async #move(client: ControlClient, database: string): Promise<'none' | 'paused' | 'in use'> {
+  /** Moves the lagging sequences ahead, and returns which are left. */
+  async #move(client: ControlClient, database: string): Promise<'none' | 'in use'> {
     const { writer } = this.#options;
-    const keyOf = ({ sequence }: Overtaken): string => `${sequence} ${database}`;
-    const find = async (): Promise<Overtaken[]> =>
-      (await client.ask<Overtaken>('SELECT * FROM multimaster.overtaken_sequences()')).rows;
-    const overtaken = await find();
-    const due = overtaken.filter((one) => (this.#notBefore.get(keyOf(one)) ?? 0) <= performance.now());
-    if (due.length === 0) return overtaken.length === 0 ? 'none' : 'paused';
+    const find = async (): Promise<number[]> =>
+      (await client.ask<{ due: number[] }>('SELECT ARRAY(SELECT multimaster.lagging_sequences()) AS due')).rows[0].due;
+    const due = await find();
+    if (due.length === 0) return 'none';
     writer.keep(database);
-    const values = [due.map(({ sequence }) => sequence)];
-    const { told } = await writer.commit(client, database, { sql: 'multimaster.move_ahead($1)', values });
+    const { told } = await writer.commit(client, database, { sql: 'multimaster.move_ahead($1)', values: [due] });
     if (told === undefined) return 'in use';
     this.#newEdition();
-    for (const { sequence } of due) await client.ask('SELECT multimaster.enter_block($1::pg_catalog.oid)', [sequence]);
-    const left = new Set((await find()).map(keyOf));
-    for (const one of due)
-      if (one.pause > 0 && !left.has(keyOf(one))) this.#notBefore.set(keyOf(one), performance.now() + one.pause);
-    return left.size === 0 ? 'none' : 'in use';
+    for (const sequence of due) await client.ask('SELECT multimaster.enter_block($1::pg_catalog.oid)', [sequence]);
+    return (await find()).length === 0 ? 'none' : 'in use';
   }
 }

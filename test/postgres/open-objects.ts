@@ -128,6 +128,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
     'probe(text,boolean,oid[])',
     'written(text,boolean)',
   ),
+  'dumped_position(oid,bigint,boolean)': 'It changes nothing, and reports only on a sequence that the caller may read.',
   'ask_proxy(integer,text,text)': 'It returns the content of a mailbox only if that has the random token of this call.',
   'apply_on_commit(boolean)': "It drops or empties only the session's temporary tables, and fires no trigger.",
   'expect_own_kind()': "It can only make the caller's transaction an unprepared one.",

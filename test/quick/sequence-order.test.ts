@@ -53,7 +53,9 @@ describe('the order of sequence values', () => {
     return values;
   }
 
-  /** What a dump through this node would record. */
+  /** Takes enough values for a node to leave its block when another one overtakes it. */
+  const THIRD_OF_BLOCK = `SELECT max(nextval('t_id_seq')) FROM generate_series(1, 11000)`;
+
   const position = (node: number): Promise<number> => take(nodes[node - 1], 'SELECT last_value FROM t_id_seq');
 
   const WITH_VALUE = 'INSERT INTO t (v) VALUES ($1) RETURNING id';
@@ -109,14 +111,13 @@ describe('the order of sequence values', () => {
     expect(await take(nodes[2])).toBe(65_537);
   });
 
-  it('moves every node past a value that a trigger has taken elsewhere', async () => {
+  it('continues on every node after a value that a trigger has taken elsewhere', async () => {
     await nodes[0].query(`CREATE TABLE u (v int);
       CREATE FUNCTION log() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN INSERT INTO t (v) VALUES (0); RETURN NULL; END$$;
       CREATE TRIGGER log AFTER INSERT ON u EXECUTE FUNCTION log()`);
     await take(nodes[0]);
     await nodes[2].query('INSERT INTO u VALUES (0)');
     const highest = await take(nodes[0], 'SELECT max(id) FROM t');
-    for (const node of [1, 2]) await expect.poll(() => position(node), PATIENT).toBeGreaterThan(highest);
     expect(await inTurn(), TIMING).toEqual([1, 2, 3, 4].map((step) => highest + step));
   });
 
@@ -124,6 +125,7 @@ describe('the order of sequence values', () => {
     const open = await connect(1);
     await open.query('BEGIN ISOLATION LEVEL REPEATABLE READ');
     const first = await take(open);
+    await take(nodes[0], THIRD_OF_BLOCK);
     const other = await take(nodes[1]);
     await expect.poll(() => position(1), PATIENT).toBeGreaterThan(other);
     const second = await take(open);
@@ -132,30 +134,32 @@ describe('the order of sequence values', () => {
     expect(await take(nodes[2], 'SELECT count(*) FROM t')).toBe(3);
   });
 
-  it('lets an integer sequence skip values only seldom, once it has left the first part of its range', async () => {
-    await nodes[0].query(`CREATE SEQUENCE s AS integer; SELECT setval('s', 100000000)`);
+  it('moves an overtaken node ahead only after it has used a part of its block', async () => {
+    await nodes[0].query('CREATE SEQUENCE s');
     for (const client of nodes) await client.query('SET multimaster.write_lease = off');
-    const next = (node: number, sequence: string) => take(nodes[node - 1], `SELECT nextval('${sequence}')`);
-    const narrow = (node: number) => take(nodes[node - 1], 'SELECT last_value FROM s');
-    for (const [by, node] of [
-      [2, 1],
-      [1, 2],
-    ]) {
-      const value = await next(by, 's');
-      await expect.poll(() => narrow(node), PATIENT).toBeGreaterThan(value);
-    }
-    // The round that moves the wide sequence would move the narrow one too.
-    const [value, wide] = [await next(2, 's'), await next(2, 't_id_seq')];
-    await expect.poll(() => position(1), PATIENT).toBeGreaterThan(wide);
-    expect(await narrow(1), TIMING).toBeLessThan(value);
+    await take(nodes[0], THIRD_OF_BLOCK);
+    for (const client of nodes) await take(client, `SELECT nextval('s')`);
+    // The round that moves one sequence would move the other too.
+    const other = await take(nodes[1]);
+    await expect.poll(() => position(1), PATIENT).toBeGreaterThan(other);
+    expect(await take(nodes[0], 'SELECT last_value FROM s')).toBe(1);
+  });
+
+  it('moves an idle node ahead when it is far behind', async () => {
+    await nodes[0].query('CREATE SEQUENCE s INCREMENT 50');
+    await nodes[2].query('SET multimaster.write_lease = off');
+    const highest = await take(nodes[2], `SELECT max(nextval('s')) FROM generate_series(1, 200000)`);
+    await expect.poll(() => take(nodes[0], 'SELECT last_value FROM s'), PATIENT).toBeGreaterThan(highest);
   });
 
   it('repeats no value and fails no transaction while all nodes keep overtaking each other', async () => {
     await nodes[0].query('ALTER TABLE t DROP CONSTRAINT t_pkey');
+    // A node must take values to move on.
+    const sql = `INSERT INTO t (v) SELECT count(nextval('t_id_seq')) FROM generate_series(1, 300) RETURNING id`;
     const ways = [
-      take,
-      (client: pg.Client) => inBlock(client, 'BEGIN'),
-      (client: pg.Client) => inBlock(client, SNAPSHOT),
+      (client: pg.Client) => take(client, sql),
+      (client: pg.Client) => inBlock(client, 'BEGIN', sql),
+      (client: pg.Client) => inBlock(client, SNAPSHOT, sql),
     ];
     const blocks = NODES.map(() => new Set<number>());
     const state = { isOver: false, values: [] as number[] };

@@ -1,6 +1,7 @@
 import { CATALOGS } from '../../sql/catalog-writes.ts';
 import type { CatalogModule } from '../module.ts';
 import { changedRows } from './row-counts.ts';
+import { AWAIT_MOVES } from './sequence-moves.ts';
 
 /** For any search_path. */
 function listOf(others: readonly number[]): string {
@@ -128,9 +129,10 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_catalog_locks() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  IF NOT ${IS_CLIENT} THEN RETURN; END IF;
   -- The schema was renamed, which on_own_check() refuses.
   IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
+  ${AWAIT_MOVES}
+  IF NOT ${IS_CLIENT} THEN RETURN; END IF;
   IF tg_event = 'ddl_command_end' THEN
     PERFORM multimaster.note_catalog_locks();
     RETURN;

@@ -2,6 +2,9 @@ import type { CatalogModule } from '../module.ts';
 import { requireProxy } from './proxy-calls.ts';
 import { wasSet } from './setval.ts';
 
+/** The numbers that a first block spans, and the values that it has at least if the increment is large. */
+const [FIRST_SPAN, FIRST_VALUES] = [32_768, 2048];
+
 /**
  * Sequences in blocks: a sequence is what its owner declared, and which node hands out which of its values stands in a
  * table that all nodes have alike.
@@ -49,7 +52,7 @@ CREATE OR REPLACE FUNCTION multimaster.sequence_now(
 DECLARE
   last bigint;
 BEGIN
-  SELECT sign(s.seqincrement), abs(s.seqincrement::numeric), s.seqstart::numeric * sign(s.seqincrement),
+  SELECT sign(s.seqincrement), abs(s.seqincrement::numeric), s.seqstart::numeric * sign(s.seqincrement::numeric),
     CASE WHEN s.seqincrement > 0 THEN s.seqmin ELSE -s.seqmax::numeric END,
     CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END
   INTO STRICT sign, step, start, low, high FROM pg_sequence s WHERE s.seqrelid = relation;
@@ -66,11 +69,16 @@ CREATE OR REPLACE FUNCTION multimaster.block_length(relation regclass, used nume
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   s pg_sequence;
+  step numeric;
   values numeric;
+  first numeric;
 BEGIN
   SELECT * INTO STRICT s FROM pg_sequence WHERE seqrelid = relation;
-  values := div(s.seqmax::numeric - s.seqmin, abs(s.seqincrement::numeric));
-  RETURN greatest(1, least(greatest(2 * used, least(32768, div(values, 512))), div(values, 64)));
+  step := abs(s.seqincrement::numeric);
+  values := div(CASE WHEN s.seqcycle THEN s.seqmax::numeric - s.seqmin
+    WHEN s.seqincrement > 0 THEN s.seqmax::numeric - s.seqstart ELSE s.seqstart::numeric - s.seqmin END, step);
+  first := least(greatest(div(${FIRST_SPAN}, step), ${FIRST_VALUES}), div(values, 512));
+  RETURN greatest(1, least(greatest(2 * used, first), div(values, 64)));
 END
 $function$;
 
@@ -83,12 +91,14 @@ DECLARE
     SELECT upper(r) - 1 FROM multimaster.sequence_block b, unnest(b.held) r
     WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used AND r @> first
   );
+  -- The position of an exhausted sequence may not fit into bigint.
+  since numeric := CASE WHEN first <= now.high THEN first END;
 BEGIN
   IF until < now.high THEN
     until := until - now.step * div(multimaster.block_length(relation, div(greatest(now.next - first, 0), now.step)), 4);
   END IF;
   INSERT INTO multimaster.sequence_run AS k VALUES (relation, pg_relation_filenode(relation), now.sign > 0, first,
-    CASE WHEN now.sign > 0 THEN first ELSE -until END, CASE WHEN now.sign > 0 THEN until ELSE -first END)
+    CASE WHEN now.sign > 0 THEN since ELSE -until END, CASE WHEN now.sign > 0 THEN until ELSE -since END)
   ON CONFLICT (sequence) DO UPDATE SET (filenode, ascending, first, quiet_low, quiet_high)
     = (excluded.filenode, excluded.ascending, excluded.first, excluded.quiet_low, excluded.quiet_high);
 END
@@ -180,6 +190,7 @@ DECLARE
   run multimaster.sequence_run;
   now record;
   gone numrange;
+  was_set boolean := moved;
   is_taken boolean;
   settled jsonb;
 BEGIN
@@ -242,6 +253,7 @@ BEGIN
       settled := jsonb_build_object('lost', relation::oid::bigint, 'sequence', relation::text);
       RAISE SQLSTATE 'MM000';
     END IF;
+    IF was_set THEN RETURN multimaster.begin_run(relation, run.first, now.next, nodes, false); END IF;
     settled := multimaster.take_values(relation, multimaster.room_after(relation, run.first, now.next),
       NOT isempty(gone), nodes, false);
     PERFORM multimaster.note_run(relation, run.first);
@@ -252,15 +264,18 @@ BEGIN
 END
 $function$;
 
--- After setval(): the other nodes give up their blocks if these begin before "next". Returns true if one did.
+-- After setval(): the other nodes give up their blocks if these begin before "next", or are out of step with it.
+-- Returns true if one did.
 CREATE OR REPLACE FUNCTION multimaster.retire_blocks(relation regclass, next numeric) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
+  step numeric := (multimaster.sequence_now(relation)).step;
   other multimaster.sequence_block;
 BEGIN
   FOR other IN
     SELECT * FROM multimaster.sequence_block b
-    WHERE b.sequence = relation AND b.node NOT IN (0, multimaster.own_node()) AND lower(b.held) < next FOR UPDATE
+    WHERE b.sequence = relation AND b.node NOT IN (0, multimaster.own_node())
+      AND (lower(b.held) < next OR mod(lower(b.held) - next, step) <> 0) FOR UPDATE
   LOOP
     UPDATE multimaster.sequence_block b SET held = b.held + other.held
     WHERE b.sequence = relation AND b.node = 0 AND other.used;
@@ -274,13 +289,23 @@ $function$;
 -- The sequence was created or restarted, or put somewhere: this node goes on with it, the others get values behind.
 CREATE OR REPLACE FUNCTION multimaster.begin_values(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  now record := multimaster.sequence_now(relation);
-  told jsonb;
 BEGIN
   DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
-  told := multimaster.take_values(relation, multimaster.room_after(relation, first, now.next), now.next > first, nodes, true);
-  PERFORM multimaster.note_run(relation, first);
+  RETURN multimaster.begin_run(relation, first, (multimaster.sequence_now(relation)).next, nodes, true);
+END
+$function$;
+
+-- Takes the values from "first" to "next", and a first block after them. The sequence may have jumped over those
+-- values, so they must not make this block or the next one larger.
+CREATE OR REPLACE FUNCTION multimaster.begin_run(
+  relation regclass, first numeric, next numeric, nodes integer[], is_fresh boolean
+) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  last numeric := greatest(first, next - (multimaster.sequence_now(relation)).step);
+  taken numrange := numrange(first, last) + multimaster.room_after(relation, last, next);
+  told jsonb := multimaster.take_values(relation, taken, next > first, nodes, is_fresh);
+BEGIN
+  PERFORM multimaster.note_run(relation, last);
   RETURN told;
 END
 $function$;
@@ -338,12 +363,12 @@ CREATE OR REPLACE FUNCTION multimaster.divide_values(relation regclass, blocks j
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   own multimaster.sequence_block;
-  held_before nummultirange := (
-    SELECT b.held FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node()
-  );
+  before multimaster.sequence_block;
   told integer[] := ARRAY(SELECT (b ->> 0)::integer FROM jsonb_array_elements(blocks) b);
   now record;
 BEGIN
+  SELECT * INTO before FROM multimaster.sequence_block b
+  WHERE b.sequence = relation AND b.node = multimaster.own_node();
   IF is_fresh THEN
     DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
     PERFORM multimaster.leave_steps(relation);
@@ -352,16 +377,21 @@ BEGIN
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  now := multimaster.sequence_now(relation);
   -- This node may be moving at the same time (sequence-order.ts), so only the rows that were just written count.
   IF own.used AND NOT is_fresh
     AND (own.node = ANY (told) OR NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation))
-  THEN PERFORM multimaster.keep_used(relation, held_before, own.held); END IF;
-  -- What it has used stays its own.
-  IF is_fresh OR own.used IS NOT TRUE AND EXISTS (
+  THEN PERFORM multimaster.keep_used(relation, before.held, own.held); END IF;
+  -- A node that keeps its block does not read the sequence, which a move may have locked.
+  IF NOT is_fresh AND (own.used OR own.node <> ALL (told) AND NOT isempty(own.held)) THEN RETURN; END IF;
+  now := multimaster.sequence_now(relation);
+  IF is_fresh OR lower(own.held) <> lower(before.held) OR EXISTS (
     SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (told)
       AND CASE WHEN b.node = own.node THEN NOT isempty(b.held) AND NOT b.held @> now.next ELSE b.held @> now.next END
-  ) THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation)); END IF;
+  ) THEN
+    -- A new block begins in step with the origin's sequence, which setval() may have shifted.
+    PERFORM multimaster.vacate_block(relation, CASE WHEN before.used THEN before.held END,
+      coalesce(CASE WHEN NOT own.used THEN lower(own.held) END, multimaster.own_place(relation)));
+  END IF;
 END
 $function$;
 

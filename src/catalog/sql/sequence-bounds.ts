@@ -37,8 +37,9 @@ BEGIN
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s CACHE %s', relation, s.seqcache));
   IF (multimaster.sequence_now(relation)).next <> run.first THEN RETURN; END IF;
   PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s RESTART WITH %s', relation, s.seqstart));
-  -- One that is not called was restarted.
-  PERFORM multimaster.set_position(relation, s.seqstart, true),
+  -- A sequence that is not called counts as restarted. The position keeps the remainder that setval() may have given.
+  PERFORM multimaster.set_position(relation, greatest(s.seqmin, least(s.seqmax, multimaster.next_in_class(
+      s.seqstart, run.first * sign(s.seqincrement::numeric), s.seqincrement)))::bigint, true),
     ${setSealed('ready_for_bounds', `concat(${getSealed('ready_for_bounds')}, ' ', relation::oid)`)};
 END
 $function$;

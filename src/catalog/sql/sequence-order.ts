@@ -1,33 +1,29 @@
 import type { CatalogModule } from '../module.ts';
 import { DEFERS_TRIGGERS } from './last-look.ts';
-import { hasMargin } from './sequence-renewal.ts';
+import { hasMargin, OTHERS_LOCKS } from './sequence-moves.ts';
 
-/** Skipped values must not use up a sequence in fewer years than these. */
-const LIFETIME = 30;
-/** In this first part of its range, a sequence may skip values at any rate. */
-const FREE_PART = 1 / 128;
+/** A node abandons its block only after it has taken one in so many values of a first block. */
+const VALUES_PER_TAKEN = 3;
+/** A node that is so many first blocks for each node behind moves in any case, at the expense of the other nodes. */
+const LONGEST_LAG = 32;
 
 /** True if the sequence counts in blocks, and would return its values in order on one server. */
 const isOrdered = (sequence: string): string => `EXISTS (
     SELECT FROM pg_sequence o WHERE o.seqrelid = ${sequence} AND o.seqcache = 1 AND NOT o.seqcycle
       AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid))`;
 
-/** The locks of other transactions that make ALTER SEQUENCE wait. Those of prepared ones have no pid. */
-const USERS = `pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
-      AND l.mode <> 'AccessShareLock'
-      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())`;
-
 /**
  * Keeps the values of a sequence in time order, by moving the blocks of sequence-blocks.ts. Uniqueness does not depend
- * on it. The _front_ is the node with the highest used block, and a _reserve_ is another node's unused block above it.
+ * on it. The _front_ is the node with the highest used block, and a _reserve_ is another node's unused block.
  *
- * Before a node takes a value, the front hands over the rest of its block in exchange for the reserve. If that fails,
- * the node uses its reserve and so _overtakes_ the others, which then move to new blocks above it. The proxy calls
- * these functions in transactions of its own (sequences/sequence-order.ts).
+ * Before a node takes a value, the front hands over the rest of its block in exchange for the reserve, which skips no
+ * value. Otherwise the node uses its own block. A node below the front is _overtaken_, and moves to a new block when
+ * enough values were taken to justify those that it skips (docs/internals/sequences.md). The proxy calls these
+ * functions in transactions of its own (sequences/sequence-order.ts).
  */
 export const SEQUENCE_ORDER: CatalogModule = {
   install: `
--- The front, if "asker" has a reserve to give in exchange. Before the first use, the front has the lowest block.
+-- The front, if "asker" has a block to give in exchange. Before the first use, the front has the lowest block.
 CREATE OR REPLACE FUNCTION multimaster.front_for(relation regclass, asker integer) RETURNS integer
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -37,7 +33,7 @@ BEGIN
       WHERE b.sequence = relation AND b.node <> 0 AND NOT isempty(b.held)
       ORDER BY b.used DESC, CASE WHEN b.used THEN -upper(b.held) ELSE lower(b.held) END LIMIT 1
     ) f
-    WHERE a.sequence = relation AND a.node = asker AND NOT a.used AND lower(a.held) >= upper(f.held)
+    WHERE a.sequence = relation AND a.node = asker AND f.node <> asker AND NOT isempty(a.held)
       AND ${isOrdered('relation')});
 END
 $function$;
@@ -75,6 +71,39 @@ BEGIN
 END
 $function$;
 
+-- The values that this node has left, or null if its sequence is not in its highest block. The caller has locked the
+-- sequence, which had "file" until then.
+CREATE OR REPLACE FUNCTION multimaster.rest_of_block(relation regclass, file oid) RETURNS nummultirange
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multirange(numrange(now.next, upper(b.held)))
+  FROM multimaster.sequence_block b JOIN multimaster.sequence_run k USING (sequence),
+    multimaster.sequence_now(relation) now
+  WHERE b.sequence = relation AND b.node = multimaster.own_node() AND k.filenode = file
+    AND CASE WHEN k.first <= now.next AND now.next < upper(b.held) THEN b.held @> numrange(k.first, upper(b.held)) END
+$function$;
+
+-- Turns the rest of this node's used block into a reserve. Returns the claims, or null if the sequence is in use.
+CREATE OR REPLACE FUNCTION multimaster.make_reserve(relation regclass) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  file oid := pg_relation_filenode(relation);
+  block nummultirange;
+  rest nummultirange;
+BEGIN
+  IF NOT multimaster.lock_idle_sequence(relation) THEN RETURN NULL; END IF;
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node IN (0, own) FOR UPDATE;
+  rest := multimaster.rest_of_block(relation, file);
+  IF rest IS NULL OR multimaster.front_for(relation, own) IS NULL THEN RETURN NULL; END IF;
+  SELECT b.held INTO block FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = own;
+  UPDATE multimaster.sequence_block b
+  SET used = b.node = 0, held = CASE b.node WHEN 0 THEN b.held + (block - rest) ELSE rest END
+  WHERE b.sequence = relation AND b.node IN (0, own);
+  PERFORM multimaster.put_sequence_to(relation, lower(rest), true);
+  RETURN jsonb_build_array(multimaster.told_values(relation, ARRAY[0, own], false))::text;
+END
+$function$;
+
 -- Exchanges the rest of the front's block for the recipient's reserve. Returns the claims, or null if it declines.
 CREATE OR REPLACE FUNCTION multimaster.hand_over(sequence_oid regclass, recipient integer) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
@@ -83,28 +112,26 @@ DECLARE
   file oid := pg_relation_filenode(sequence_oid);
   block nummultirange;
   reserve nummultirange;
-  rest numrange;
+  rest nummultirange;
 BEGIN
   IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
   -- Every nextval() would queue behind the lock, so a sequence in concurrent or long use stays here.
-  IF (SELECT count(*) > 2 OR bool_or(
+  IF (SELECT count(*) FILTER (WHERE l.mode <> 'AccessShareLock') > 2 OR bool_or(
       (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL)
         < now() - current_setting('lock_timeout')::interval)
-    FROM ${USERS})
+    FROM ${OTHERS_LOCKS})
   THEN RETURN NULL; END IF;
-  PERFORM multimaster.lock_sequence(sequence_oid);
+  IF NOT multimaster.try_lock_sequence(sequence_oid) THEN RETURN NULL; END IF;
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient)
   FOR UPDATE;
   IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
-  SELECT b.held, numrange(now.next, upper(b.held)) INTO block, rest
-  FROM multimaster.sequence_block b JOIN multimaster.sequence_run k USING (sequence),
-    multimaster.sequence_now(sequence_oid) now
-  WHERE b.sequence = sequence_oid AND b.node = own AND k.filenode = file
-    AND CASE WHEN k.first <= now.next AND now.next < upper(b.held) THEN b.held @> numrange(k.first, upper(b.held)) END;
-  IF NOT FOUND THEN RETURN NULL; END IF;
-  SELECT b.held INTO reserve FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node = recipient;
+  rest := multimaster.rest_of_block(sequence_oid, file);
+  SELECT b.held INTO block FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node = own;
+  SELECT b.held INTO reserve FROM multimaster.sequence_block b
+  WHERE b.sequence = sequence_oid AND b.node = recipient AND NOT b.used;
+  IF rest IS NULL OR reserve IS NULL THEN RETURN NULL; END IF;
   UPDATE multimaster.sequence_block b SET used = b.node <> own,
-    held = CASE b.node WHEN 0 THEN b.held + (block - multirange(rest)) WHEN own THEN reserve ELSE multirange(rest) END
+    held = CASE b.node WHEN 0 THEN b.held + (block - rest) WHEN own THEN reserve ELSE rest END
   WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient);
   PERFORM multimaster.put_sequence_to(sequence_oid, multimaster.own_place(sequence_oid), true);
   RETURN jsonb_build_array(multimaster.told_values(sequence_oid, ARRAY[0, own, recipient], false)
@@ -117,33 +144,38 @@ CREATE OR REPLACE FUNCTION multimaster.receive_values(sequence_oid regclass, rec
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   IF recipient <> multimaster.own_node() THEN RETURN; END IF;
-  IF EXISTS (SELECT FROM ${USERS} AND l.pid IS NOT NULL) THEN
+  IF NOT multimaster.lock_idle_sequence(sequence_oid) THEN
     RAISE EXCEPTION 'could not move sequence % because it is in use', sequence_oid
       USING ERRCODE = 'serialization_failure';
   END IF;
-  PERFORM multimaster.put_sequence_to(sequence_oid, lower((b ->> 1)::nummultirange))
+  PERFORM multimaster.put_sequence_to(sequence_oid, lower((b ->> 1)::nummultirange), true)
   FROM jsonb_array_elements(blocks) b WHERE (b ->> 0)::integer = recipient;
 END
 $function$;
 
--- The sequences that this node should move ahead. Each move skips values, so "pause" is the least time between two.
-CREATE OR REPLACE FUNCTION multimaster.overtaken_sequences() RETURNS TABLE (sequence oid, pause float8)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT k.sequence::oid, CASE WHEN b.is_inside AND b.top - p.start > (p.high - p.start) * ${FREE_PART}
-    THEN extract(epoch FROM interval '${LIFETIME} years') * 1000 * b.nodes * p.length / (p.high - b.top) ELSE 0 END
+-- The sequences that this node should move ahead: it has no block, or it is overtaken and may abandon its block.
+DROP FUNCTION IF EXISTS multimaster.overtaken_sequences();
+CREATE OR REPLACE FUNCTION multimaster.lagging_sequences() RETURNS SETOF oid
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
+  SELECT k.sequence::oid
   FROM multimaster.sequence_run k JOIN pg_sequence s ON s.seqrelid = k.sequence, multimaster.own_node() own,
   LATERAL (
     SELECT max(upper(b.held)) AS top, count(*) FILTER (WHERE b.node <> 0) AS nodes,
-      bool_or(b.node = own AND b.held @> k.first) AS is_inside,
-      bool_or(b.node NOT IN (0, own) AND b.used AND upper(b.held) > k.first) AS is_overtaken
+      range_agg(b.held) FILTER (WHERE b.node = own) AS held, bool_or(b.node = own AND b.used) AS used,
+      max(upper(b.held)) FILTER (WHERE b.node NOT IN (0, own) AND b.used) AS front
     FROM multimaster.sequence_block b WHERE b.sequence = k.sequence
   ) b, LATERAL (
-    SELECT s.seqstart::numeric * sign(s.seqincrement)::numeric AS start,
-      CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END AS high,
+    SELECT CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END AS high,
       abs(s.seqincrement::numeric) * multimaster.block_length(k.sequence, 0) AS length
   ) p
-  WHERE CASE WHEN b.is_overtaken OR NOT b.is_inside THEN p.high - b.top > 64 * p.length END
-    AND k.filenode = pg_relation_filenode(k.sequence) AND ${isOrdered('k.sequence')}
+  WHERE CASE
+      WHEN b.held @> k.first AND (b.front > upper(b.held)) IS NOT TRUE THEN false
+      WHEN (p.high - b.top > 64 * p.length) IS NOT TRUE THEN false
+      WHEN (b.held @> k.first) IS NOT TRUE OR b.front - upper(b.held) > ${LONGEST_LAG} * b.nodes * p.length THEN true
+      -- A node that has not entered its newest block gets no further one.
+      WHEN b.used AND b.held @> numrange(k.first, upper(b.held)) THEN p.length
+        <= ${VALUES_PER_TAKEN} * (pg_sequence_last_value(k.sequence) * sign(s.seqincrement::numeric) - k.first)
+    END AND k.filenode = pg_relation_filenode(k.sequence) AND ${isOrdered('k.sequence')}
 $function$;
 
 -- Gives this node a block above all others. An idle sequence gets a reserve, and moves there with this transaction.
@@ -165,11 +197,7 @@ BEGIN
   FOREACH sequence_oid IN ARRAY relations LOOP
     BEGIN
       file := pg_relation_filenode(sequence_oid);
-      is_idle := true;
-      BEGIN
-        PERFORM multimaster.lock_sequence(sequence_oid);
-      EXCEPTION WHEN lock_not_available THEN is_idle := false;
-      END;
+      is_idle := multimaster.lock_idle_sequence(sequence_oid);
       PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own) FOR UPDATE;
       now := multimaster.sequence_now(sequence_oid);
       first := (SELECT k.first FROM multimaster.sequence_run k WHERE k.sequence = sequence_oid AND k.filenode = file);

@@ -1,16 +1,5 @@
 import type { CatalogModule } from '../module.ts';
 
-/** No server takes more values of one sequence in a microsecond, because each takes an exclusive buffer lock. */
-const VALUES_PER_MICROSECOND = 20;
-/** A logged sequence writes a WAL record of some 100 bytes for every 33 values. */
-const VALUES_PER_WAL_BYTE = 0.5;
-/** With fewer values left in its block, a sequence is moved only while nobody uses it. */
-const LEAST_MARGIN = 2000;
-
-/** True if the sequence, whose state is in the variable `now`, can leave this block while it is in use. */
-export const hasMargin = (block: string, cache: string): string =>
-  `upper(${block}) - now.next >= ${LEAST_MARGIN} * now.step * ${cache}`;
-
 /** True if the sequence of this row of multimaster.sequence_run has returned values beyond its quiet range. */
 const isUnclaimed = (run: string): string => `(
     SELECT CASE WHEN ${run}.ascending THEN v ELSE -v::numeric END >= ${run}.first
@@ -47,7 +36,9 @@ BEGIN
     SELECT FROM multimaster.sequence_block b
     WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && room
   ) THEN
-    room := multimaster.free_values(relation, multimaster.block_length(relation, div(now.next - run.first, now.step)));
+    -- The position is far beyond the block after a skip that was rolled back, so only values of the block count.
+    room := multimaster.free_values(relation, multimaster.block_length(relation,
+      div(least(now.next, upper(own.held)) - run.first, now.step)));
     IF room IS NULL THEN RETURN NULL; END IF;
     PERFORM multimaster.leave_block(relation, run.first, lower(room));
     run.first := lower(room);
@@ -70,56 +61,19 @@ DECLARE
 BEGIN
   -- Every nextval() queues behind the lock, so the wait is short while values are left.
   IF block @> now.next THEN PERFORM set_config('lock_timeout', '100ms', true); END IF;
-  BEGIN
-    -- The rest of the block is then free.
+  IF NOT multimaster.try_lock_sequence(relation) THEN
+    IF multimaster.skip_to(relation, block, place) THEN RETURN; END IF;
     PERFORM multimaster.lock_sequence(relation);
-    now := multimaster.sequence_now(relation);
-    PERFORM multimaster.put_sequence_to(relation, place);
-    UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(block * numrange(now.next, NULL))
-    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND block @> now.next;
-  EXCEPTION WHEN lock_not_available THEN
-    IF NOT multimaster.skip_to(relation, block, place) THEN RAISE; END IF;
-  END;
+  END IF;
+  now := multimaster.sequence_now(relation);
+  PERFORM multimaster.put_sequence_to(relation, place, true);
+  -- The rest of the block is free again.
+  UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(block * numrange(now.next, NULL))
+  WHERE b.sequence = relation AND b.node = multimaster.own_node() AND block @> now.next;
 END
 $function$;
 
--- Waits for the transactions that use the sequence, and keeps others out. The sequence gets a new file, so
--- its next move is transactional, and the caller must call note_run() or roll back.
-CREATE OR REPLACE FUNCTION multimaster.lock_sequence(relation regclass) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, s.seqstart))
-  FROM pg_sequence s WHERE s.seqrelid = relation
-$function$;
-
--- Moves a sequence that is in use from "block" to "place", or returns false if it is too near the block's end.
--- Others take values until setval() returns, so the node must keep the whole block. If they can have passed its end,
--- this fails, and so do their transactions at COMMIT.
-CREATE OR REPLACE FUNCTION multimaster.skip_to(relation regclass, block numrange, place numeric) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  now record := multimaster.sequence_now(relation);
-  cache bigint := (SELECT s.seqcache FROM pg_sequence s WHERE s.seqrelid = relation);
-  target bigint;
-  seen record;
-  most numeric;
-BEGIN
-  IF (place > now.next AND block @> now.next AND ${hasMargin('block', 'cache')}) IS NOT TRUE THEN
-    RETURN false;
-  END IF;
-  target := now.sign * (place - now.step);
-  SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began, pg_sequence_last_value(relation) AS last,
-    setval_here(relation, target), pg_current_wal_insert_lsn() AS wal_ended, clock_timestamp() AS ended INTO seen;
-  SELECT least(extract(epoch FROM seen.ended - seen.began) * 1e6 * ${VALUES_PER_MICROSECOND},
-    CASE WHEN c.relpersistence = 'p' THEN (seen.wal_ended - seen.wal_began) * ${VALUES_PER_WAL_BYTE} END)
-  INTO most FROM pg_class c WHERE c.oid = relation;
-  IF seen.last * now.sign + most * now.step * cache >= upper(block) THEN
-    RAISE EXCEPTION 'sequence % may have passed the end of its block', relation USING ERRCODE = '55P03';
-  END IF;
-  RETURN true;
-END
-$function$;
-
--- The same after a duplicate key, for every sequence that may supply values to the table.
+-- extend_values() after a duplicate key, for every sequence that may supply values to the table.
 CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

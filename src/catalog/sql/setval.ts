@@ -37,10 +37,31 @@ $function$;
  */
 export const SETVAL: CatalogModule = {
   install: `${SIGNATURES.map(wrapper).join('')}
--- setval() for the proxy's own purposes, which is not recorded.
+-- setval() for the proxy's own purposes, which is not recorded. A client keeps its currval() and lastval().
 CREATE OR REPLACE FUNCTION multimaster.set_position(relation regclass, value bigint, is_called boolean) RETURNS bigint
-LANGUAGE sql SET search_path = pg_catalog, pg_temp SET ${PARAMETER} = '' AS $function$
-  SELECT setval(relation, value, is_called)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  latest bigint;
+BEGIN
+  IF current_setting('multimaster.proxy', true) = 'on' THEN
+    BEGIN
+      latest := currval(relation);
+    EXCEPTION WHEN object_not_in_prerequisite_state THEN latest := NULL;
+    END;
+  END IF;
+  PERFORM setval_here(relation, value, is_called);
+  IF latest IS NULL THEN RETURN value; END IF;
+  -- Only setval() can restore currval(). It writes to a new file of the sequence, which the rollback discards.
+  BEGIN
+    PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s AS bigint MINVALUE %s MAXVALUE %s RESTART',
+      relation, least(s.seqmin, latest), greatest(s.seqmax, latest)))
+    FROM pg_sequence s WHERE s.seqrelid = relation;
+    PERFORM setval_here(relation, latest);
+    RAISE SQLSTATE 'MM000';
+  EXCEPTION WHEN SQLSTATE 'MM000' THEN
+    RETURN value;
+  END;
+END
 $function$;
 `,
   uninstall: SIGNATURES.map(([parameters]) => restoreBuiltIn('setval', parameters)).join(''),

@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { MOVE_LOCK } from './sequence-moves.ts';
 import { LARGE_OBJECT_ROWS } from './large-objects.ts';
 import { madeByOwn } from './own-rows.ts';
 import { HAS_HAD_OWN_KIND, HAS_HAD_TEMPORARY, MESSAGE_MARK } from './session-marks.ts';
@@ -299,6 +300,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (l.relation = '${MESSAGE_MARK}'::regclass
       OR l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
+        AND l.relation <> '${MOVE_LOCK}'::regclass
         AND pg_table_is_visible(l.relation) IS NOT NULL
         AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\\_toast\\_temp\\_%'))
   ) AND NOT multimaster.has_pending_triggers()

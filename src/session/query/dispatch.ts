@@ -36,6 +36,7 @@ import type { Route, Begin } from './route.ts';
 import { survey } from './survey.ts';
 import { awaitLease, leaseForSerializable, needsLease, noteModes, takeLease } from '../features/lease.ts';
 import { awaitSequences, lacksSequences } from '../features/sequence-order.ts';
+import { sequenceDumpQuery } from '../../sql/sequence-dump.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import type { PgError } from '../../runtime/errors.ts';
 
@@ -186,6 +187,11 @@ export class Dispatcher {
   #query(): Dispatched {
     const context = this.#context;
     const { bytes, start, end, taken } = context.stream;
+    const forDump = context.transaction.isReadOnly ? sequenceDumpQuery(bytes.subarray(start + 5, end - 1)) : undefined;
+    if (forDump !== undefined) {
+      context.stream.unshift(queryMessage(forDump));
+      return 'passed';
+    }
     let query: Classification | undefined = this.#classified?.message === taken ? this.#classified.query : undefined;
     this.#classified = undefined;
     if (query === undefined) {
