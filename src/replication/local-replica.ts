@@ -442,8 +442,8 @@ export class LocalReplica {
   }
 
   async tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]> {
-    const users = await (await this.#connected(database)).lockQueries.tableUsers(locks);
-    return users.filter(({ pid }) => this.#options.victim(pid)?.isClient === true);
+    const { lockQueries } = await this.#connected(database);
+    return await lockQueries.tableUsers(locks, (pid) => this.#options.victim(pid)?.isClient === true);
   }
 
   async #connectStandIn(database: string): Promise<ApplySession> {

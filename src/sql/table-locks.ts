@@ -6,6 +6,8 @@ import type { Node, RawStatement } from './parser.ts';
 import { namesIn } from './temporary-tables.ts';
 
 const SUMMARY_LENGTH = 200;
+/** The connection that resolves the names also finds the conflicts of replays, so it must not be kept busy. */
+const MOST_LOCKS = 500;
 
 /**
  * Returns the table locks that block writers, as far as the text of a statement shows them. A lock that is missing here
@@ -21,7 +23,7 @@ export function foreseeLocks(
   const summary = sql()
     .slice(0, SUMMARY_LENGTH)
     .replace(/[^\w"'$(),.;]+/g, ' ');
-  return { locks, when, noWait: flag(statement.node, 'nowait'), summary };
+  return { locks: locks.slice(0, MOST_LOCKS), when, noWait: flag(statement.node, 'nowait'), summary };
 }
 
 type Found = Pick<ForeseenLocks, 'locks' | 'when'>;
@@ -124,7 +126,6 @@ const MAY_LOCK = /\b(?:alter|create|drop|lock|refresh|truncate)\b/i;
 /** The first words of a statement after which the next one may not run, or may have another timeout. */
 const DIVERTS = /^(?:if|case|for|foreach|while|loop|exit|return|exception|set|<<)/i;
 const BUILDS_EXCLUSIVE = /\b(?:(?:alter|drop)\s+table|truncate)\s/i;
-const MOST_WORDS = 500;
 
 function locksOfCalls({ name, node }: RawStatement, sql: () => string, routines: readonly Routine[]): Found {
   const words = new Set(
@@ -146,10 +147,9 @@ function locksOfCalls({ name, node }: RawStatement, sql: () => string, routines:
 /** `call` is the client's statement. */
 function locksOfBody(body: string, call: string): Found {
   const statements = [...statementsOf(`${body}\n;`)];
-  const found = statements.flatMap((sql) => {
-    if (/^execute\b/i.test(sql)) return BUILDS_EXCLUSIVE.test(sql) ? [anyTableIn(`${call} ${body}`)] : [];
-    return MAY_LOCK.exec(sql)?.index === 0 ? (parse(sql) ?? []).map(locksOf) : [];
-  });
+  const found = statements.flatMap((sql) => (MAY_LOCK.exec(sql)?.index === 0 ? (parse(sql) ?? []).map(locksOf) : []));
+  if (statements.some((sql) => /^execute\b/i.test(sql) && BUILDS_EXCLUSIVE.test(sql)))
+    found.push(anyTableIn(`${call} ${body}`));
   const isCertain =
     found.every(({ when }) => when === 'first') &&
     !statements.some((sql) => DIVERTS.test(sql)) &&
@@ -173,6 +173,6 @@ function* statementsOf(body: string): Iterable<string> {
 /** A statement that EXECUTE builds may name any table that the call or the body mentions. */
 function anyTableIn(body: string): Found {
   const words = new Set([body.toLowerCase(), body].flatMap((one) => one.match(/\w+(?:\.\w+)?/g) ?? []));
-  const names = [...words].slice(0, MOST_WORDS).map((word) => word.split('.').reverse());
+  const names = [...words].map((word) => word.split('.').reverse());
   return { locks: names.flatMap(([relname, schemaname]) => only({ relname, schemaname })), when: 'perhaps' };
 }

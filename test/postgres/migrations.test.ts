@@ -122,6 +122,19 @@ describe.each([0, 2])('a migration, with %i workers', (workers) => {
     expect((await later).rowCount).toBe(20);
   });
 
+  it('waits for pgmm verify without keeping writers from the table', async () => {
+    const verify = new pg.Client({ connectionString: c.cluster.node(2).postgresUri, application_name: 'pgmm verify' });
+    opened.push(verify);
+    await verify.connect();
+    await verify.query(`BEGIN; ${READ}`);
+    const migration = (await session(1)).query(ADD);
+    await finds(1, `SELECT FROM multimaster.table_waits WHERE blocking_pid = ${pidOf(verify)}`);
+    await c.on(3, increment(1));
+    await verify.query('COMMIT');
+    await migration;
+    expect(await hasNote()).toBe(true);
+  });
+
   it('takes no snapshot while LOCK TABLE waits', async () => {
     const writer = await session(2, 'BEGIN', increment(1));
     const client = await session(1, 'BEGIN ISOLATION LEVEL REPEATABLE READ');

@@ -51,8 +51,8 @@ export class LockQueries {
     return resolveLocks(this.#client, migration);
   }
 
-  tableUsers(locks: readonly RelationLock[]): Promise<TableUser[]> {
-    return findUsers(this.#client, locks);
+  tableUsers(locks: readonly RelationLock[], isClient: (pid: number) => boolean): Promise<TableUser[]> {
+    return findUsers(this.#client, locks, isClient);
   }
 
   /** Covers the decoders of all databases. */

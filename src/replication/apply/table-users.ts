@@ -1,6 +1,7 @@
 import type { Migration, RelationLock, TableUser } from '../../ports/migrations.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { StrongMode } from '../../sql/lock-modes.ts';
+import { APPLICATION_NAME } from '../commit/origins.ts';
 
 /** The locks of a migration, with the names resolved. */
 export interface ResolvedLocks {
@@ -64,7 +65,8 @@ GROUP BY n.nspname, c.relname, c.relkind, l.mode ORDER BY pg_catalog.min(l.place
 const USERS = `
 SELECT DISTINCT ON (l.pid) l.pid, l.virtualtransaction AS transaction, w.relation,
   coalesce(1000 * pg_catalog.date_part('epoch', pg_catalog.clock_timestamp() - a.xact_start), 0) AS age,
-  a.wait_event_type IS NOT DISTINCT FROM 'Lock' AS "isWaiting"
+  a.wait_event_type IS NOT DISTINCT FROM 'Lock' AS "isWaiting",
+  a.application_name = '${APPLICATION_NAME} verify' AS verifies
 FROM ROWS FROM (pg_catalog.unnest($1::text[]), pg_catalog.unnest($2::text[])) w (relation, mode)
 JOIN pg_catalog.pg_locks l ON l.relation = pg_catalog.to_regclass(w.relation) AND l.locktype = 'relation' AND l.granted
 JOIN pg_catalog.pg_stat_get_activity(NULL) a ON a.pid = l.pid
@@ -97,8 +99,17 @@ export async function resolveLocks(client: ControlClient, migration: Migration):
   };
 }
 
-/** Returns the backends whose locks conflict with these. */
-export async function findUsers(client: ControlClient, locks: readonly RelationLock[]): Promise<TableUser[]> {
+/** Returns the clients whose locks conflict with these, and the sessions of `pgmm verify`, which no replay ends. */
+export async function findUsers(
+  client: ControlClient,
+  locks: readonly RelationLock[],
+  isClient: (pid: number) => boolean,
+): Promise<TableUser[]> {
   const values = [locks.map(([relation]) => relation), locks.map(([, mode]) => mode)];
-  return (await client.ask<TableUser>({ name: 'pgmm_table_users', text: USERS, values })).rows;
+  const { rows } = await client.ask<TableUser & { verifies: boolean }>({
+    name: 'pgmm_table_users',
+    text: USERS,
+    values,
+  });
+  return rows.flatMap(({ verifies, ...user }) => (verifies || isClient(user.pid) ? [user] : []));
 }
