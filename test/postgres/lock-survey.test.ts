@@ -398,9 +398,20 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
       expect(lists[1]).toBeUndefined();
     });
 
-    it('lists the table instead of more than 50,000 rows', async () => {
-      await other.query('INSERT INTO parent SELECT generate_series(51, 50001)');
-      expect(await afterUpdate('true')).toEqual([TABLE, 'table parent EXCLUSIVE']);
+    it('lists the table instead of more than 50,000 rows, and reads the rest only for another table', async () => {
+      await other.query('INSERT INTO parent SELECT generate_series(51, 70000)');
+      const lockAll = 'SELECT count(*) FROM (SELECT FROM parent FOR UPDATE) l';
+      await client.query(
+        `SELECT FROM parent WHERE id = 1 FOR SHARE; SAVEPOINT s; ${lockAll}; ROLLBACK TO s; RELEASE s`,
+      );
+      expect(describedList(await open.list())).toEqual(['table parent ROW SHARE', 'parent SHARE 1']);
+      await client.query(lockAll);
+      const read = vi.spyOn(LockSurvey.prototype, 'read');
+      expect(describedList(await open.list())).toEqual(['table parent ROW SHARE', 'table parent EXCLUSIVE']);
+      expect(read).toHaveLastResolvedWith(false);
+      read.mockRestore();
+      await client.query('SELECT FROM t WHERE a = 3 FOR SHARE');
+      expect(describedList(await open.list())).toContain('t SHARE 3|k3');
     });
 
     it('lists the rows while a migration waits', async () => {

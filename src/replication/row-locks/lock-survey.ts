@@ -145,7 +145,7 @@ export class LockSurvey {
     const found = new TransactionLocks(question.xid);
     const [tables] = await Promise.all([
       this.#tables(question),
-      this.read(found, question.from, question.to, progress),
+      this.read(found, question.from, question.to, { progress }),
     ]);
     return await this.encode(tables, found, BEYOND_CHANGES, progress);
   }
@@ -153,6 +153,16 @@ export class LockSurvey {
   /** Returns all table locks of an open transaction, including those of its queries and row changes. */
   async tablesOf(backend: number): Promise<TableLock[]> {
     return tableLocks(await this.#connection.query(`EXECUTE tables_of_backend (${backend})`));
+  }
+
+  /** Returns the file numbers of the tables in which an open transaction may have locked rows. */
+  async filesOf(backend: number): Promise<number[]> {
+    const files = await this.#connection.query(`
+      SELECT DISTINCT c.relfilenode FROM pg_catalog.pg_locks l
+      JOIN pg_catalog.pg_class c ON c.oid = l.relation JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+      WHERE l.pid = ${backend} AND l.mode IN ('RowShareLock', 'RowExclusiveLock') AND c.relkind = 'r'
+        AND ${REPLICATED}`);
+    return files.map(([node]) => Number(node));
   }
 
   /** Returns records of the table locks, and of the chosen rows that those do not cover. */
@@ -181,20 +191,27 @@ export class LockSurvey {
   /**
    * A transaction can have run for long before it changed or locked anything: what came before is not read, and may be
    * gone. What a slot that decodes it still needs reaches back to the first thing that it did
-   * (ReorderBufferGetOldestTXN in logical.c).
+   * (ReorderBufferGetOldestTXN in logical.c). Returns false if `isEnough` has ended the reading early.
    */
-  async read(found: TransactionLocks, from: Lsn, to: Lsn, progress: () => void = () => undefined): Promise<void> {
+  async read(
+    found: TransactionLocks,
+    from: Lsn,
+    to: Lsn,
+    { progress, isEnough }: { readonly progress?: () => void; readonly isEnough?: () => boolean },
+  ): Promise<boolean> {
     const kept = (await this.#connection.query(KEPT(this.#slot))).at(0)?.[0] ?? null;
     const first = kept === null || parseLsn(kept) < from ? from : parseLsn(kept);
     const start = first - (first % BigInt(WAL_PAGE));
     const reader = new WalReader(start);
     for (let at: bigint = start; at < to;) {
+      if (isEnough?.() === true) return false;
       const bytes = await this.#readWal(at, to);
       for (let page = 0; page < bytes.length; page += WAL_PAGE)
         for (const record of reader.push(bytes.subarray(page, page + WAL_PAGE))) found.add(record);
       at += BigInt(bytes.length);
-      progress();
+      progress?.();
     }
+    return true;
   }
 
   /** What one file holds of it, from the beginning of a page. */

@@ -39,6 +39,7 @@ export interface RowChoice {
 
 /** What the files of one transaction share. */
 export interface TransactionState {
+  readonly xid: number;
   /** The subtransactions that were rolled back. */
   readonly aborted: ReadonlySet<number>;
   readonly round: number;
@@ -87,10 +88,16 @@ export class LockedFile {
   readonly #writers = new PlaceMap<number>();
   /** The rows of one statement share this object. */
   #latest: RowState | undefined;
+  #lasting = 0;
 
   constructor(file: RelationFile, transaction: TransactionState) {
     this.file = file;
     this.#transaction = transaction;
+  }
+
+  /** At least so many of the rows stay locked, whichever savepoints are rolled back. */
+  get lasting(): number {
+    return this.#lasting;
   }
 
   lock(xid: number, at: Place, strength: LockStrength): void {
@@ -136,6 +143,8 @@ export class LockedFile {
       before,
     };
     if (before !== undefined && holdSame(before, state)) return this.#rows.set(original, before);
+    if (before === undefined && xid === this.#transaction.xid) this.#lasting += 1;
+    if (change === LEFT_PARTITION) this.#lasting -= 1;
     if (this.#latest === undefined || !areEqual(this.#latest, state)) this.#latest = state;
     this.#rows.set(original, this.#latest);
   }

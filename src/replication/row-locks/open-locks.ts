@@ -63,8 +63,12 @@ export class OpenTransactionLocks {
       if (xid !== null) {
         await database.flushWal();
         const to = parseLsn(position ?? '');
-        await survey.read((this.#found ??= new TransactionLocks(Number(xid))), this.#from, to);
-        this.#from = to;
+        const found = (this.#found ??= new TransactionLocks(Number(xid)));
+        const nodes = await survey.filesOf(this.#backend);
+        // The rest of the WAL adds nothing once the stand-in has to lock each of these tables as a whole.
+        const isEnough = (): boolean =>
+          nodes.every((node) => found.files.some(({ file, lasting }) => file.node === node && lasting > MOST_ROWS));
+        if (await survey.read(found, this.#from, to, { isEnough })) this.#from = to;
       }
       return await this.#encode(survey);
     } finally {

@@ -30,13 +30,14 @@ const IS_PARTITION_MOVE = 0x10;
 export class TransactionLocks {
   readonly xid: number;
   readonly #xids: Set<number>;
-  readonly #state = { aborted: new Set<number>(), round: 0 };
+  readonly #state: { readonly xid: number; readonly aborted: Set<number>; round: number };
   readonly #files = new Map<string, LockedFile>();
   /** The file of the previous record, which is usually that of the next. */
   #latest: LockedFile | undefined;
 
   constructor(xid: number) {
     this.xid = xid;
+    this.#state = { xid, aborted: new Set(), round: 0 };
     this.#xids = new Set([xid]);
   }
 

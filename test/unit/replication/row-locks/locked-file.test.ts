@@ -15,7 +15,7 @@ describe('the locked rows of a relation', () => {
   it('takes a constant number of steps for each update of one row', async () => {
     const aborted = new Set<number>();
     const steps = vi.spyOn(aborted, 'has');
-    const file = new LockedFile(FILE, { aborted, round: 0 });
+    const file = new LockedFile(FILE, { xid: XID, aborted, round: 0 });
     const updates = 1000;
     for (let i = 0; i < updates; i++) {
       file.change(XID + i, nth(i), 2);
@@ -27,7 +27,7 @@ describe('the locked rows of a relation', () => {
   });
 
   it('lets the event loop run while it skips rows', async () => {
-    const file = new LockedFile(FILE, { aborted: new Set(), round: 0 });
+    const file = new LockedFile(FILE, { xid: XID, aborted: new Set(), round: 0 });
     for (let i = 0; i < 50_000; i++) file.change(XID, nth(i), 2);
     const heartbeat = vi.fn();
     setImmediate(heartbeat);
@@ -37,7 +37,7 @@ describe('the locked rows of a relation', () => {
 
   it('restores the weaker lock after a rollback, also in the last block of a table', async () => {
     const aborted = new Set<number>();
-    const file = new LockedFile(FILE, { aborted, round: 0 });
+    const file = new LockedFile(FILE, { xid: XID, aborted, round: 0 });
     const last = place(2 ** 32 - 2, 291);
     file.lock(XID, last, 1);
     file.lock(XID + 1, last, 3);
