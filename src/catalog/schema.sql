@@ -5698,7 +5698,8 @@ BEGIN
       USING relation::text, places;
     RETURN;
   END IF;
-  SELECT string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
+  SELECT
+    string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
     string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
   INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);
   -- The owner may lack the privilege for currtid2(), so a row can move between that call and the query.
@@ -5732,14 +5733,15 @@ DECLARE
 BEGIN
   -- The owner's code may have taken some before open_locked_rows() failed.
   PERFORM pg_advisory_unlock_all();
-  SELECT string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
+  SELECT
+    string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
     string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
   INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);
   DECLARE
     is_done boolean := false;
   BEGIN
-    -- The holder's lock protects the file, but the holder may end at any time. Whoever then drops or replaces the
-    -- file has to change this row first.
+    -- The holder's lock protects the file, but the holder may end at any time. Whoever then drops or
+    -- replaces the file has to change this row first.
     PERFORM FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' FOR SHARE;
     IF NOT FOUND OR NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.granted GROUP BY l.virtualtransaction

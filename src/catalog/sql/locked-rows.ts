@@ -11,7 +11,8 @@ const ATTEMPTS = 100;
  * Assigns `texts`, the expressions for the columns as text, and `fields`, which read those from a JSON array. concat()
  * calls the type's output function, whereas a cast to text can be the owner's.
  */
-const AS_TEXTS = `SELECT string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
+const AS_TEXTS = `SELECT
+    string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
     string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
   INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);`;
 
@@ -103,8 +104,8 @@ BEGIN
   -- The owner's code may have taken some before open_locked_rows() failed.
   PERFORM pg_advisory_unlock_all();
   ${AS_TEXTS}
-  ${undone(`-- The holder's lock protects the file, but the holder may end at any time. Whoever then drops or replaces the
-    -- file has to change this row first.
+  ${undone(`-- The holder's lock protects the file, but the holder may end at any time. Whoever then drops or
+    -- replaces the file has to change this row first.
     PERFORM FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' FOR SHARE;
     IF NOT FOUND OR NOT EXISTS (
       SELECT FROM pg_locks l WHERE l.granted GROUP BY l.virtualtransaction
