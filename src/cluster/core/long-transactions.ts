@@ -48,8 +48,8 @@ type Of<Kind> = Extract<PeerMessage, { t: Kind }>;
 interface Origin {
   heardAt: number;
   waits: readonly Wait[];
-  /** Those with a stand-in here. The value is a request that waits until this node has committed its `dependsOn`. */
-  readonly standIns: Map<Gid, Of<'stand-in'> | undefined>;
+  /** Those with a stand-in here. Each has the requests that wait until this node has committed their `dependsOn`. */
+  readonly standIns: Map<Gid, Of<'stand-in'>[]>;
 }
 
 /**
@@ -148,18 +148,19 @@ export class LongTransactions {
 
   onStandIn(from: NodeId, request: Of<'stand-in'>, now: number): void {
     if (!this.#view.peers().includes(from) || this.#view.isCommitting(request.gid)) return this.onHeld(request.gid);
-    this.#origin(from, now).standIns.set(request.gid, request);
+    const { standIns } = this.#origin(from, now);
+    standIns.set(request.gid, [...(standIns.get(request.gid) ?? []), request]);
     this.onCommitted();
   }
 
   /** Rows that the transaction has locked may have come with commits that this node has yet to make. */
   onCommitted(): void {
     for (const { standIns } of this.#origins.values()) {
-      for (const [gid, request] of standIns) {
-        if (request === undefined || request.dependsOn > this.#view.committed()) continue;
-        standIns.set(gid, undefined);
-        if (this.#view.isCommitting(gid)) continue;
-        this.#view.emit({ type: 'hold-locks', gid, database: request.database, locks: request.locks });
+      for (const [gid, requests] of standIns) {
+        while (requests.length > 0 && requests[0].dependsOn <= this.#view.committed()) {
+          const { database, locks } = requests.shift()!;
+          if (!this.#view.isCommitting(gid)) this.#view.emit({ type: 'hold-locks', gid, database, locks });
+        }
       }
     }
   }

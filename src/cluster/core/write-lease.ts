@@ -21,6 +21,8 @@ export interface LeaseNodeSettings extends LongSettings {
 const HASTE = 10;
 /** A transaction runs without the lease after so many times the patience, and twice `heartbeat.timeout`. */
 const LONGEST_WAIT = 8;
+/** The longest pause before long transactions ask for the lease again, as a share of the patience. */
+const LONGEST_PAUSE = 0.25;
 
 export type LeaseEvent =
   /** The transaction is about to write. A long transaction sends this again for each statement that it begins. */
@@ -94,6 +96,8 @@ export class WriteLease {
   #heldSince: number | undefined;
   #progressAt = 0;
   #askedAt = -Infinity;
+  /** A term of long transactions is slow. So they leave the lease to the others for as long as the last term took. */
+  #longPausedUntil = -Infinity;
   #isUrgent = false;
   /** True from the decision to hand the lease over until it is gone, or no longer wanted. */
   #isLeaving = false;
@@ -209,6 +213,8 @@ export class WriteLease {
     if (home?.term !== this.#term) {
       this.#term = home?.term;
       this.#seenAt = index;
+      if (this.#heldSince !== undefined)
+        this.#longPausedUntil = now + Math.min(now - this.#heldSince, LONGEST_PAUSE * this.#settings.lease.patience);
       this.#heldSince = undefined;
       this.#isLeaving = false;
       this.#successor = undefined;
@@ -283,6 +289,8 @@ export class WriteLease {
   #wait(now: number): void {
     this.#giveUp(now);
     if (this.#waiting.size === 0 || now - this.#askedAt < this.#settings.resendAfter / 5) return;
+    const isPaused = now < this.#longPausedUntil && !this.#isUrgent;
+    if (isPaused && [...this.#waiting.keys()].every((gid) => this.#long.has(gid))) return;
     this.#askedAt = now;
     const { home, members, version } = this.#view.logState();
     if (home === undefined || home.node === this.#self) return;
