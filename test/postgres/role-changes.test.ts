@@ -59,7 +59,8 @@ describe.each(BOTH_VERSIONS)('a role that is changed from another database, on $
   it('has its table replayed after NOBYPASSRLS', async () => {
     await create('exempt', 'BYPASSRLS', 'ALTER TABLE exempt ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY');
     await elsewhere.query('ALTER ROLE exempt NOBYPASSRLS');
-    expect(await nextWriter('exempt')).toBe('exempt');
+    // PostgreSQL would reuse the plan of the INSERT.
+    expect(await pair.run('DELETE FROM exempt')).toBe(1);
   });
 
   it('has its table replayed after it has lost a membership', async () => {

@@ -182,7 +182,7 @@ const areEqual = (a: RowState, b: RowState): boolean =>
   a.xid === b.xid && a.round === b.round && a.before === b.before && holdSame(a, b);
 
 function rowLock(at: Place, { locked, changed, multixacts }: RowState, withChanged: boolean): RowLock | undefined {
-  // A move is replayed as DELETE and INSERT, so a waiter would skip the row. It must fail instead, as on one server.
+  // An older proxy replays a move as DELETE and INSERT, so a waiter would skip the row. It must fail instead.
   if (changed === LEFT_PARTITION) return undefined;
   const mayExceedChange = locked > changed || (multixacts !== undefined && changed < 3);
   return withChanged || mayExceedChange ? { place: at, strength: Math.max(locked, changed), multixacts } : undefined;
