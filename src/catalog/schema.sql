@@ -687,6 +687,16 @@ BEGIN
   IF is_fresh THEN DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation; END IF;
   INSERT INTO multimaster.sequence_block AS b VALUES (relation, 0, nummultirange(numrange(least(low, lower(taken)), lower(taken))), true)
   ON CONFLICT (sequence, node) DO UPDATE SET used = true;
+  -- The caller may have chosen the values before another node's allocation or first use committed.
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.held && taken FOR UPDATE;
+  IF EXISTS (
+    SELECT FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node <> own AND b.used AND b.held && taken
+  ) THEN
+    RAISE EXCEPTION 'could not serialize access due to concurrent use of a sequence'
+      USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.',
+        DETAIL = format('Another node has taken the same values of sequence %s.', relation);
+  END IF;
   INSERT INTO multimaster.sequence_block AS b VALUES (relation, own, nummultirange(taken), is_used)
   ON CONFLICT (sequence, node) DO UPDATE SET held = b.held + excluded.held, used = b.used OR is_used;
   FOREACH other IN ARRAY nodes LOOP
@@ -1330,6 +1340,8 @@ BEGIN
     FROM pg_sequence_last_value(k.sequence) v)
   FOR UPDATE SKIP LOCKED;
   IF NOT FOUND THEN RETURN NULL; END IF;
+  -- No other node may allocate the chosen values while the sequence moves there.
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = 0 FOR UPDATE;
   now := multimaster.sequence_now(relation);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
   IF now.next <= run.first OR NOT own.used AND own.held @> numrange(run.first, now.next, '[]') THEN RETURN NULL; END IF;

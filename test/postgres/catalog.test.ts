@@ -468,6 +468,25 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     await Promise.all([user.end(), watcher.end()]);
   });
 
+  it('allocates no values of a sequence that another node allocates at the same time', async () => {
+    const [replay, watcher] = await Promise.all([1, 2].map(() => server.connect({ database: `d${count}` })));
+    await client.query(`SET session_replication_role = replica; SET multimaster.sequences = 'blocks';
+      CREATE SEQUENCE s; SELECT multimaster.begin_values('s', 1, '{1,${NODE}}');
+      UPDATE multimaster.sequence_block SET used = true; SELECT setval('s', 30000);
+      ALTER FUNCTION multimaster.extend_values RESET lock_timeout`);
+    await replay.query(`BEGIN;
+      SELECT multimaster.divide_values('s', '[[0, "{}", true], [1, "{[32769,99000)}", true]]', false)`);
+    const extended = client.query(`SELECT multimaster.extend_values('s', '{1,${NODE}}')`);
+    const waiters = async () => (await watcher.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount;
+    await expect.poll(waiters, { timeout: 30_000 }).toBe(1);
+    await replay.query('COMMIT');
+    await extended;
+    expect(await column(`SELECT nextval('s')::int`)).toEqual([99_000]);
+    const stale = `SELECT multimaster.take_values('s', '[70000,80000)', true, '{1,${NODE}}', false)`;
+    expect(await failure(client.query(stale))).toBe('40001');
+    await Promise.all([replay.end(), watcher.end()]);
+  });
+
   it('takes over what was there, can be repeated, and leaves it as it was', async () => {
     await uninstallCatalog(client);
     expect(await column(`SELECT 1 FROM pg_namespace WHERE nspname = 'multimaster'`)).toEqual([]);

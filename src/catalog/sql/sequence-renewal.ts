@@ -28,6 +28,8 @@ BEGIN
   WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND ${isUnclaimed('k')}
   FOR UPDATE SKIP LOCKED;
   IF NOT FOUND THEN RETURN NULL; END IF;
+  -- No other node may allocate the chosen values while the sequence moves there.
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = 0 FOR UPDATE;
   now := multimaster.sequence_now(relation);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
   IF now.next <= run.first OR NOT own.used AND own.held @> numrange(run.first, now.next, '[]') THEN RETURN NULL; END IF;
