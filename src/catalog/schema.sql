@@ -673,6 +673,36 @@ BEGIN
 END
 $function$;
 
+-- Fails if a used block has some of the wanted values, unless it is that of one of "nodes".
+CREATE OR REPLACE FUNCTION multimaster.refuse_used(relation regclass, wanted nummultirange, nodes integer[])
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF EXISTS (
+    SELECT FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node <> ALL (nodes) AND b.used AND b.held && wanted
+  ) THEN
+    RAISE EXCEPTION 'could not serialize access due to concurrent use of a sequence'
+      USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.',
+        DETAIL = format('Another node has taken the same values of sequence %s.', relation);
+  END IF;
+END
+$function$;
+
+-- Replay, before the vote: a proxy older than protocol version 10 can allocate values that another node has just taken.
+CREATE OR REPLACE FUNCTION multimaster.check_blocks(relation regclass, blocks jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  told integer[] := ARRAY(SELECT (b ->> 0)::integer FROM jsonb_array_elements(blocks) b);
+BEGIN
+  -- Where the nodes count in steps, their ranges overlap.
+  IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN RETURN; END IF;
+  PERFORM multimaster.refuse_used(relation, (t ->> 1)::nummultirange - coalesce(b.held, '{}'), told || 0)
+  FROM jsonb_array_elements(blocks) t
+    LEFT JOIN multimaster.sequence_block b ON b.sequence = relation AND b.node = (t ->> 0)::integer
+  WHERE (t ->> 0)::integer <> 0 AND (t ->> 2)::boolean;
+END
+$function$;
+
 -- Gives this node values, and those other nodes new ones that lose theirs by it, or have none. Answers what the other nodes have to be told. The row of
 -- node 0 is written in any case: two that share out values at once must be in each other's way.
 CREATE OR REPLACE FUNCTION multimaster.take_values(relation regclass, taken numrange, is_used boolean, nodes integer[], is_fresh boolean) RETURNS jsonb
@@ -689,14 +719,7 @@ BEGIN
   ON CONFLICT (sequence, node) DO UPDATE SET used = true;
   -- The caller may have chosen the values before another node's allocation or first use committed.
   PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.held && taken FOR UPDATE;
-  IF EXISTS (
-    SELECT FROM multimaster.sequence_block b
-    WHERE b.sequence = relation AND b.node <> own AND b.used AND b.held && taken
-  ) THEN
-    RAISE EXCEPTION 'could not serialize access due to concurrent use of a sequence'
-      USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.',
-        DETAIL = format('Another node has taken the same values of sequence %s.', relation);
-  END IF;
+  PERFORM multimaster.refuse_used(relation, nummultirange(taken), ARRAY[own]);
   INSERT INTO multimaster.sequence_block AS b VALUES (relation, own, nummultirange(taken), is_used)
   ON CONFLICT (sequence, node) DO UPDATE SET held = b.held + excluded.held, used = b.used OR is_used;
   FOREACH other IN ARRAY nodes LOOP

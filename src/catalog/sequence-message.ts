@@ -35,20 +35,21 @@ export class SequenceMessages {
   }
 
   /** The statements that replay it; undefined when the content was not signed for this transaction. */
-  replay(content: Buffer, gid: string): string[] | undefined {
+  replay(content: Buffer, gid: string, mayRefuse = false): string[] | undefined {
     const body = verified(this.#secret, 'sequences', content);
     if (body === undefined) return undefined;
     const message = JSON.parse(body) as { gid: string; claims: Claims };
-    return message.gid === gid ? message.claims.flatMap(replayStatements) : undefined;
+    return message.gid === gid ? message.claims.flatMap((claim) => replayStatements(claim, mayRefuse)) : undefined;
   }
 }
 
-function replayStatements({ sequence, fresh, blocks, recipient }: Claims[number]): string[] {
+function replayStatements({ sequence, fresh, blocks, recipient }: Claims[number], mayRefuse: boolean): string[] {
   const [relation, rows] = [`${literal(sequence)}::pg_catalog.regclass`, literal(JSON.stringify(blocks))];
-  const divide = `SELECT multimaster.divide_values(${relation}, ${rows}, ${fresh})`;
-  return recipient === undefined
-    ? [divide]
-    : [`SELECT multimaster.receive_values(${relation}, ${recipient}, ${rows})`, divide];
+  return [
+    ...(mayRefuse && !fresh ? [`SELECT multimaster.check_blocks(${relation}, ${rows})`] : []),
+    ...(recipient === undefined ? [] : [`SELECT multimaster.receive_values(${relation}, ${recipient}, ${rows})`]),
+    `SELECT multimaster.divide_values(${relation}, ${rows}, ${fresh})`,
+  ];
 }
 
 /** What multimaster.claim_values() found in the sequences that a transaction has used. */

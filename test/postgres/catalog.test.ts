@@ -484,6 +484,9 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     expect(await column(`SELECT nextval('s')::int`)).toEqual([99_000]);
     const stale = `SELECT multimaster.take_values('s', '[70000,80000)', true, '{1,${NODE}}', false)`;
     expect(await failure(client.query(stale))).toBe('40001');
+    const replayed = (block: string) => `SELECT multimaster.check_blocks('s', '[[1, "{${block}}", true]]')`;
+    expect(await failure(replay.query(replayed('[32769,99001)')))).toBe('40001');
+    await replay.query(replayed('[32769,99000),[900000,990000)'));
     await Promise.all([replay.end(), watcher.end()]);
   });
 

@@ -272,7 +272,7 @@ export class ApplySession {
         cache: this.#cache,
         ddl: (content, ordinal) => this.#options.statements.ddl(gid, content, ordinal),
         nestedDdl: (body, ordinal) => this.#options.statements.nestedDdl(gid, body, ordinal),
-        sequences: (content) => this.#options.statements.sequences(gid, content),
+        sequences: (content) => this.#options.statements.sequences(gid, content, !manner.isDecided),
         notifies: (content) => this.#options.notifications.addReplayed(gid, content),
         schemaChanged: () => this.#options.onDdl(gid),
       },

@@ -43,8 +43,8 @@ export class SignedStatements {
     return { ...replayed(ddl), message: Buffer.from(this.#ddl.encode(gid, ordinal, ddl)) };
   }
 
-  sequences(gid: Gid, content: Buffer): readonly string[] {
-    const statements = this.#sequences.replay(content, gid);
+  sequences(gid: Gid, content: Buffer, mayRefuse: boolean): readonly string[] {
+    const statements = this.#sequences.replay(content, gid, mayRefuse);
     this.#onClaims?.(gid);
     if (statements !== undefined) return statements;
     throw new PgError('42501', 'a sequence claim was not sent by a proxy of this cluster', {
