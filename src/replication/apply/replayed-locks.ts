@@ -59,7 +59,8 @@ export async function lockRows(pipeline: RolePipeline, table: TableStatements, l
   if (byKeys !== undefined) {
     const keys = locked.columns.map((_, i) => columnArray(rows, i));
     pipeline.forTable(table.info.access, 'ROW SHARE').once(byKeys, keys);
-    return await pipeline.room();
+    await pipeline.room();
+    return;
   }
   if (byKey || rows.length < MANY || table.writtenColumns.length === 0) {
     for (const row of rows) {

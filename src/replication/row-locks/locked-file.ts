@@ -17,7 +17,7 @@ const offsetOf = (at: Place): number => at & 0xffff;
 export const formatPlace = (at: Place): string => `(${blockOf(at)},${offsetOf(at)})`;
 
 /** A list of MultiXactIds, the newest first. */
-export interface Multixacts {
+interface Multixacts {
   readonly id: number;
   readonly older: Multixacts | undefined;
 }

@@ -31,6 +31,8 @@ function setUp({ isBulkUp = true } = {}) {
     overruleBackend: unused,
     lockWaits: unused,
     openLocks: unused,
+    resolveLocks: unused,
+    tableUsers: unused,
     standIns: { hold: unused, drop: unused, gidOf: unused },
     readChanges: unused,
     expectWrite: unused,
