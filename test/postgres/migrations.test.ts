@@ -139,7 +139,7 @@ describe.each([0, 2])('a migration, with %i workers', (workers) => {
     const writer = await session(2, 'BEGIN', increment(1));
     const client = await session(1, 'BEGIN ISOLATION LEVEL REPEATABLE READ');
     const locked = client.query('LOCK orders IN SHARE MODE');
-    await finds(1, `SELECT FROM pg_stat_activity WHERE query = 'SHOW transaction_isolation'`);
+    await finds(1, `SELECT FROM pg_stat_activity WHERE query LIKE '/* LOCK orders%'`);
     await writer.query('COMMIT');
     await locked;
     expect((await client.query('SELECT n FROM orders WHERE id = 1')).rows).toEqual([{ n: 1 }]);

@@ -7,6 +7,7 @@ import type { Context, Procedure } from '../context.ts';
 /** Milliseconds of one statement. */
 const SLICE = 100;
 
+const SLEEP = `SELECT pg_catalog.pg_sleep(${SLICE / 1000})`;
 const ISOLATION = 'SHOW transaction_isolation';
 const MAY_SLEEP = `SELECT pg_catalog.has_function_privilege('pg_catalog.pg_sleep(pg_catalog.float8)', 'EXECUTE')`;
 
@@ -37,10 +38,12 @@ export interface ActiveWait {
  */
 export function* waitActively(context: Context, wait: ActiveWait): Procedure<PgError | undefined> {
   const sent: InjectedSegment[] = [];
+  const send = (sql: string): InjectedSegment =>
+    context.inject(wait.style, `/* ${wait.summary}: waiting for a table lock */ ${sql}`);
   const isOver = (): boolean => wait.isOver() || context.backend.isLost || sent.some(hasFailed);
   function* ask(sql: string): Procedure<string | null | undefined> {
     if (isOver()) return undefined;
-    sent[0] = context.injectFixed(wait.style, sql);
+    sent[0] = send(sql);
     yield* answeredOrLost(context, ...sent);
     return sent[0].rows.at(0)?.[0];
   }
@@ -48,14 +51,13 @@ export function* waitActively(context: Context, wait: ActiveWait): Procedure<PgE
   yield* within(context, SLICE, isOver);
   const mayQuery = !wait.sparesSnapshot || (yield* ask(ISOLATION)) === 'read committed';
   const maySleep = mayQuery && (yield* ask(MAY_SLEEP)) === 't';
-  const sleep = `/* ${wait.summary}: waiting for a table lock */ SELECT pg_catalog.pg_sleep(${SLICE / 1000})`;
   while (!isOver()) {
     if (!maySleep) {
       yield* within(context, SLICE, isOver);
       yield* ask(ISOLATION);
     } else if (sent.at(0)?.done === true) sent.shift();
     // With the next statement already sent, the backend is never idle.
-    else if (sent.length < 2) sent.push(context.inject(wait.style, sleep));
+    else if (sent.length < 2) sent.push(send(SLEEP));
     else yield;
   }
   yield* answeredOrLost(context, ...sent);
