@@ -5784,7 +5784,7 @@ BEGIN
         AND bool_and(l.mode <> 'AccessExclusiveLock') FILTER (
           WHERE l.locktype = 'relation' AND l.relation = open_locked_rows_by_alias.relation))
     THEN
-      RAISE EXCEPTION 'could not obtain lock on relation %', relation USING ERRCODE = 'lock_not_available';
+      RAISE EXCEPTION 'could not obtain lock on relation %', relation USING ERRCODE = '55P03';
     END IF;
     EXECUTE (
       SELECT format('INSERT INTO pg_class SELECT %s FROM pg_class WHERE oid = $1',

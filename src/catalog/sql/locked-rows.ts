@@ -113,7 +113,7 @@ BEGIN
         AND bool_and(l.mode <> 'AccessExclusiveLock') FILTER (
           WHERE l.locktype = 'relation' AND l.relation = open_locked_rows_by_alias.relation))
     THEN
-      RAISE EXCEPTION 'could not obtain lock on relation %', relation USING ERRCODE = 'lock_not_available';
+      RAISE EXCEPTION 'could not obtain lock on relation %', relation USING ERRCODE = '55P03';
     END IF;
     ${ALIAS_CLASS}
     ${ALIAS_COLUMNS}
