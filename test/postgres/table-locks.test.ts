@@ -16,7 +16,8 @@ beforeAll(async () => {
   const { host, port } = server;
   client = new ControlClient({ host, port, user: 'postgres', database: 'postgres', applicationName: 'test' });
   await client.connect();
-  await client.ask(`CREATE ROLE stranger; CREATE SCHEMA "Shop"; CREATE TABLE public.t (); SET search_path = "Shop", public;
+  await client.ask(`CREATE ROLE stranger; CREATE SCHEMA "Shop"; CREATE TABLE public.t ();
+    SET search_path = "Shop", public;
     CREATE TABLE t (id int PRIMARY KEY, n int CONSTRAINT positive CHECK (n > 0)); CREATE INDEX by_n ON t (n);
     CREATE TABLE child (id int CONSTRAINT of_t REFERENCES t); CREATE TABLE loose (id int);
     CREATE TABLE parts (id int) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF parts FOR VALUES IN (1);
@@ -35,7 +36,8 @@ async function foreseen(sql: string, role = 'postgres'): Promise<Record<string, 
 
 /** The strongest lock that the statement takes on each relation that was there before it. */
 async function taken(sql: string): Promise<Record<string, string>> {
-  await client.ask(`BEGIN; CREATE TEMP TABLE before AS SELECT oid, format('%s.%I', relnamespace::regnamespace, relname) AS name
+  await client.ask(`BEGIN; CREATE TEMP TABLE before AS
+    SELECT oid, format('%s.%I', relnamespace::regnamespace, relname) AS name
     FROM pg_class WHERE relkind IN ('r', 'p', 'v', 'm'); ${sql}`);
   const { rows } = await client.ask<{ name: string; mode: string }>(
     `SELECT name, m.mode FROM pg_locks l JOIN before ON oid = relation, unnest($1::text[]) WITH ORDINALITY m (mode, n)

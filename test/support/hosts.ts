@@ -30,7 +30,7 @@ export class Host {
     );
     const path = [`${site}/bin`, `${this.#dir}/bin`, dirname(process.execPath), '/usr/sbin', '/usr/bin'].join(':');
     const npm = { npm_config_prefix: this.#dir, npm_config_offline: 'true', npm_config_audit: 'false' };
-    this.#env = { ...Object.fromEntries(outer), ...npm, HOST: this.#dir, PATH: path };
+    this.#env = { ...Object.fromEntries(outer), ...npm, HOST: this.#dir, PATH: path, TMPDIR: '/dev/shm' };
     this.#process = spawn('unshare', [...NAMESPACES, 'boot'], { env: this.#env, stdio: ['pipe', 'pipe', 'inherit'] });
   }
 
