@@ -112,6 +112,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   // calls must therefore come before that trigger's own function.
   CATALOG_WRITES,
   RUN_AS,
+  IDENTITY_COLUMNS,
   USER_CODE,
   TABLE_OWNER,
   EXACT_VALUES,
@@ -128,7 +129,6 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SUBSCRIPTIONS,
   WAIVED_CHECKS,
   REPLAY_AS,
-  IDENTITY_COLUMNS,
   PARTITION_MOVES,
   SECOND_RUN,
   WRITING_FUNCTIONS,

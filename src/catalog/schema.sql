@@ -2112,6 +2112,85 @@ EXCEPTION WHEN raise_exception THEN
 END
 $function$;
 
+-- ==== IDENTITY_COLUMNS: install
+CREATE OR REPLACE FUNCTION multimaster.on_identity() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  wanted text := coalesce(current_setting('multimaster.identity_values', true), '');
+BEGIN
+  IF wanted = '' OR pg_trigger_depth() > 1 THEN RETURN new; END IF;
+  -- Any role's code can change the setting during a replay, so the role must be one that could replace the row, and
+  -- must not come from a SECURITY DEFINER function.
+  IF NOT pg_has_role(session_user, current_user, 'MEMBER') OR NOT EXISTS (
+    SELECT FROM pg_class c WHERE c.oid = ANY (tg_relid || ARRAY(SELECT pg_partition_ancestors(tg_relid)::oid))
+      AND (pg_has_role(c.relowner, 'USAGE')
+        OR has_table_privilege(c.oid, 'INSERT') AND has_table_privilege(c.oid, 'DELETE'))
+  ) THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied for table %s', tg_table_name);
+  END IF;
+  RETURN jsonb_populate_record(new, wanted::jsonb);
+END
+$function$;
+
+-- Makes PostgreSQL read a table's triggers again. A change of a foreign key does so without a lock (inval.c).
+CREATE OR REPLACE FUNCTION multimaster.invalidate_table(relation oid) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  key pg_constraint;
+BEGIN
+  SELECT * INTO STRICT key FROM pg_constraint k WHERE k.conrelid = 'pg_class'::regclass AND k.contype = 'p';
+  key.oid := pg_nextoid('pg_constraint', 'oid', 'pg_constraint_oid_index');
+  key.conname := 'pgmm ' || key.oid;
+  key.contype := 'f';
+  key.conrelid := relation;
+  INSERT INTO pg_constraint VALUES (key.*);
+  DELETE FROM pg_constraint k WHERE k.oid = key.oid;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.open_identity(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  before_update_of_row CONSTANT smallint := 19;
+  leaf oid;
+BEGIN
+  EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', relation);
+  FOR leaf IN SELECT c.oid FROM pg_class c WHERE c.relkind = 'r'
+    AND c.oid = ANY (relation || ARRAY(SELECT p.relid FROM pg_partition_tree(relation) p))
+  LOOP
+    CONTINUE WHEN EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = leaf AND (t.tgfoid = 'multimaster.on_identity'::pg_catalog.regproc));
+    UPDATE pg_class c SET relhastriggers = true WHERE c.oid = leaf AND NOT c.relhastriggers;
+    INSERT INTO pg_trigger (oid, tgrelid, tgparentid, tgname, tgfoid, tgtype, tgenabled, tgisinternal,
+      tgconstrrelid, tgconstrindid, tgconstraint, tgdeferrable, tginitdeferred, tgnargs, tgattr, tgargs)
+    SELECT pg_nextoid('pg_trigger', 'oid', 'pg_trigger_oid_index'), leaf, 0,
+      concat_ws(' ', 'multimaster_identity', pg_current_xact_id(), c.xmin),
+      'multimaster.on_identity'::regproc, before_update_of_row, 'A', true, 0, 0, 0, false, false, 0, '', ''
+    FROM pg_class c WHERE c.oid = leaf;
+    PERFORM multimaster.invalidate_table(leaf);
+  END LOOP;
+END
+$function$;
+
+DROP FUNCTION IF EXISTS multimaster.close_identity(regclass);
+
+-- Searches all triggers, because a partition may have been detached or dropped since. Fails unless each was in effect
+-- all the time: VACUUM clears relhastriggers if it sees no trigger.
+CREATE OR REPLACE FUNCTION multimaster.close_identity() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $function$
+DECLARE
+  leaf oid;
+  trigger_name name;
+BEGIN
+  FOR leaf, trigger_name IN DELETE FROM pg_trigger t WHERE (t.tgfoid = 'multimaster.on_identity'::pg_catalog.regproc) RETURNING t.tgrelid, t.tgname
+  LOOP
+    PERFORM FROM pg_class c WHERE c.oid = leaf AND c.relhastriggers
+      AND trigger_name = concat_ws(' ', 'multimaster_identity', pg_current_xact_id(), c.xmin);
+    IF NOT FOUND THEN PERFORM multimaster.raise_changed(leaf); END IF;
+    PERFORM multimaster.invalidate_table(leaf);
+  END LOOP;
+END
+$function$;
+
 -- ==== USER_CODE: install
 CREATE TABLE IF NOT EXISTS multimaster.schema_names ();
 CREATE TABLE IF NOT EXISTS multimaster.type_names ();
@@ -2182,8 +2261,8 @@ BEGIN
         AND CASE WHEN a.atttypid >= 16384 THEN multimaster.is_user_type(a.atttypid) END)
     OR EXISTS (
       SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R')
-        AND NOT (t.tgisinternal AND pg_catalog.starts_with(t.tgname, 'multimaster_identity '))
-        AND NOT (t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc))
+        AND NOT (t.tgfoid = 'multimaster.on_identity'::pg_catalog.regproc)
+        AND NOT (t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc AND t.tgqual IS NULL))
     OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R'))
     OR EXISTS (SELECT FROM (
     SELECT k.conbin::text FROM pg_constraint k WHERE k.conrelid = relation
@@ -3746,81 +3825,6 @@ BEGIN
   PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE TRIGGER %I', relation, t.tgname))
   FROM pg_trigger t
   WHERE t.tgrelid = relation AND t.tgenabled = 'A' AND t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc;
-END
-$function$;
-
--- ==== IDENTITY_COLUMNS: install
-CREATE OR REPLACE FUNCTION multimaster.on_identity() RETURNS trigger
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  wanted text := coalesce(current_setting('multimaster.identity_values', true), '');
-BEGIN
-  IF wanted = '' THEN RETURN new; END IF;
-  -- Any role's code can change the setting during a replay, so the role must be one that could replace the row.
-  IF NOT EXISTS (
-    SELECT FROM pg_class c WHERE c.oid = ANY (tg_relid || ARRAY(SELECT pg_partition_ancestors(tg_relid)::oid))
-      AND (pg_has_role(c.relowner, 'USAGE')
-        OR has_table_privilege(c.oid, 'INSERT') AND has_table_privilege(c.oid, 'DELETE'))
-  ) THEN
-    RAISE insufficient_privilege USING MESSAGE = format('permission denied for table %s', tg_table_name);
-  END IF;
-  RETURN jsonb_populate_record(new, wanted::jsonb);
-END
-$function$;
-
--- Makes PostgreSQL read a table's triggers again. A change of a foreign key does so without a lock (inval.c).
-CREATE OR REPLACE FUNCTION multimaster.invalidate_table(relation oid) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  key pg_constraint;
-BEGIN
-  SELECT * INTO STRICT key FROM pg_constraint k WHERE k.conrelid = 'pg_class'::regclass AND k.contype = 'p';
-  key.oid := pg_nextoid('pg_constraint', 'oid', 'pg_constraint_oid_index');
-  key.conname := 'pgmm ' || key.oid;
-  key.contype := 'f';
-  key.conrelid := relation;
-  INSERT INTO pg_constraint VALUES (key.*);
-  DELETE FROM pg_constraint k WHERE k.oid = key.oid;
-END
-$function$;
-
-CREATE OR REPLACE FUNCTION multimaster.open_identity(relation regclass) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  before_update_of_row CONSTANT smallint := 19;
-  leaf oid;
-BEGIN
-  EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', relation);
-  FOR leaf IN SELECT c.oid FROM pg_class c WHERE c.relkind = 'r'
-    AND c.oid = ANY (relation || ARRAY(SELECT p.relid FROM pg_partition_tree(relation) p))
-  LOOP
-    CONTINUE WHEN EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = leaf AND (t.tgisinternal AND pg_catalog.starts_with(t.tgname, 'multimaster_identity ')));
-    UPDATE pg_class c SET relhastriggers = true WHERE c.oid = leaf AND NOT c.relhastriggers;
-    INSERT INTO pg_trigger (oid, tgrelid, tgparentid, tgname, tgfoid, tgtype, tgenabled, tgisinternal,
-      tgconstrrelid, tgconstrindid, tgconstraint, tgdeferrable, tginitdeferred, tgnargs, tgattr, tgargs)
-    SELECT pg_nextoid('pg_trigger', 'oid', 'pg_trigger_oid_index'), leaf, 0,
-      concat_ws(' ', 'multimaster_identity', pg_current_xact_id(), c.xmin),
-      'multimaster.on_identity'::regproc, before_update_of_row, 'A', true, 0, 0, 0, false, false, 0, '', ''
-    FROM pg_class c WHERE c.oid = leaf;
-    PERFORM multimaster.invalidate_table(leaf);
-  END LOOP;
-END
-$function$;
-
--- Fails unless the trigger was in effect all the time: VACUUM clears relhastriggers if it sees no trigger.
-CREATE OR REPLACE FUNCTION multimaster.close_identity(relation regclass) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  leaf oid;
-BEGIN
-  FOR leaf IN SELECT c.oid FROM pg_class c WHERE c.relkind = 'r'
-    AND c.oid = ANY (relation || ARRAY(SELECT p.relid FROM pg_partition_tree(relation) p))
-  LOOP
-    DELETE FROM pg_trigger t USING pg_class c WHERE c.oid = leaf AND t.tgrelid = leaf AND c.relhastriggers
-      AND t.tgname = concat_ws(' ', 'multimaster_identity', pg_current_xact_id(), c.xmin);
-    PERFORM multimaster.raise_changed(leaf) FROM pg_trigger t WHERE t.tgrelid = leaf AND (t.tgisinternal AND pg_catalog.starts_with(t.tgname, 'multimaster_identity '));
-    PERFORM multimaster.invalidate_table(leaf);
-  END LOOP;
 END
 $function$;
 
@@ -5727,6 +5731,13 @@ DECLARE
   moved tid[];
   answer json;
 BEGIN
+  -- Without this lock the table's name could come to mean a user's view, so the owner or an alias has to read.
+  BEGIN
+    LOCK TABLE multimaster.schema_names IN ROW SHARE MODE NOWAIT;
+  EXCEPTION WHEN lock_not_available THEN
+    owner := multimaster.owner_of(relation);
+    IF owner IS NULL THEN RAISE; END IF;
+  END;
   IF owner IS NULL THEN
     OPEN locked NO SCROLL FOR EXECUTE format(
       'SELECT %s FROM ONLY %s WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', list, relation)

@@ -143,7 +143,7 @@ describe.each(BOTH_VERSIONS)('a replay, as other sessions meet it, on $name', ({
       await pair.run(RENEW);
       await others[1].query(`BEGIN; SELECT multimaster.open_identity('t')`);
       await pair.b.query('VACUUM t');
-      const closing = others[1].query(`SELECT multimaster.close_identity('t')`);
+      const closing = others[1].query(`SELECT multimaster.close_identity()`);
       await expect(closing.finally(() => others[1].query('ROLLBACK'))).rejects.toMatchObject({ code: ROLE_CHANGED });
     });
 

@@ -3,8 +3,8 @@ import type { CatalogModule } from '../module.ts';
 /** The setting that has the identity columns' values for the next updated row, as a JSON object. */
 export const IDENTITY_VALUES = 'multimaster.identity_values';
 
-/** SQL: whether trigger `t` is one that `open_identity` has added. */
-export const SETS_IDENTITY = `(t.tgisinternal AND pg_catalog.starts_with(t.tgname, 'multimaster_identity '))`;
+/** SQL: whether `open_identity` has added trigger `t`. An owner can rename a trigger, but cannot use this function. */
+export const SETS_IDENTITY = `(t.tgfoid = 'multimaster.on_identity'::pg_catalog.regproc)`;
 
 /** The name is unique among concurrent transactions, and records the version of the table's row `c` in `pg_class`. */
 const TRIGGER_NAME = `concat_ws(' ', 'multimaster_identity', pg_current_xact_id(), c.xmin)`;
@@ -26,9 +26,10 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   wanted text := coalesce(current_setting('${IDENTITY_VALUES}', true), '');
 BEGIN
-  IF wanted = '' THEN RETURN new; END IF;
-  -- Any role's code can change the setting during a replay, so the role must be one that could replace the row.
-  IF NOT EXISTS (
+  IF wanted = '' OR pg_trigger_depth() > 1 THEN RETURN new; END IF;
+  -- Any role's code can change the setting during a replay, so the role must be one that could replace the row, and
+  -- must not come from a SECURITY DEFINER function.
+  IF NOT pg_has_role(session_user, current_user, 'MEMBER') OR NOT EXISTS (
     SELECT FROM pg_class c WHERE c.oid = ANY (tg_relid || ARRAY(SELECT pg_partition_ancestors(tg_relid)::oid))
       AND (pg_has_role(c.relowner, 'USAGE')
         OR has_table_privilege(c.oid, 'INSERT') AND has_table_privilege(c.oid, 'DELETE'))
@@ -77,17 +78,21 @@ BEGIN
 END
 $function$;
 
--- Fails unless the trigger was in effect all the time: VACUUM clears relhastriggers if it sees no trigger.
-CREATE OR REPLACE FUNCTION multimaster.close_identity(relation regclass) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DROP FUNCTION IF EXISTS multimaster.close_identity(regclass);
+
+-- Searches all triggers, because a partition may have been detached or dropped since. Fails unless each was in effect
+-- all the time: VACUUM clears relhastriggers if it sees no trigger.
+CREATE OR REPLACE FUNCTION multimaster.close_identity() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $function$
 DECLARE
   leaf oid;
+  trigger_name name;
 BEGIN
-  FOR leaf IN ${LEAVES}
+  FOR leaf, trigger_name IN DELETE FROM pg_trigger t WHERE ${SETS_IDENTITY} RETURNING t.tgrelid, t.tgname
   LOOP
-    DELETE FROM pg_trigger t USING pg_class c WHERE c.oid = leaf AND t.tgrelid = leaf AND c.relhastriggers
-      AND t.tgname = ${TRIGGER_NAME};
-    PERFORM multimaster.raise_changed(leaf) FROM pg_trigger t WHERE t.tgrelid = leaf AND ${SETS_IDENTITY};
+    PERFORM FROM pg_class c WHERE c.oid = leaf AND c.relhastriggers
+      AND trigger_name = ${TRIGGER_NAME};
+    IF NOT FOUND THEN PERFORM multimaster.raise_changed(leaf); END IF;
     PERFORM multimaster.invalidate_table(leaf);
   END LOOP;
 END

@@ -103,7 +103,7 @@ BEGIN
     OR EXISTS (
       SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R')
         AND NOT ${SETS_IDENTITY}
-        AND NOT (t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc))
+        AND NOT (t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc AND t.tgqual IS NULL))
     OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R'))
     OR EXISTS (SELECT FROM (${EXPRESSIONS} OFFSET 0
     ) e (tree) WHERE multimaster.is_user_expression(e.tree));

@@ -24,7 +24,7 @@ export class IdentityColumns {
 
   /** Must precede a schema statement, TRUNCATE and PREPARE. */
   close(): void {
-    for (const oid of this.#open) this.#asProxy.once('SELECT multimaster.close_identity($1)', [Buffer.from(oid)]);
+    if (this.#open.size > 0) this.#asProxy.once('SELECT multimaster.close_identity()');
     this.#open.clear();
   }
 }
