@@ -23,14 +23,10 @@ import { BulkChanges, type Together } from './bulk/bulk-changes.ts';
 import { DelayedDeletes, type TableRecord } from './delayed-deletes.ts';
 import { ExtensionScripts } from './extension-scripts.ts';
 import { FilledViews } from './filled-views.ts';
-import {
-  ForeignKeyChecks,
-  foreignKeyViolation,
-  functionsMaySkipChecks,
-  type ForeignKeyCheck,
-} from './foreign-key-checks.ts';
+import { ForeignKeyChecks } from './foreign-key-checks.ts';
 import { decodeLocks, LOCKS_RECORD, type Locks, type RowLocks } from '../row-locks/lock-record.ts';
 import { IdentityColumns, sendRow } from './identity-columns.ts';
+import { ParentLookups } from './parent-lookups.ts';
 import { asUpdate, PartitionMoves } from './partition-moves.ts';
 import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES, PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
 import type { TakeRun } from './record-reader.ts';
@@ -127,6 +123,7 @@ export class TransactionReplay {
   readonly #tables = new Map<number, TableStatements>();
   readonly #relations = new Map<number, { readonly relation: Relation; readonly key: string }>();
   readonly #checks = new ForeignKeyChecks();
+  readonly #parents: ParentLookups;
   readonly #bulk: BulkChanges | undefined;
   readonly #deletes = new DelayedDeletes((change) => this.#write(change));
   readonly #moves: PartitionMoves;
@@ -159,6 +156,7 @@ export class TransactionReplay {
     this.#refill = new Refill(context.role.asProxy);
     this.#identity = new IdentityColumns(context.role.asProxy);
     this.#moves = new PartitionMoves(context.role, context.cache, () => this.#beforeLookup());
+    this.#parents = new ParentLookups(this.#checks, context.role, context.pipeline, () => this.#settled());
     this.#careful = careful;
     this.#large = large;
     this.#isDecided = isDecided;
@@ -583,11 +581,10 @@ export class TransactionReplay {
     if (this.#careful || this.#large) {
       await this.#settled();
       if (this.doubt !== undefined) return;
-      const missing = await this.#missingParents();
-      if (missing.length > 0 && !this.#takesOrphans && !(await functionsMaySkipChecks(this.#role.catalog)))
-        for (const check of missing) await this.#refuseIfChildIsLeft(check);
+      const missing = await this.#parents.missing();
+      if (!this.#takesOrphans) await this.#parents.refuseOrphans(missing);
     } else {
-      for (const check of await this.#newKeys()) role.findParent(check, this.#onParent);
+      await this.#parents.send(this.#onParent);
     }
     waived.close();
     if (this.#changesCronJobs) role.asProxy.once(RELOAD_CRON_JOBS);
@@ -597,40 +594,10 @@ export class TransactionReplay {
     if (this.doubt !== undefined) await this.#settled();
   }
 
-  /** Waits for the answers of probes, if there are any. */
-  async #newKeys(): Promise<ForeignKeyCheck[]> {
-    const checks = [...this.#checks];
-    if (checks.some(({ isNew }) => !isNew)) await this.#settled();
-    return checks.filter(({ isNew }) => isNew);
-  }
-
-  async #missingParents(): Promise<ForeignKeyCheck[]> {
-    const missing: ForeignKeyCheck[] = [];
-    for (const check of await this.#newKeys()) {
-      const { pipeline } = this.#context;
-      this.#role.findParent(check, (rows) => {
-        if (rows === 0) missing.push(check);
-      });
-      if (pipeline.full) await pipeline.room();
-    }
-    await this.#settled();
-    return missing;
-  }
-
   /** Parents that are there already need not be remembered; the others may yet come. */
   async #checkOnTheWay(): Promise<void> {
     this.#bulk?.flush();
-    this.#checks.keepOnly(await this.#missingParents());
-  }
-
-  /** A row that the same transaction removed again needs no parent. */
-  async #refuseIfChildIsLeft(check: ForeignKeyCheck): Promise<void> {
-    const left: ForeignKeyCheck[] = [];
-    this.#role.findChild(check, (rows) => {
-      if (rows > 0) left.push(check);
-    });
-    await this.#settled();
-    if (left.length > 0) throw foreignKeyViolation(check);
+    this.#checks.keepOnly(await this.#parents.missing());
   }
 
   /** True if a table's definition differs from the cached one. The replay's locks now prevent further changes. */
