@@ -1,20 +1,25 @@
+import { isBlockName, measureBlocks } from './blocks.ts';
+import type { BlockName, BlockResult } from './blocks.ts';
 import { Interrupts } from './interrupts.ts';
 import { median } from './latency.ts';
 import { measure } from './measure.ts';
-import type { MeasureOptions, Measurement } from './measure.ts';
+import type { MeasureOptions } from './measure.ts';
 import { Pgbench } from './pgbench.ts';
 import { aligned } from './report.ts';
 import { load, startProxies } from './targets.ts';
 import { workload } from './workloads.ts';
 import type { WorkloadName } from './workloads.ts';
 
+type Name = WorkloadName | BlockName;
+
 export interface ContentionOptions {
-  readonly workloads: readonly WorkloadName[];
+  readonly workloads: readonly Name[];
   readonly clients: number;
   readonly seconds: number;
   readonly repeats: number;
   readonly scale: number;
   readonly warmUp: number;
+  readonly leaseOnly?: boolean;
   readonly pgbench?: string;
   readonly postgresBin?: string;
 }
@@ -34,19 +39,27 @@ export async function contention(options: ContentionOptions): Promise<void> {
   const pgbench = await Pgbench.find(options.pgbench);
   const interrupts = new Interrupts();
   const cluster = await startProxies({ nodes: 3, postgresBin });
-  const run = (name: WorkloadName, setup: (typeof SETUPS)[number], seconds: number): Promise<Measurement> => {
+  const setups = SETUPS.filter((setup) => options.leaseOnly !== true || setup.options !== WITHOUT_LEASE);
+  const run = async (name: Name, setup: (typeof SETUPS)[number], seconds: number): Promise<BlockResult> => {
     interrupts.check();
-    return measure(cluster, pgbench, { ...setup, workload: workload(name), clients, seconds, scale, maxTries: 1 });
+    if (!isBlockName(name))
+      return measure(cluster, pgbench, { ...setup, workload: workload(name), clients, seconds, scale, maxTries: 1 });
+    const ports = setup.placement === 'one' ? cluster.ports.slice(0, 1) : cluster.ports;
+    const result = await measureBlocks(name, { ports, clients, seconds, options: setup.options });
+    await cluster.drain();
+    return result;
   };
   try {
     await load(cluster, pgbench, scale);
     await run('tpcb', SETUPS[1], options.warmUp);
-    const rows = [['workload', 'on', 'tps', 'ratio', 'failed, %']];
+    const rows = [
+      ['workload', 'on', 'tps', 'ratio', 'median, ms', 'ratio', 'commits', 'failed', 'failed, %', 'jobs twice'],
+    ];
     for (const name of options.workloads) {
-      const runs = SETUPS.map((): Measurement[] => []);
+      const runs = setups.map((): BlockResult[] => []);
       for (let round = 0; round < options.repeats; round++)
-        for (const [at, setup] of SETUPS.entries()) runs[at].push(await run(name, setup, options.seconds));
-      rows.push(...SETUPS.map((setup, at) => [name, setup.name, ...summarise(runs[at], runs[0])]));
+        for (const [at, setup] of setups.entries()) runs[at].push(await run(name, setup, options.seconds));
+      rows.push(...setups.map((setup, at) => [name, setup.name, ...summarise(runs[at], runs[0])]));
       for (const error of new Set(runs.flat().flatMap(({ errors }) => errors))) console.error(`${name}: ${error}`);
     }
     console.log(aligned(rows).join('\n'));
@@ -56,12 +69,19 @@ export async function contention(options: ContentionOptions): Promise<void> {
   }
 }
 
-function summarise(runs: readonly Measurement[], base: readonly Measurement[]): string[] {
+function summarise(runs: readonly BlockResult[], base: readonly BlockResult[]): string[] {
   const failed = runs.reduce((sum, run) => sum + run.failed, 0);
   const committed = runs.reduce((sum, run) => sum + run.transactions, 0);
+  const p50 = ({ latency }: BlockResult): number => latency?.p50 ?? NaN;
+  const twice = runs.flatMap((run) => run.twice ?? []);
   return [
-    median(runs.map(({ tps }) => tps)).toFixed(0),
+    median(runs.map(({ tps }) => tps)).toFixed(1),
     median(runs.map(({ tps }, round) => tps / base[round].tps)).toFixed(2),
+    median(runs.map(p50)).toFixed(1),
+    median(runs.map((run, round) => p50(run) / p50(base[round]))).toFixed(2),
+    String(committed),
+    String(failed),
     failed === 0 ? '0' : ((100 * failed) / (failed + committed)).toFixed(2),
+    twice.length === 0 ? '' : String(twice.reduce((sum, count) => sum + count)),
   ];
 }

@@ -4,6 +4,7 @@
  */
 import { execFileSync } from 'node:child_process';
 import { Command, InvalidArgumentError } from 'commander';
+import { BLOCK_NAMES } from './blocks.ts';
 import { catchUp } from './catch-up.ts';
 import type { CatchUpOptions } from './catch-up.ts';
 import { compare } from './compare.ts';
@@ -26,7 +27,7 @@ import { WORKLOAD_NAMES } from './workloads.ts';
 import type { WorkloadName } from './workloads.ts';
 
 const DEFAULT_WORKLOADS: WorkloadName[] = ['select', 'select-prepared', 'simple-update', 'insert', 'update', 'tpcb'];
-const CONTENDED_WORKLOADS: WorkloadName[] = ['tpcb', 'for-update', 'queue', 'simple-update'];
+const CONTENDED_WORKLOADS = ['tpcb', 'for-update', 'queue', 'simple-update', ...BLOCK_NAMES] as const;
 /** For a look whether all works: the figures say little. */
 const QUICK = { clients: [1, 8], seconds: 2, repeats: 1, scale: 1, warmUp: 2 };
 
@@ -198,9 +199,11 @@ function contentionCommand(): Command {
     .option('--repeats <n>', 'runs of each kind; the median counts', integer, 3)
     .option('--scale <n>', "pgbench's scale", integer, 10)
     .option('--warm-up <n>', 'seconds of work before anything is measured', integer, 15)
+    .option('--lease-only', 'leave out the runs without the write lease')
     .action(async (names: string[], flags: Omit<ContentionOptions, 'workloads'> & CommonFlags) => {
       if (flags.build) build();
-      await contention({ ...flags, workloads: names.length > 0 ? names.map(workloadName) : CONTENDED_WORKLOADS });
+      const workloads = names.map((name) => oneOf([...WORKLOAD_NAMES, ...BLOCK_NAMES], name));
+      await contention({ ...flags, workloads: workloads.length > 0 ? workloads : CONTENDED_WORKLOADS });
     });
 }
 
