@@ -4,7 +4,7 @@ import type { Reach } from '../sql/reach.ts';
 /** Volatile functions of PostgreSQL's that change nothing. */
 const HARMLESS = 'random,random_normal,clock_timestamp,timeofday,gen_random_uuid,uuidv4,uuidv7,currval,lastval';
 /** Libraries of contrib with none but such. */
-const HARMLESS_LIBRARIES = '$libdir/uuid-ossp,$libdir/pgcrypto';
+export const HARMLESS_LIBRARIES = '$libdir/uuid-ossp,$libdir/pgcrypto';
 
 /** In the tree of an expression: nextval() (1574) of a constant regclass (2205), whose sequence pg_depend knows. */
 const KNOWN_NEXTVAL = String.raw`:funcid 1574 [^{]*\{CONST :consttype 2205 `;

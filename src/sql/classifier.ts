@@ -9,6 +9,7 @@ import type { Charset } from './grammar.ts';
 import { isSafe } from './encodings.ts';
 import { examine } from './lexer.ts';
 import type { Verdict } from './lexer.ts';
+import { Lru } from './lru.ts';
 import { hashNames } from './names.ts';
 import type { DefersTriggers, NameHashes, SafetyNames, SessionDependence } from './names.ts';
 import { HashedReach } from './reach.ts';
@@ -29,42 +30,6 @@ export type Classified =
   | { readonly type: 'syntax-error' }
   /** It would take too long here, or is nested too deeply for this thread: `classifyLater` can tell. */
   | { readonly type: 'later' };
-
-/** A bounded set of texts, least recently used first out. */
-class Lru<Value> {
-  readonly #entries = new Map<string, Value>();
-  readonly #capacity: number;
-
-  constructor(capacity: number) {
-    this.#capacity = capacity;
-  }
-
-  get(key: string): Value | undefined {
-    const value = this.#entries.get(key);
-    if (value !== undefined) {
-      this.#entries.delete(key);
-      this.#entries.set(key, value);
-    }
-    return value;
-  }
-
-  set(key: string, value: Value): void {
-    if (this.#capacity === 0) return;
-    if (this.#entries.size >= this.#capacity) {
-      const oldest = this.#entries.keys().next();
-      if (oldest.done !== true) this.#entries.delete(oldest.value);
-    }
-    this.#entries.set(key, value);
-  }
-
-  clear(): void {
-    this.#entries.clear();
-  }
-
-  get size(): number {
-    return this.#entries.size;
-  }
-}
 
 const STANDARD: Reading = { encoding: 'UTF8', standardStrings: true };
 

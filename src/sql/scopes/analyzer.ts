@@ -1,0 +1,72 @@
+import { WHOLE_DATABASE } from '../core/scopes.ts';
+import type { Scope } from '../core/scopes.ts';
+import { GrammarFailure } from '../grammar.ts';
+import type { Charset } from '../grammar.ts';
+import { Lru } from '../lru.ts';
+import { parseBytes } from '../parser.ts';
+import { charsetOf } from '../reading.ts';
+import type { Reading } from '../reading.ts';
+import type { Database } from './effects.ts';
+import type { Plan } from './plan.ts';
+import { Routines } from './routines.ts';
+import type { LockSchema, ValueKind } from './schema.ts';
+import { shapeOf } from './shape.ts';
+import { planOf } from './statements.ts';
+import { Tables } from './tables.ts';
+import { parametersOf, Values } from './values.ts';
+
+export interface StatementSource {
+  readonly text: Buffer;
+  /** The tail of the Parse message: the number of types, and their object ids. */
+  readonly parameterTypes?: Buffer | undefined;
+  /** The whole Bind message with its header. Without it, parameters are unknown values. */
+  readonly bind?: Buffer | undefined;
+}
+
+const MOST_SHAPES = 1000;
+
+/** Tells what statements may lock in one state of a database's schema (docs/internals/scopes.md). */
+export class ScopeAnalyzer {
+  readonly #database: Database;
+  readonly #kinds: ReadonlyMap<number, ValueKind>;
+  readonly #plans = { utf8: new Lru<Plan>(MOST_SHAPES), latin1: new Lru<Plan>(MOST_SHAPES) };
+
+  constructor(schema: LockSchema) {
+    const named = new Map<string, ValueKind | undefined>();
+    for (const [, name, kind] of schema.types)
+      named.set(name, named.has(name) && named.get(name) !== kind ? undefined : kind);
+    this.#kinds = new Map(schema.types.map(([oid, , kind]) => [oid, kind]));
+    this.#database = {
+      tables: new Tables(schema.relations),
+      routines: new Routines(schema),
+      kindOf: (name) => named.get(name),
+      typeUses: schema.typeUses,
+    };
+  }
+
+  /** Empty if the text neither writes nor locks. The parser must be loaded. */
+  scopesOf({ text, parameterTypes, bind }: StatementSource, reading: Reading): readonly Scope[] {
+    try {
+      const shape = shapeOf(text, reading);
+      const plan = shape && this.#planOf(shape.text, charsetOf(reading));
+      if (shape === undefined || plan === undefined) return [WHOLE_DATABASE];
+      const parameters = bind === undefined ? [] : parametersOf(bind, parameterTypes);
+      return plan.scopesWith(new Values(shape.literals, parameters, reading, this.#kinds));
+    } catch (error) {
+      // A RangeError is a malformed message or an exhausted stack. PostgreSQL tells the client what is wrong.
+      if (error instanceof GrammarFailure || error instanceof RangeError) return [WHOLE_DATABASE];
+      throw error;
+    }
+  }
+
+  #planOf(shape: string, charset: Charset): Plan | undefined {
+    const known = this.#plans[charset].get(shape);
+    if (known !== undefined) return known;
+    const bytes = Buffer.from(shape, 'latin1');
+    const statements = parseBytes(bytes, charset);
+    const plan = statements && planOf(statements, this.#database);
+    // The key is a copy, because a slice of a string keeps the whole string in memory.
+    if (plan !== undefined) this.#plans[charset].set(bytes.toString('latin1'), plan);
+    return plan;
+  }
+}

@@ -1,0 +1,302 @@
+import type { Scope, ScopeMode } from '../core/scopes.ts';
+import { ANY_ROWS } from './conditions.ts';
+import type { Selection } from './conditions.ts';
+import { Plan } from './plan.ts';
+import type { Template } from './plan.ts';
+import type { Body, Routines } from './routines.ts';
+import { TriggerType } from './schema.ts';
+import type { ForeignKey, Key, Uses, ValueKind } from './schema.ts';
+import type { Table, Tables } from './tables.ts';
+import { cast, DEFAULT, hasAlternatives, NULL, UNKNOWN } from './terms.ts';
+import type { Row, Term } from './terms.ts';
+
+/** A `LockSchema`, prepared for lookups. */
+export interface Database {
+  readonly tables: Tables;
+  readonly routines: Routines;
+  readonly kindOf: (typeName: string) => ValueKind | undefined;
+  readonly typeUses: Uses | undefined;
+}
+
+/** The circumstances of an operation, which pass on to all that it causes. */
+export interface Manner {
+  /** The operation may not happen, so its scopes are inexact. */
+  readonly isUncertain?: boolean;
+  /** The table is one of several that a name may mean. */
+  readonly isAmbiguous?: boolean;
+  readonly isDeferred?: boolean;
+  /** Applies to the row scopes on one table. */
+  readonly waiting?: { readonly table: string; readonly policy: Scope['policy'] };
+}
+
+/** An ON CONFLICT clause. Without `changes` it is DO NOTHING. */
+export interface Conflict {
+  readonly arbiters: readonly Key[];
+  readonly changes: ((excluded: Row) => Row) | undefined;
+}
+
+/** Tells apart the tables of one name. No real column has an empty name. */
+const SCHEMA_COLUMN = '';
+/** Bounds the time for which one statement occupies the thread. */
+const MOST_STEPS = 10_000;
+
+export const uncertain = (manner: Manner): Manner => ({ ...manner, isUncertain: true });
+const deferredIf = (isDeferred: boolean, manner: Manner): Manner => (isDeferred ? { ...manner, isDeferred } : manner);
+const unknownRow = ({ columns }: Table): Row => new Map([...columns.keys()].map((name) => [name, UNKNOWN]));
+const part = (row: Row, columns: readonly string[]): Row =>
+  new Map(columns.map((name) => [name, row.get(name) ?? UNKNOWN]));
+const isFresh = (key: Key, row: Row): boolean => key.columns.some((name) => row.get(name)?.type === 'fresh');
+
+/** The values of a row of `table` at the other end of a foreign key. */
+const across = (table: Table, row: Row, from: readonly string[], to: readonly string[]): Row =>
+  new Map(to.map((name, at) => [name, cast(row.get(from[at]) ?? UNKNOWN, table.columns.get(from[at])?.kind)]));
+
+/** Collects what PostgreSQL locks for operations on tables, through keys, foreign keys, views and triggers. */
+export class Effects {
+  readonly plan = new Plan();
+  readonly #database: Database;
+  readonly #run: (body: Body, manner: Manner) => void;
+  readonly #seen = new Map<object, Set<string>>();
+  #steps = 0;
+
+  /** `run` reports the operations of a routine's statements to this object. */
+  constructor(database: Database, run: (body: Body, manner: Manner) => void) {
+    this.#database = database;
+    this.#run = run;
+  }
+
+  get isExhausted(): boolean {
+    return this.#steps > MOST_STEPS;
+  }
+
+  anything({ isDeferred = false }: Manner): void {
+    this.plan.isUnbounded = true;
+    this.plan.isDeferred ||= isDeferred;
+  }
+
+  call(oid: number, manner: Manner): void {
+    const { routines } = this.#database;
+    const body = routines.bodyOf(oid);
+    if (body === undefined) return this.anything(manner);
+    const inner: Manner = { isUncertain: true, isDeferred: manner.isDeferred };
+    this.evaluate(routines.get(oid)?.uses, inner);
+    if (this.#isNew(body, inner)) this.#run(body, inner);
+  }
+
+  evaluate(uses: Uses | undefined, outer: Manner): void {
+    const manner = uncertain(outer);
+    if (uses === undefined || !this.#isNew(uses, manner)) return;
+    for (const oid of uses.functions) this.call(oid, manner);
+    for (const oid of uses.relations) {
+      const table = this.#database.tables.get(oid);
+      if (table === undefined) {
+        if (uses.writes || uses.locksRows) this.anything(manner);
+        continue;
+      }
+      this.evaluate(table.relation.readUses, manner);
+      if (uses.locksRows) this.lock(table, 'update', ANY_ROWS, manner);
+      if (!uses.writes) continue;
+      this.#insertAny(table, manner);
+      this.update(table, ANY_ROWS, unknownRow(table), manner);
+      this.delete(table, ANY_ROWS, manner);
+    }
+  }
+
+  lock(table: Table, mode: ScopeMode, { values, fit }: Selection, manner: Manner): void {
+    const { relation, root, keys } = table;
+    if (relation.kind === 'opaque') return this.anything(manner);
+    if (relation.kind === 'view') {
+      if (!this.#isNew(table, manner, mode)) return;
+      const policy = manner.waiting?.table === root.name ? manner.waiting.policy : undefined;
+      for (const base of this.#bases(table, manner))
+        this.lock(base, mode, ANY_ROWS, { ...manner, waiting: { table: base.root.name, policy } });
+      return;
+    }
+    const exactWith = keys.filter(({ isExact }) => isExact && fit !== 'loose').map(({ columns }) => columns);
+    if (fit === 'complete' && relation === root && !relation.hasRowSecurity) exactWith.push([...values.keys()]);
+    const policy = manner.waiting?.table === root.name ? manner.waiting.policy : undefined;
+    this.#add(
+      table,
+      policy === undefined ? { mode } : { mode, policy },
+      values,
+      { exactWith, nullsAreEqual: false },
+      manner,
+    );
+  }
+
+  /** A column that `given` lacks gets its default. */
+  insert(table: Table, given: Row, manner: Manner, conflict?: Conflict): void {
+    if (!this.#isNew(table, manner, 'insert', [...given]) && conflict === undefined) return;
+    const all = new Map([...table.columns.keys()].map((name) => [name, given.get(name) ?? DEFAULT]));
+    const row = this.#write(table, TriggerType.insert, all, manner);
+    for (const base of this.#bases(table, manner)) {
+      this.#insertAny(base, uncertain(manner));
+      if (conflict?.changes !== undefined) this.update(base, ANY_ROWS, unknownRow(base), manner);
+    }
+    const ifInserted = conflict === undefined ? manner : uncertain(manner);
+    for (const key of table.keys) {
+      const isArbiter = conflict?.arbiters.includes(key) === true;
+      this.#addKey(
+        table,
+        key,
+        row,
+        isArbiter ? manner : ifInserted,
+        conflict !== undefined && conflict.changes === undefined,
+      );
+      if (!isArbiter || conflict.changes === undefined || isFresh(key, row)) continue;
+      const existing: Selection = key.nullsAreEqual ? ANY_ROWS : { values: part(row, key.columns), fit: 'partial' };
+      this.lock(table, 'no key update', existing, manner);
+      this.#change(table, existing, conflict.changes(row), ifInserted);
+    }
+    for (const key of table.foreignKeys) this.#lockParent(table, key, row, ifInserted);
+  }
+
+  update(table: Table, rows: Selection, changes: Row, manner: Manner): void {
+    if (!this.#isNew(table, manner, 'update', [...rows.values], rows.fit, [...changes])) return;
+    this.lock(table, 'no key update', rows, manner);
+    this.#change(table, rows, changes, manner);
+    for (const base of this.#bases(table, manner)) this.update(base, ANY_ROWS, unknownRow(base), manner);
+  }
+
+  delete(table: Table, rows: Selection, manner: Manner): void {
+    if (!this.#isNew(table, manner, 'delete', [...rows.values], rows.fit)) return;
+    this.lock(table, 'update', rows, manner);
+    this.#write(table, TriggerType.delete, new Map(), manner);
+    for (const base of this.#bases(table, manner)) this.delete(base, ANY_ROWS, manner);
+    for (const key of table.referencedBy) this.#followChildren(table, key, rows, undefined, manner);
+  }
+
+  #insertAny(table: Table, manner: Manner): void {
+    for (const { defaultUses } of table.columns.values()) this.evaluate(defaultUses, manner);
+    this.insert(table, unknownRow(table), manner);
+  }
+
+  /** An assignment may leave the value as it is, so what only a real change locks is uncertain. */
+  #change(table: Table, rows: Selection, assigned: Row, manner: Manner): void {
+    const changes = this.#write(table, TriggerType.update, assigned, manner);
+    const touches = (columns: readonly string[]): boolean => columns.some((name) => changes.has(name));
+    const row = new Map([...rows.values, ...changes]);
+    const ifChanged = uncertain(manner);
+    const isOneRow = rows.fit === 'complete' && ![...rows.values.values()].some(hasAlternatives);
+    for (const key of table.keys.filter(({ inputs }) => touches(inputs))) {
+      if (key.isReferable) this.lock(table, 'update', rows, ifChanged);
+      this.#addKey(table, key, row, isOneRow ? manner : ifChanged, false);
+    }
+    for (const key of table.foreignKeys) if (touches(key.columns)) this.#lockParent(table, key, row, ifChanged);
+    for (const key of table.referencedBy)
+      if (touches(key.parentColumns)) this.#followChildren(table, key, rows, row, manner);
+    if (!table.lineage.some(({ partitionedBy }) => touches(partitionedBy))) return;
+    // A row moves to another partition by a deletion and an insertion.
+    this.delete(table, rows, ifChanged);
+    this.insert(table, part(row, [...table.columns.keys()]), ifChanged);
+  }
+
+  /** Follows the code that a write runs, and returns the values after defaults, triggers and generated columns. */
+  #write(table: Table, event: number, given: Row, manner: Manner): Row {
+    this.plan.writes = true;
+    this.evaluate(table.relation.readUses, manner);
+    this.evaluate(this.#database.typeUses, manner);
+    for (const { kind, writeUses } of table.lineage) {
+      if (kind === 'opaque') this.anything(manner);
+      this.evaluate(writeUses, manner);
+    }
+    const row = new Map(given);
+    const generate = (): void => {
+      for (const { name, generatedFrom } of table.columns.values())
+        if (generatedFrom?.some((input) => row.has(input)) === true) row.set(name, DEFAULT);
+    };
+    generate();
+    for (const { type, columns, onlyAssigns, isDeferrable, function: oid } of table.triggers) {
+      if ((type & event) === 0) continue;
+      if (event === TriggerType.update && columns.length > 0 && !columns.some((name) => row.has(name))) continue;
+      if (onlyAssigns === undefined) this.call(oid, deferredIf(isDeferrable, manner));
+      if ((type & TriggerType.beforeRow) !== TriggerType.beforeRow) continue;
+      for (const name of onlyAssigns ?? this.#database.routines.bodyOf(oid)?.assigns ?? table.columns.keys())
+        row.set(name, UNKNOWN);
+    }
+    generate();
+    for (const { name, default: type = 'null', defaultUses } of table.columns.values()) {
+      if (row.get(name) === DEFAULT || given.get(name) === DEFAULT) this.evaluate(defaultUses, manner);
+      if (row.get(name) === DEFAULT) row.set(name, { type });
+    }
+    return row;
+  }
+
+  #lockParent(table: Table, key: ForeignKey, row: Row, manner: Manner): void {
+    const parent = this.#database.tables.get(key.parent);
+    if (parent === undefined) return this.anything(manner);
+    const values = across(table, row, key.columns, key.parentColumns);
+    this.lock(parent, 'key share', { values, fit: 'partial' }, deferredIf(key.isDeferrable, manner));
+  }
+
+  /** Without `newRow` the parent rows are deleted. */
+  #followChildren(
+    table: Table,
+    key: Table['referencedBy'][number],
+    rows: Selection,
+    newRow: Row | undefined,
+    outer: Manner,
+  ): void {
+    const child = this.#database.tables.get(key.child)!;
+    const manner = uncertain(outer);
+    const children: Selection = { values: across(table, rows.values, key.parentColumns, key.columns), fit: 'loose' };
+    const action = newRow === undefined ? key.onDelete : key.onUpdate;
+    const setTo = (term: Term): void =>
+      this.update(child, children, new Map(key.columns.map((name) => [name, term])), manner);
+    // SET NULL and SET DEFAULT may name only some columns of a composite key.
+    if (action === 'n' || action === 'd') {
+      setTo(action === 'n' ? NULL : DEFAULT);
+      if (key.columns.length > 1 && action === 'd') setTo(UNKNOWN);
+    } else if (action !== 'c') this.lock(child, 'key share', children, deferredIf(key.isDeferrable, manner));
+    else if (newRow === undefined) this.delete(child, children, manner);
+    else this.update(child, children, across(table, newRow, key.parentColumns, key.columns), manner);
+  }
+
+  #addKey(table: Table, key: Key, row: Row, manner: Manner, isOptional: boolean): void {
+    if (isFresh(key, row)) return;
+    // Unlike the name, the columns are the same in all partitions and tenants.
+    const scope = { mode: 'key', index: key.inputs.join(), ...(isOptional && { isOptional }) } as const;
+    const matching = { exactWith: key.isExact ? [key.columns] : [], nullsAreEqual: key.nullsAreEqual };
+    this.#add(table, scope, part(row, key.columns), matching, deferredIf(key.isDeferrable, manner));
+  }
+
+  #add(
+    { root, hasNamesake, columns }: Table,
+    fields: Pick<Scope, 'mode' | 'index' | 'policy' | 'isOptional'>,
+    values: Row,
+    { exactWith, nullsAreEqual }: Pick<Template, 'exactWith' | 'nullsAreEqual'>,
+    { isUncertain = false, isAmbiguous = false, isDeferred = false }: Manner,
+  ): void {
+    const equalities = hasNamesake && !isAmbiguous ? [[SCHEMA_COLUMN, [root.schema]] as const] : [];
+    const scope = { table: root.name, ...fields, equalities, isExact: false, ...(isDeferred && { isDeferred }) };
+    this.plan.writes = true;
+    this.plan.isDeferred ||= isDeferred;
+    this.plan.add(
+      { scope, columns: [...values.keys()], exactWith: isUncertain || isAmbiguous ? [] : exactWith, nullsAreEqual },
+      [...values].map(([name, term]) => cast(term, columns.get(name)?.kind)),
+    );
+  }
+
+  /** The relations in the query of a view. */
+  #bases({ relation }: Table, manner: Manner): Table[] {
+    if (relation.kind !== 'view') return [];
+    const oids = relation.readUses?.relations.filter((oid) => oid !== relation.oid) ?? [];
+    const bases = oids.flatMap((oid) => this.#database.tables.get(oid) ?? []);
+    if (bases.length < oids.length) this.anything(manner);
+    return bases;
+  }
+
+  /** Ends the cycles of cascades, views and routines. */
+  #isNew(subject: object, manner: Manner, ...operation: unknown[]): boolean {
+    if (this.isExhausted) {
+      this.anything(manner);
+      return false;
+    }
+    const seen = this.#seen.get(subject) ?? new Set();
+    const name = JSON.stringify([manner, operation]);
+    if (seen.has(name)) return false;
+    this.#seen.set(subject, seen.add(name));
+    this.#steps++;
+    return true;
+  }
+}

@@ -1,0 +1,81 @@
+import { TABLE_USE, WHOLE_DATABASE } from '../core/scopes.ts';
+import type { Equality, Scope } from '../core/scopes.ts';
+import type { Term } from './terms.ts';
+import { MOST_VALUES } from './values.ts';
+import type { Values } from './values.ts';
+
+/** A scope that still lacks its values. */
+export interface Template {
+  readonly scope: Scope;
+  readonly columns: readonly string[];
+  /** The scope is exact if the values of all columns in one of these lists are known. */
+  readonly exactWith: readonly (readonly string[])[];
+  readonly nullsAreEqual: boolean;
+}
+
+/** The values of each column of a template, where they are known. */
+type Tuple = readonly (readonly string[] | undefined)[];
+
+/** More rows of a composite key share one inexact scope. */
+const MOST_SEPARATE_ROWS = 16;
+/** Stands for NULL under NULLS NOT DISTINCT. No value of a text ends with a space. */
+const NULL_VALUE = 'NULL ';
+
+/** The scopes of all statements with one shape. */
+export class Plan {
+  writes = false;
+  isUnbounded = false;
+  isDeferred = false;
+  readonly #entries = new Map<string, { template: Template; rows: Map<string, readonly Term[]> }>();
+
+  add(template: Template, terms: readonly Term[]): void {
+    const name = JSON.stringify(template);
+    const entry = this.#entries.get(name) ?? { template, rows: new Map<string, readonly Term[]>() };
+    entry.rows.set(JSON.stringify(terms), terms);
+    this.#entries.set(name, entry);
+  }
+
+  scopesWith(values: Values): Scope[] {
+    const scopes: Scope[] = [];
+    if (this.isUnbounded) scopes.push(this.isDeferred ? { ...WHOLE_DATABASE, isDeferred: true } : WHOLE_DATABASE);
+    for (const { template, rows } of this.#entries.values()) {
+      if (this.isUnbounded && template.scope.mode !== 'key') continue;
+      const tuples: Tuple[] = [];
+      for (const terms of rows.values()) {
+        const tuple = terms.map((term) => known(values, term, template.nullsAreEqual));
+        if (tuple.every((column) => column?.length !== 0)) tuples.push(tuple);
+      }
+      scopes.push(...merged(template, tuples));
+    }
+    return scopes.length === 0 && this.writes ? [TABLE_USE] : scopes;
+  }
+}
+
+function known(values: Values, term: Term, nullsAreEqual: boolean): string[] | undefined {
+  const found: string[] = [];
+  for (const value of values.of(term)) {
+    if (value === undefined) return undefined;
+    if (value !== null || nullsAreEqual) found.push(value ?? NULL_VALUE);
+  }
+  return found;
+}
+
+function merged(template: Template, tuples: readonly Tuple[]): Scope[] {
+  if (tuples.length < 2) return tuples.map((tuple) => filled(template, tuple));
+  const columns = template.columns.map((_name, at) => tuples.map((tuple) => tuple[at]));
+  // If the rows differ in several columns, the union admits combinations that no row has.
+  const isFaithful = columns.filter((column) => new Set(column.map((one) => one?.join('\0'))).size > 1).length < 2;
+  if (!isFaithful && tuples.length <= MOST_SEPARATE_ROWS) return tuples.map((tuple) => filled(template, tuple));
+  const union = columns.map((column) => (column.includes(undefined) ? undefined : column.flatMap((one) => one ?? [])));
+  return [filled(isFaithful ? template : { ...template, exactWith: [] }, union)];
+}
+
+function filled({ scope, columns, exactWith }: Template, tuple: Tuple): Scope {
+  const equalities: Equality[] = [...scope.equalities];
+  tuple.forEach((values, at) => {
+    const distinct = values !== undefined && values.length > 1 ? [...new Set(values)] : values;
+    if (distinct !== undefined && distinct.length <= MOST_VALUES) equalities.push([columns[at], distinct]);
+  });
+  const isExact = exactWith.some((names) => names.every((name) => equalities.some(([column]) => column === name)));
+  return { ...scope, equalities, isExact };
+}

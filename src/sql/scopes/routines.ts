@@ -1,0 +1,58 @@
+import { parse } from '../parser.ts';
+import type { RawStatement } from '../parser.ts';
+import { extractSql } from './plpgsql.ts';
+import type { Extract } from './plpgsql.ts';
+import type { LockSchema, Routine } from './schema.ts';
+import { grouped } from './tables.ts';
+
+export interface Body {
+  readonly statements: readonly RawStatement[];
+  readonly assigns: Extract['assigns'];
+}
+
+/** Undefined if the body can't be analyzed. Throws GrammarFailure. */
+export function parseBody(language: string, text: string): Body | undefined {
+  if (language !== 'sql' && language !== 'plpgsql') return undefined;
+  const extract = language === 'sql' ? { statements: [text], assigns: undefined } : extractSql(text);
+  const statements = parse(extract.statements.join(';'));
+  return statements && { statements, assigns: extract.assigns };
+}
+
+/** Finds the functions and procedures of a database, and parses each body when it is first needed. */
+export class Routines {
+  readonly #byOid: ReadonlyMap<number, Routine>;
+  readonly #byName: ReadonlyMap<string, Routine[]>;
+  readonly #operators: ReadonlyMap<string, LockSchema['operators']>;
+  readonly #harmless: ReadonlySet<string>;
+  readonly #bodies = new Map<string, Body | undefined>();
+
+  constructor({ routines, operators, harmlessFunctions }: LockSchema) {
+    this.#byOid = new Map(routines.map((routine) => [routine.oid, routine]));
+    this.#byName = grouped(routines, ({ name }) => name);
+    this.#operators = grouped(operators, ([name]) => name);
+    this.#harmless = new Set(harmlessFunctions);
+  }
+
+  get(oid: number): Routine | undefined {
+    return this.#byOid.get(oid);
+  }
+
+  /** All overloads that need analysis. Undefined if the name is unknown. */
+  named(name: string, schema = ''): Routine[] | undefined {
+    const found = this.#byName.get(name)?.filter((routine) => schema === '' || routine.schema === schema) ?? [];
+    const isHarmless = schema === 'multimaster' || (schema !== 'pg_temp' && this.#harmless.has(name));
+    return found.length > 0 || isHarmless ? found : undefined;
+  }
+
+  ofOperator(name: string): number[] {
+    return this.#operators.get(name)?.map(([, oid]) => oid) ?? [];
+  }
+
+  /** Routines with the same text, as tenants have them, share one body. */
+  bodyOf(oid: number): Body | undefined {
+    const { language = '', body = '' } = this.get(oid) ?? {};
+    const name = `${language} ${body}`;
+    if (!this.#bodies.has(name)) this.#bodies.set(name, parseBody(language, body));
+    return this.#bodies.get(name);
+  }
+}

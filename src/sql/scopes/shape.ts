@@ -1,0 +1,96 @@
+import { readable } from '../reading.ts';
+import type { Reading } from '../reading.ts';
+import { Words } from '../words.ts';
+import { MAX_PARSED } from './schema.ts';
+
+/** A text without its comments and constants. Both fields have one character for each byte. */
+export interface Shape {
+  /**
+   * The nth constant is replaced by `n` or `'n'`, which the grammar takes in places where it takes no parameter. The
+   * number 0 stands for an unknown value. A DO statement keeps its body.
+   */
+  readonly text: string;
+  /** The constants as they were written. */
+  readonly literals: readonly string[];
+}
+
+/** Reading the words of a longer text would delay the other sessions of the thread. */
+const MAX_SCANNED = 1024 * 1024;
+const MAX_DEPTH = 100;
+const SEMICOLON = 0x3b;
+
+/** Undefined if the text can't be brought into a form that may be parsed. */
+export function shapeOf(original: Buffer, reading: Reading): Shape | undefined {
+  if (original.length > MAX_SCANNED) return undefined;
+  const bytes = readable(original, reading);
+  const source = original.toString('latin1');
+  const words = new Words(bytes, 0, bytes.length);
+  const literals: string[] = [];
+  let [text, copied, end] = ['', 0, 0];
+  let [isFirst, isDo] = [true, false];
+  while (words.next()) {
+    const { kind, start } = words;
+    if (isFirst) isDo = words.is('do');
+    if (isDo && !reading.standardStrings && source.includes('\\')) return undefined;
+    isFirst = words.isSign(SEMICOLON);
+    if (start > end + 1) {
+      text += `${source.slice(copied, end)} `;
+      copied = start;
+    }
+    end = words.end;
+    if (isDo || kind === 'word' || kind === 'sign' || kind === 'name') continue;
+    if (kind === 'dollar' && source[end - 1] !== '$') continue;
+    const number = literals.push(source.slice(start, end));
+    text += source.slice(copied, start) + (kind === 'number' ? String(number) : `'${number}'`);
+    copied = end;
+  }
+  text += source.slice(copied, end);
+  const short = text.length > MAX_PARSED ? abridged(text) : text;
+  return short === undefined || short.length > MAX_PARSED ? undefined : { text: short, literals };
+}
+
+/** Makes all values unknown, and drops the rows of VALUES, list elements and CASE branches that then repeat. */
+function abridged(text: string): string | undefined {
+  const words = new Words(Buffer.from(text, 'latin1'), 0, text.length);
+  const outer: string[][] = [];
+  let items: string[] = [];
+  for (let end = 0; words.next(); end = words.end) {
+    const word = text.slice(words.start, words.end);
+    if (word === '(' || word === '[') {
+      if (outer.push(items) > MAX_DEPTH) return undefined;
+      items = [];
+    } else if (word === ')' || word === ']') {
+      const parent = outer.pop();
+      if (parent === undefined) return undefined;
+      const inner = word === ']' || parent.at(-1) === ' in' ? withoutRepeats(items, ',') : items;
+      parent.push((word === ')' ? '(' : '[') + joined(inner) + word);
+      items = parent;
+    } else if (words.kind === 'word') items.push(` ${/^(?:in|values|when)$/i.test(word) ? word.toLowerCase() : word}`);
+    else if (words.kind === 'sign') items.push(words.start > end && word !== ',' ? ` ${word}` : word);
+    else items.push(` ${/^['$]?\d+'?$/.test(word) ? (words.kind === 'string' ? "'0'" : '0') : word}`);
+  }
+  return outer.length === 0 ? joined(items) : undefined;
+}
+
+function joined(items: readonly string[]): string {
+  const kept: string[] = [];
+  let rows: Set<string> | undefined;
+  for (const item of items.includes(' when') ? withoutRepeats(items, ' when') : items) {
+    if (rows?.has(item) === true) kept.pop();
+    else kept.push(item);
+    if (item.startsWith('(')) rows?.add(item);
+    else if (item !== ',') rows = item === ' values' ? new Set() : undefined;
+  }
+  return kept.join('');
+}
+
+/** Drops each run of items from one separator to the next that equals the run before it. */
+function withoutRepeats(items: readonly string[], separator: string): string[] {
+  const runs: string[][] = [[]];
+  for (const item of items) {
+    if (item === separator) runs.push([]);
+    runs[runs.length - 1].push(item);
+  }
+  const texts = runs.map((run) => run.join(''));
+  return runs.filter((_run, at) => at === 0 || texts[at] !== texts[at - 1]).flat();
+}

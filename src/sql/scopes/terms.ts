@@ -1,0 +1,89 @@
+import { child, firstEntry, flag, list, text } from '../parser.ts';
+import type { Node } from '../parser.ts';
+import { FRESH_FUNCTIONS } from './schema.ts';
+import type { ValueKind } from './schema.ts';
+
+/** A value that the statement supplies. `kind` is present if the statement gives it a type. */
+export type Supplied = { readonly kind?: ValueKind; readonly isArray?: boolean } & (
+  | { readonly type: 'constant'; readonly text: string }
+  /** A negative number stands for the negated literal. */
+  | { readonly type: 'literal' | 'parameter'; readonly number: number }
+);
+
+/** What the shape of a statement tells about a value. A `fresh` value equals no other. */
+export type Term =
+  | Supplied
+  | { readonly type: 'unknown' | 'fresh' | 'default' | 'null' }
+  | { readonly type: 'one of'; readonly terms: readonly Term[] };
+
+/** Terms by column name. */
+export type Row = ReadonlyMap<string, Term>;
+
+export const UNKNOWN: Term = { type: 'unknown' };
+export const DEFAULT: Term = { type: 'default' };
+export const NULL: Term = { type: 'null' };
+const FRESH: Term = { type: 'fresh' };
+
+export const oneOf = (terms: readonly Term[]): Term =>
+  terms.length > 0 && terms.every((term) => term === terms[0]) ? terms[0] : { type: 'one of', terms };
+
+export const hasAlternatives = (term: Term): boolean =>
+  term.type === 'one of' || ('isArray' in term && term.isArray === true);
+
+/** The parts of a qualified name, or the names in a list. A `*` is empty. */
+export const namesIn = (node: Node, key: string): string[] =>
+  list(node, key).map((part) => text(child(part, 'String'), 'sval'));
+
+export interface TermSource {
+  /** True in the shape of a client's text. In the body of a routine, constants are real and parameters unknown. */
+  readonly isShape: boolean;
+  readonly kindOf: (typeName: string) => ValueKind | undefined;
+  readonly isRoutine: (name: string) => boolean;
+}
+
+/** With `isArray`, the term stands for the elements of the expression. */
+export function termOf(expression: Node, source: TermSource, isArray = false): Term {
+  const [type, node] = firstEntry(expression);
+  switch (type) {
+    case 'A_Const':
+      return constantOf(node, source.isShape, isArray);
+    case 'ParamRef':
+      return source.isShape ? { type: 'parameter', number: Number(node['number'] ?? 0), isArray } : UNKNOWN;
+    case 'SetToDefault':
+      return DEFAULT;
+    case 'A_ArrayExpr':
+      return isArray ? oneOf(list(node, 'elements').map((element) => termOf(element, source))) : UNKNOWN;
+    case 'FuncCall': {
+      const name = namesIn(node, 'funcname').at(-1) ?? '';
+      return FRESH_FUNCTIONS.test(name) && !source.isRoutine(name) ? FRESH : UNKNOWN;
+    }
+    case 'TypeCast': {
+      const target = child(node, 'typeName');
+      const isPlain = !('typmods' in target) && 'arrayBounds' in target === isArray;
+      const kind = isPlain ? source.kindOf(namesIn(target, 'names').at(-1) ?? '') : undefined;
+      return cast(termOf(child(node, 'arg'), source, isArray), kind);
+    }
+    default:
+      return UNKNOWN;
+  }
+}
+
+function constantOf(node: Node, isShape: boolean, isArray: boolean): Term {
+  if (flag(node, 'isnull')) return NULL;
+  if ('boolval' in node)
+    return { type: 'constant', kind: 'boolean', text: String(flag(child(node, 'boolval'), 'boolval')) };
+  if (!('ival' in node || 'sval' in node)) return UNKNOWN;
+  const kind = 'ival' in node ? 'integer' : undefined;
+  const value = 'ival' in node ? String(Number(child(node, 'ival')['ival'] ?? 0)) : text(child(node, 'sval'), 'sval');
+  if (isShape) return { type: 'literal', number: Number(value), kind, isArray };
+  return /^[ -~]*$/.test(value) ? { type: 'constant', text: value, kind, isArray } : UNKNOWN;
+}
+
+/** A conversion between kinds may change the canonical string, so it makes the value unknown. */
+export function cast(term: Term, kind: ValueKind | undefined): Term {
+  if (term.type === 'null') return term;
+  if (kind === undefined) return UNKNOWN;
+  if (term.type === 'one of') return oneOf(term.terms.map((one) => cast(one, kind)));
+  if (!('text' in term || 'number' in term)) return term;
+  return (term.kind ?? kind) === kind ? { ...term, kind } : UNKNOWN;
+}
