@@ -24,12 +24,16 @@ export interface StatementSource {
 }
 
 const MOST_SHAPES = 1000;
+/** The plan of a long shape can be large, so fewer are kept. */
+const LONG_SHAPE = 2048;
+const MOST_LONG_SHAPES = 64;
 
 /** Tells what statements may lock in one state of a database's schema (docs/internals/scopes.md). */
 export class ScopeAnalyzer {
   readonly #database: Database;
   readonly #kinds: ReadonlyMap<number, ValueKind>;
-  readonly #plans = { utf8: new Lru<Plan>(MOST_SHAPES), latin1: new Lru<Plan>(MOST_SHAPES) };
+  readonly #plans = new Lru<Plan>(MOST_SHAPES);
+  readonly #longPlans = new Lru<Plan>(MOST_LONG_SHAPES);
 
   constructor(schema: LockSchema) {
     const named = new Map<string, ValueKind | undefined>();
@@ -60,13 +64,14 @@ export class ScopeAnalyzer {
   }
 
   #planOf(shape: string, charset: Charset): Plan | undefined {
-    const known = this.#plans[charset].get(shape);
+    const plans = shape.length > LONG_SHAPE ? this.#longPlans : this.#plans;
+    const known = plans.get(charset + shape);
     if (known !== undefined) return known;
     const bytes = Buffer.from(shape, 'latin1');
     const statements = parseBytes(bytes, charset);
     const plan = statements && planOf(statements, this.#database);
     // The key is a copy, because a slice of a string keeps the whole string in memory.
-    if (plan !== undefined) this.#plans[charset].set(bytes.toString('latin1'), plan);
+    if (plan !== undefined) plans.set(charset + bytes.toString('latin1'), plan);
     return plan;
   }
 }

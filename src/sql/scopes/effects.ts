@@ -105,16 +105,15 @@ export class Effects {
   lock(table: Table, mode: ScopeMode, { values, fit }: Selection, manner: Manner): void {
     const { relation, root, keys } = table;
     if (relation.kind === 'opaque') return this.anything(manner);
+    const policy = manner.waiting?.table === root.name ? manner.waiting.policy : undefined;
     if (relation.kind === 'view') {
       if (!this.#isNew(table, manner, mode)) return;
-      const policy = manner.waiting?.table === root.name ? manner.waiting.policy : undefined;
       for (const base of this.#bases(table, manner))
         this.lock(base, mode, ANY_ROWS, { ...manner, waiting: { table: base.root.name, policy } });
       return;
     }
     const exactWith = keys.filter(({ isExact }) => isExact && fit !== 'loose').map(({ columns }) => columns);
     if (fit === 'complete' && relation === root && !relation.hasRowSecurity) exactWith.push([...values.keys()]);
-    const policy = manner.waiting?.table === root.name ? manner.waiting.policy : undefined;
     this.#add(
       table,
       policy === undefined ? { mode } : { mode, policy },

@@ -47,7 +47,7 @@ function wordsIn(body: string): string[] {
   for (let end = -1; words.next(); end = words.end) {
     const word = bytes.toString('utf8', words.start, words.end);
     const glued = words.start === end ? found[found.length - 1] + word : '';
-    if (/^(?!:?=[-+])[-+*/<>=~!@#%^&|`?:]+$|^\.[.\d]\d*$|^[\d.]+e[-+]\d*$/i.test(glued))
+    if (/^(?!:?=[-+])[-+*/<>=~!@#%^&|`?:]+$|^\.(?:\.|\d+)$|^[\d.]+e[-+]\d*$/i.test(glued))
       found[found.length - 1] = glued;
     else if (words.kind === 'number') found.push(...word.split(/(\.\.)/).filter((part) => part !== ''));
     else found.push(words.kind === 'word' ? word.replaceAll(/[A-Z]+/g, (letters) => letters.toLowerCase()) : word);

@@ -15,7 +15,8 @@ export interface Shape {
 }
 
 /** Reading the words of a longer text would delay the other sessions of the thread. */
-const MAX_SCANNED = 1024 * 1024;
+const MAX_SCANNED = 8 * 1024 * 1024;
+const MOST_WORDS = 200_000;
 const MAX_DEPTH = 100;
 const SEMICOLON = 0x3b;
 
@@ -28,10 +29,11 @@ export function shapeOf(original: Buffer, reading: Reading): Shape | undefined {
   const literals: string[] = [];
   let [text, copied, end] = ['', 0, 0];
   let [isFirst, isDo] = [true, false];
-  while (words.next()) {
+  for (let count = 0; words.next(); count++) {
+    if (count > MOST_WORDS) return undefined;
     const { kind, start } = words;
     if (isFirst) isDo = words.is('do');
-    if (isDo && !reading.standardStrings && source.includes('\\')) return undefined;
+    if (isDo && !reading.standardStrings && source.slice(start, words.end).includes('\\')) return undefined;
     isFirst = words.isSign(SEMICOLON);
     if (start > end + 1) {
       text += `${source.slice(copied, end)} `;

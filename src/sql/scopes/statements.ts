@@ -14,7 +14,7 @@ import type { TermSource } from './terms.ts';
 
 /** FETCH, SET CONSTRAINTS and COMMIT lock only what an earlier statement has announced as deferred. */
 const LOCKS_NOTHING =
-  /^(?:Variable(?:Set|Show)|Transaction|ConstraintsSet|Fetch|ClosePortal|Notify|Listen|Unlisten|Prepare|Deallocate)Stmt$/;
+  /^(Variable.+|Transaction|ConstraintsSet|Fetch|ClosePortal|Notify|Listen|Unlisten|Prepare|Deallocate)Stmt$/;
 const SYSTEM_SCHEMAS = ['pg_catalog', 'information_schema', 'multimaster'];
 const MODES: Partial<Record<string, ScopeMode>> = {
   LCS_FORKEYSHARE: 'key share',

@@ -90,7 +90,7 @@ export class Values {
   }
 
   #literal(number: number): string | undefined {
-    const written = this.#literals[Math.abs(number) - 1];
+    const written = this.#literals.at(Math.abs(number) - 1) ?? '';
     if (/^\d+$/.test(written)) return number < 0 ? `-${written}` : written;
     if (written.startsWith('$')) {
       const tag = written.indexOf('$', 1) + 1;

@@ -1,0 +1,189 @@
+import fc from 'fast-check';
+import pg from 'pg';
+import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { loadLockSchema } from '../../src/catalog/lock-schema.ts';
+import { Overlap, overlapOfAll } from '../../src/sql/core/scopes.ts';
+import type { Scope } from '../../src/sql/core/scopes.ts';
+import { loadParser } from '../../src/sql/parser.ts';
+import type { Reading } from '../../src/sql/reading.ts';
+import { ScopeAnalyzer } from '../../src/sql/scopes/analyzer.ts';
+import type { LockSchema } from '../../src/sql/scopes/schema.ts';
+import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
+import type { TestPostgres } from '../support/postgres.ts';
+import { RUN_SEED } from '../support/seed.ts';
+import { CASES, SCHEMA } from './scopes-cases.ts';
+
+const UTF8: Reading = { encoding: 'UTF8', standardStrings: true };
+const PAIRS = 800;
+
+const shown = ({ table, mode, index, equalities, isExact, policy, isOptional, isDeferred }: Scope): string =>
+  [
+    table === '' || isExact ? table : `~${table}`,
+    index === undefined ? mode : `${mode}(${index})`,
+    ...equalities.map(([column, values]) => `${column}=${values.join()}`),
+    policy,
+    isOptional && 'optional',
+    isDeferred && 'deferred',
+  ]
+    .filter(Boolean)
+    .join(' ');
+
+const hex = (digits: string): Buffer => Buffer.from(digits, 'hex');
+const int32s = (...numbers: number[]): Buffer =>
+  hex(numbers.map((one) => (one >>> 0).toString(16).padStart(8, '0')).join(''));
+
+/** A Bind message with one parameter, which is binary if it is a Buffer. */
+function bindOf(value: string | Buffer | null): Buffer {
+  const bytes = Buffer.from(value ?? '');
+  const head = hex(`00000001000${Buffer.isBuffer(value) ? 1 : 0}0001`);
+  const body = Buffer.concat([head, int32s(value === null ? -1 : bytes.length), bytes, hex('0000')]);
+  return Buffer.concat([Buffer.from('B'), int32s(body.length + 4), body]);
+}
+
+const onRowsOf = (table: string): string[] =>
+  ['id = #', `id IN (#, '0#')`, 'n = #', 'id = # OR n = #'].flatMap((condition) => [
+    `DELETE FROM ${table} WHERE ${condition}`,
+    ...['n', 'id'].map((column) => `UPDATE ${table} SET ${column} = # WHERE ${condition}`),
+    ...['UPDATE', 'SHARE', 'KEY SHARE'].map((mode) => `SELECT FROM ${table} WHERE ${condition} FOR ${mode}`),
+  ]);
+
+const intoTable = (table: string): string[] =>
+  ['', 'ON CONFLICT DO NOTHING', 'ON CONFLICT (id) DO UPDATE SET n = #'].map(
+    (clause) => `INSERT INTO ${table} (id, n) VALUES (#, #) ${clause}`,
+  );
+
+/** Statements on related tables, in groups that are drawn equally often. Each # becomes a number. */
+const FAMILIES = [
+  [onRowsOf('t'), intoTable('t'), ['SELECT bump(#)', 'CALL remove(#)', 'DELETE FROM v WHERE id = #']],
+  [onRowsOf('parts'), onRowsOf('part2'), intoTable('parts')],
+  [
+    onRowsOf('users'),
+    onRowsOf('posts'),
+    [
+      'INSERT INTO posts VALUES (#0, #)',
+      'INSERT INTO likes VALUES (#)',
+      'UPDATE posts SET author = # WHERE id = #',
+      `UPDATE users SET email = 'e#' WHERE id = #`,
+      `INSERT INTO users VALUES (#0, 'e#') ON CONFLICT (email) DO UPDATE SET n = 0`,
+    ],
+  ],
+  [['INSERT INTO pairs VALUES (#, #), (#, #)', 'UPDATE pairs SET b = # WHERE a = #', 'DELETE FROM pairs WHERE b = #']],
+];
+
+const pairs = fc.constantFrom(...FAMILIES).chain((groups) => {
+  const statement = fc
+    .tuple(
+      fc.oneof(...groups.map((group) => fc.constantFrom(...group))),
+      fc.array(fc.integer({ min: 1, max: 4 }), { minLength: 4, maxLength: 4 }),
+    )
+    .map(([sql, numbers]) => numbers.reduce((text, number) => text.replace('#', String(number)), sql));
+  return fc.tuple(statement, statement);
+});
+
+async function attempt(client: pg.Client, sql: string): Promise<'done' | 'blocked' | 'violation'> {
+  try {
+    await client.query(`BEGIN; SET LOCAL lock_timeout = 1; ${sql}`);
+    return 'done';
+  } catch (error) {
+    if (error instanceof pg.DatabaseError && error.code === '55P03') return 'blocked';
+    if (error instanceof pg.DatabaseError && error.code?.startsWith('23') === true) return 'violation';
+    throw error;
+  }
+}
+
+describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBin: bin }) => {
+  let server: TestPostgres;
+  let client: pg.Client;
+  let other: pg.Client;
+  let analyzer: ScopeAnalyzer;
+
+  beforeAll(async () => {
+    await loadParser();
+    server = await startPostgres({ bin, settings: { fsync: 'off', autovacuum: 'off', jit: 'off' } });
+    [client, other] = [await server.connect(), await server.connect()];
+    await client.query(SCHEMA);
+    analyzer = new ScopeAnalyzer(JSON.parse(JSON.stringify(await loadLockSchema(client))) as LockSchema);
+  });
+  afterAll(() => server.stop());
+
+  const scopesOf = (sql: string, reading = UTF8): readonly Scope[] =>
+    analyzer.scopesOf({ text: Buffer.from(sql) }, reading);
+
+  it.each(CASES.map(([sql, ...scopes]) => [sql.slice(0, 100), sql, scopes] as const))('%s', (_name, sql, scopes) => {
+    expect(scopesOf(sql).map(shown).sort()).toEqual(scopes.toSorted());
+  });
+
+  it.each<[string, number, string | Buffer | null, string]>([
+    ['id = $1', 0, '+07', 't update id=7'],
+    ['id = $1', 0, int32s(-7), 't update id=-7'],
+    ['id = $1', 20, int32s(1, 0), 't update id=4294967296'],
+    ['id = $1', 700, int32s(7), '~t update'],
+    ['id = $1::real', 0, int32s(7), '~t update'],
+    ['id = $1', 0, null, 'use'],
+    ['id = $2', 0, '1', '~t update'],
+    ['s = $1', 25, Buffer.from('é'), 't update s=é'],
+    ['s = $1', 1042, 'a', '~t update'],
+    ['id = ANY ($1)', 0, '{1,NULL,2}', 't update id=1,2'],
+    ['id = ANY ($1)', 1007, int32s(1, 1, 23, 3, 1, 4, 5, -1, 4, 6), 't update id=5,6'],
+    ['id = ANY ($1)', 1007, int32s(1, 0, 23, -1, 1), 'any'],
+  ])('reads the parameter of %s with type %i (%#)', (condition, type, value, scope) => {
+    const text = Buffer.from(`DELETE FROM t WHERE ${condition}`);
+    const parameterTypes = Buffer.concat([hex('0001'), int32s(type)]);
+    expect(analyzer.scopesOf({ text, parameterTypes, bind: bindOf(value) }, UTF8).map(shown)).toEqual([scope]);
+  });
+
+  it('takes the database for a Bind message that is cut off', () => {
+    const [text, bind] = [Buffer.from('DELETE FROM t WHERE id = $1'), bindOf('12')];
+    for (let end = 0; end < bind.length - 2; end++)
+      expect(analyzer.scopesOf({ text, bind: bind.subarray(0, end) }, UTF8).map(shown)).toEqual(['any']);
+  });
+
+  it('uses no string whose meaning depends on a setting', () => {
+    const sql = String.raw`DELETE FROM users WHERE email = 'é' AND id = 1; DELETE FROM t WHERE s = 'a\'' AND id = 2`;
+    const scopes = scopesOf(sql, { encoding: 'LATIN2', standardStrings: false }).map(shown);
+    expect(scopes).toEqual(expect.arrayContaining(['users update id=1', 't update id=2']));
+  });
+
+  it('tells long values apart by a hash', () => {
+    const [a, b] = ['a', 'b'].map((last) => scopesOf(`DELETE FROM t WHERE s = '${'x'.repeat(999)}${last}'`));
+    expect([overlapOfAll(a, a), overlapOfAll(a, b)]).toEqual([Overlap.certain, Overlap.none]);
+    expect(shown(a[0]).length).toBeLessThan(99);
+  });
+
+  it('loads the schema while its tables are locked', async () => {
+    const before = await loadLockSchema(client);
+    await client.query(
+      `BEGIN; LOCK ${before.relations
+        .filter(({ kind }) => kind !== 'opaque')
+        .map(({ schema, name }) => `${schema}.${name}`)
+        .join()}`,
+    );
+    expect(await loadLockSchema(other)).toEqual(before);
+    await client.query('ROLLBACK');
+  });
+
+  /** True if the second statement waits only because its key exists in a row that the first has changed. */
+  async function findsOldRow(held: readonly Scope[], second: string): Promise<boolean> {
+    const keys = scopesOf(second).filter(({ mode }) => mode === 'key');
+    if (!held.some(({ table, mode }) => mode.endsWith('update') && keys.some((key) => key.table === table)))
+      return false;
+    const alone = await attempt(other, second.replace('ON CONFLICT DO NOTHING', ''));
+    await other.query('ROLLBACK');
+    return alone === 'violation';
+  }
+
+  it('never lets statements with disjoint scopes block each other', async () => {
+    let [disjoint, blocked] = [0, 0];
+    for (const [first, second] of fc.sample(pairs, { seed: RUN_SEED, numRuns: PAIRS, unbiased: true })) {
+      const outcome = (await attempt(client, first)) === 'done' ? await attempt(other, second) : undefined;
+      await Promise.all([client.query('ROLLBACK'), other.query('ROLLBACK')]);
+      if (outcome === 'blocked') blocked++;
+      const held = scopesOf(first);
+      if (outcome === undefined || overlapOfAll(scopesOf(second), held) !== Overlap.none) continue;
+      disjoint++;
+      if (outcome === 'blocked') expect(await findsOldRow(held, second), `${first} blocks ${second}`).toBe(true);
+    }
+    expect(disjoint).toBeGreaterThan(PAIRS / 4);
+    expect(blocked).toBeGreaterThan(PAIRS / 15);
+  }, 120_000);
+});
