@@ -39,7 +39,7 @@ function byRelation<One extends { readonly relation: number }>(rows: readonly On
   return (oid) => groups.get(oid) ?? [];
 }
 
-/** Reads catalogs only, waits for no table lock and runs no user's code. To be repeated after DDL. */
+/** Reads catalogs only, waits for no table lock and runs no user's code. Needs an own session, which has JIT off. */
 export async function loadLockSchema(client: ClientBase): Promise<LockSchema> {
   const { rows } = await client.query<LockCatalog>({ name: 'lock schema', text: LOCK_CATALOG });
   return new SchemaBuilder(rows[0]).build();

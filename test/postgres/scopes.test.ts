@@ -1,6 +1,7 @@
 import fc from 'fast-check';
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { installCatalog } from '../../src/catalog/install.ts';
 import { loadLockSchema } from '../../src/catalog/lock-schema.ts';
 import { Overlap, overlapOfAll } from '../../src/sql/core/scopes.ts';
 import type { Scope } from '../../src/sql/core/scopes.ts';
@@ -102,6 +103,8 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
     server = await startPostgres({ bin, settings: { fsync: 'off', autovacuum: 'off', jit: 'off' } });
     [client, other] = [await server.connect(), await server.connect()];
     await client.query(SCHEMA);
+    await installCatalog(client, { nodeId: 1, stride: 16 });
+    for (const one of [client, other]) await one.query('SET multimaster.proxy = on');
     analyzer = new ScopeAnalyzer(JSON.parse(JSON.stringify(await loadLockSchema(client))) as LockSchema);
   });
   afterAll(() => server.stop());
