@@ -1,6 +1,6 @@
 import { fixGuard, switchGuard } from '../catalog/guard.ts';
 import { forgetTemplate, installCatalog } from '../catalog/install.ts';
-import { FLUSH_PREFIX } from '../postgres/message-prefixes.ts';
+import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import { loadParser } from '../sql/parser.ts';
 import { PgError } from '../runtime/errors.ts';
@@ -12,6 +12,7 @@ import { ApplyPool, type ApplyPoolOptions } from './apply/apply-pool.ts';
 import type { ApplyResult } from './apply/apply-session.ts';
 import { LockQueries } from './apply/lock-queries.ts';
 import { SignedStatements } from './apply/signed-statements.ts';
+import { roomForStandIns } from './apply/stand-in-sessions.ts';
 import type { LanePositions } from '../commit/core/commit-progress.ts';
 import { OriginCommitConnection, type CommitHelpers } from './commit/commit-connection.ts';
 import {
@@ -37,7 +38,7 @@ import { LiveReader } from './decode/live-reader.ts';
 import type { Notifications } from './notifications.ts';
 import { OpenJobs } from './databases/open-jobs.ts';
 import { LockCompletion } from './row-locks/lock-completion.ts';
-import type { SurveyedDatabase } from './row-locks/open-locks.ts';
+import { SurveyPool } from './row-locks/survey-pool.ts';
 import { spoolingDecoder } from './decode/spooling-decoder.ts';
 import type { TransactionSpool } from './decode/spool.ts';
 import { refuseOwnStandby } from './slots/standby-names.ts';
@@ -94,15 +95,13 @@ export interface DatabaseReplicaOptions {
 
 const OWN_OID = 'SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()';
 const FLUSHED = 'SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS flushed';
-/** A transaction with an id that has written something is flushed at its end, and all before it. */
-const FLUSH = `SELECT pg_catalog.set_config('synchronous_commit', 'local', true), pg_catalog.pg_current_xact_id(),
-  pg_catalog.pg_logical_emit_message(true, '${FLUSH_PREFIX}', '')`;
 const UNDEFINED_OBJECT = '42704';
 
 const GUARD_WAITS = 'installing the guard waits for tables that are in use';
 
 /** Everything that this program has open in one coordinated database of the local PostgreSQL. */
 export class DatabaseReplica {
+  readonly surveys: SurveyPool;
   readonly #options: DatabaseReplicaOptions;
   readonly #control: ControlClient;
   /** For LockQueries, which must not wait behind other queries. */
@@ -146,6 +145,7 @@ export class DatabaseReplica {
       isClosed,
       log,
     });
+    this.surveys = new SurveyPool(this.#surveyConnection, () => this.#slots.live);
     this.#locks = new LockCompletion({
       connection: this.#surveyConnection,
       slot: () => this.#slots.live,
@@ -277,12 +277,8 @@ export class DatabaseReplica {
     return { ...server, database, applicationName: `${APPLICATION_NAME} lock survey`, settings };
   }
 
-  get surveyed(): SurveyedDatabase {
-    return { connection: this.#surveyConnection, slot: this.#slots.live, flushWal: () => this.flushWal() };
-  }
-
   async flushWal(): Promise<void> {
-    await this.#control.ask(FLUSH);
+    await this.#control.ask(FLUSH_WAL);
   }
 
   async #flushedNow(): Promise<Lsn> {
@@ -350,6 +346,7 @@ export class DatabaseReplica {
       connection: { ...server, database, applicationName: `${APPLICATION_NAME} apply` },
       sessions: apply.sessions,
       standIns: this.#options.standIns,
+      roomForStandIns: () => roomForStandIns(this.#control),
       atFirst: this.#isFrugal ? 1 : apply.sessions,
       statementCache: apply.statementCache,
       originPrefix: applyOrigins(oid),
@@ -556,6 +553,7 @@ export class DatabaseReplica {
     const pool = this.#pool as ApplyPool | undefined;
     const slots = this.#slots as DatabaseSlots | undefined;
     pool?.end();
+    this.surveys.end();
     slots?.close();
     this.#reader.stop();
     for (const connection of this.#connections) connection.end();

@@ -6,7 +6,7 @@ import { parseGid } from '../commit/gid.ts';
 import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
-import type { ApplySession, RecordSource } from './apply/apply-session.ts';
+import type { RecordSource } from './apply/apply-session.ts';
 import { BackendsInTheWay } from './apply/backends-in-the-way.ts';
 import { CommitHolds, type HeldLook } from './commit/commit-holds.ts';
 import { furthest } from './commit/commit-origins.ts';
@@ -67,7 +67,7 @@ export class LocalReplica {
 
   constructor(options: LocalReplicaOptions) {
     this.#options = options;
-    this.standIns = new StandIns((database) => this.#connectStandIn(database), options.log);
+    this.standIns = new StandIns(async (key) => (await this.#connected(key)).pool.standInSessions, options.log);
     const victim: LocalReplicaOptions['victim'] = (pid) => options.victim(pid) ?? this.standIns.victim(pid);
     this.#connector = new Connector(options, this.#databases, {
       commits: this.#requests.commits,
@@ -446,10 +446,6 @@ export class LocalReplica {
     return await lockQueries.tableUsers(locks, (pid) => this.#options.victim(pid)?.isClient === true);
   }
 
-  async #connectStandIn(database: string): Promise<ApplySession> {
-    return await (await this.#connected(database)).pool.connectStandIn();
-  }
-
   async #connected(database: string): Promise<DatabaseReplica> {
     await this.#databases.lost.need(database);
     const replica = this.#databases.get(database);
@@ -459,7 +455,7 @@ export class LocalReplica {
 
   openLocks(database: string, backend: number): OpenTransactionLocks {
     const from = this.lastKnown(database)?.received ?? ZERO_LSN;
-    return new OpenTransactionLocks(() => this.#databases.get(database)?.surveyed, backend, from);
+    return new OpenTransactionLocks(() => this.#databases.get(database)?.surveys, backend, from);
   }
 
   overruleBackend(pid: number, error: ErrorReport): Promise<boolean> {

@@ -89,6 +89,7 @@ it('its members are committed by idle apply sessions, all at the time of the dec
     sessions: 2,
     statementCache: 1,
     standIns: { take: () => undefined, forget: () => undefined },
+    roomForStandIns: () => Promise.resolve(0),
     originPrefix: 'pgmm_apply_1_',
     holdOrigin: (session, origin) => holdOrigin(session, control, origin),
     statements: { ddl: unused, nestedDdl: unused, sequences: unused },

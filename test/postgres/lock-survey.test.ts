@@ -3,7 +3,8 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it, vi } from 'vites
 import { createCatalog } from '../../src/catalog/install.ts';
 import { decodeLocks, type Locks } from '../../src/replication/row-locks/lock-record.ts';
 import { LockSurvey } from '../../src/replication/row-locks/lock-survey.ts';
-import { OpenTransactionLocks } from '../../src/replication/row-locks/open-locks.ts';
+import { OpenTransactionLocks, type ListedLocks } from '../../src/replication/row-locks/open-locks.ts';
+import { SurveyPool } from '../../src/replication/row-locks/survey-pool.ts';
 import { connectForText } from '../../src/postgres/text-settings.ts';
 import { lsn, parseLsn, type Lsn } from '../../src/runtime/ids.ts';
 import type { ConnectionOptions, ServerConnection } from '../../src/postgres/connection.ts';
@@ -24,9 +25,9 @@ function described(locks: Locks): string[] {
 }
 
 /** The same for records that follow each other in one buffer. */
-function describedList(list: Uint8Array | undefined): string[] {
+function describedList({ records }: ListedLocks): string[] {
   const locks: string[][] = [];
-  for (let rest = Buffer.from(list ?? []); rest.length > 0; rest = rest.subarray(4 + rest.readUInt32BE(0)))
+  for (let rest = Buffer.from(records ?? []); rest.length > 0; rest = rest.subarray(4 + rest.readUInt32BE(0)))
     locks.push(described(decodeLocks(rest.subarray(4, 4 + rest.readUInt32BE(0)))));
   return locks.flat();
 }
@@ -39,6 +40,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
   let options: ConnectionOptions;
   let connection: ServerConnection;
   let survey: LockSurvey;
+  let surveys: SurveyPool;
   let count = 0;
 
   beforeAll(async () => {
@@ -57,12 +59,17 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     };
     connection = await connectForText(options);
     survey = await LockSurvey.open(connection, 'live');
+    surveys = new SurveyPool({ ...options, applicationName: 'lists' }, () => 'live');
     // Keeps the WAL of whatever is under way, as a node's live slot does.
     await client.query("SELECT pg_create_logical_replication_slot('live', 'pgoutput', false, true)");
     await client.query(`
       CREATE TABLE t (a int, b text, v int DEFAULT 0, PRIMARY KEY (a, b));
       CREATE TABLE parent (id int PRIMARY KEY, v int DEFAULT 0);
       CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES parent);
+      CREATE TABLE account (id int PRIMARY KEY, email text UNIQUE);
+      INSERT INTO account VALUES (1, 'a'), (2, 'b'), (3, 'c');
+      CREATE TABLE heir () INHERITS (account);
+      CREATE MATERIALIZED VIEW summary AS SELECT 1;
       CREATE TABLE bare (x int, y text);
       ALTER TABLE bare REPLICA IDENTITY FULL;
       CREATE TABLE part (id int PRIMARY KEY, v int) PARTITION BY RANGE (id);
@@ -72,6 +79,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
   });
 
   afterAll(async () => {
+    surveys.end();
     await postgres.stop();
   });
 
@@ -305,7 +313,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
     await other.query('VACUUM parent');
     expect((await other.query('INSERT INTO parent VALUES (99) RETURNING ctid')).rows).toEqual(undone.rows);
     await client.query('SELECT FROM parent WHERE id = 99 FOR UPDATE');
-    const list = await (await openLocks(from)).list().finally(() => client.query('ROLLBACK'));
+    const list = await (await openLocks(from)).list(false).finally(() => client.query('ROLLBACK'));
     expect(describedList(list)).toEqual(['table parent ROW SHARE', 'parent UPDATE 99']);
   });
 
@@ -364,10 +372,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
 
   async function openLocks(from: Lsn): Promise<OpenTransactionLocks> {
     const { rows } = await client.query<{ pid: number }>('SELECT pg_backend_pid() AS pid');
-    const flushWal = async (): Promise<void> => {
-      await other.query("SELECT pg_logical_emit_message(true, 'x', 'x')");
-    };
-    return new OpenTransactionLocks(() => ({ connection: options, slot: 'live', flushWal }), rows[0].pid, from);
+    return new OpenTransactionLocks(() => surveys, rows[0].pid, from);
   }
 
   describe('while it is still open', () => {
@@ -382,20 +387,24 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
 
     async function afterUpdate(condition: string): Promise<string[]> {
       await client.query(`UPDATE parent SET v = v + 1 WHERE ${condition}`);
-      return describedList(await open.list());
+      return describedList(await open.list(false));
     }
+
+    const rowsListed = async (): Promise<string[]> =>
+      describedList(await open.list(true)).filter((lock) => !lock.startsWith('table '));
 
     it('lists the new rows of a large batch, and all rows now and then', async () => {
       await other.query('INSERT INTO parent SELECT generate_series(51, 3550)');
       expect(await afterUpdate('id > 50')).toHaveLength(3501);
       expect(await afterUpdate('id = 1')).toEqual([TABLE, 'parent NO KEY UPDATE 1']);
-      expect(await open.list()).toBeUndefined();
+      expect((await open.list(false)).records).toBeUndefined();
       expect(await afterUpdate('id = 2')).toEqual([TABLE, 'parent NO KEY UPDATE 2']);
       expect(await afterUpdate('id = 3')).toHaveLength(3504);
       await client.query('DELETE FROM parent WHERE id = 1');
-      const lists = await Promise.all([open.list(), open.list()]);
+      const lists = await Promise.all([open.list(false), open.list(false)]);
       expect(describedList(lists[0]).filter((lock) => lock.startsWith('parent'))).toEqual(['parent UPDATE 1']);
-      expect(lists[1]).toBeUndefined();
+      expect(lists[1].records).toBeUndefined();
+      expect(await rowsListed()).toHaveLength(3503);
     });
 
     it('lists the table instead of more than 50,000 rows, and reads the rest only for another table', async () => {
@@ -404,14 +413,78 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
       await client.query(
         `SELECT FROM parent WHERE id = 1 FOR SHARE; SAVEPOINT s; ${lockAll}; ROLLBACK TO s; RELEASE s`,
       );
-      expect(describedList(await open.list())).toEqual(['table parent ROW SHARE', 'parent SHARE 1']);
+      expect(describedList(await open.list(false))).toEqual(['table parent ROW SHARE', 'parent SHARE 1']);
       await client.query(lockAll);
       const read = vi.spyOn(LockSurvey.prototype, 'read');
-      expect(describedList(await open.list())).toEqual(['table parent ROW SHARE', 'table parent EXCLUSIVE']);
+      expect(describedList(await open.list(false))).toEqual(['table parent ROW SHARE', 'table parent EXCLUSIVE']);
       expect(read).toHaveLastResolvedWith(false);
       read.mockRestore();
+      expect(await open.list(false)).toEqual({ records: undefined, written: [], whole: ['parent'] });
       await client.query('SELECT FROM t WHERE a = 3 FOR SHARE');
-      expect(describedList(await open.list())).toContain('t SHARE 3|k3');
+      expect(describedList(await open.list(false))).toContain('t SHARE 3|k3');
+    });
+
+    it('does not turn many shared row locks into a table lock', async () => {
+      await other.query('INSERT INTO parent SELECT generate_series(51, 52000)');
+      await client.query(`SELECT FROM parent WHERE id = 1 FOR SHARE; SAVEPOINT s;
+        SELECT count(*) FROM (SELECT FROM parent FOR KEY SHARE) l; UPDATE parent SET v = 1 WHERE id = 2`);
+      const list = await open.list(false);
+      expect(describedList(list)).toEqual([TABLE, 'table parent ROW SHARE', 'parent NO KEY UPDATE 2']);
+      expect(list.whole).toEqual(['parent']);
+      await client.query('ROLLBACK TO s');
+      expect(describedList(await open.list(false))).toEqual(['table parent ROW SHARE', 'parent SHARE 1']);
+    });
+
+    it('lists FOR UPDATE for a deleted row and a changed unique column', async () => {
+      await client.query(`UPDATE account SET email = 'x' WHERE id = 1; DELETE FROM account WHERE id = 2;
+        UPDATE account SET email = email WHERE id = 3`);
+      expect(await rowsListed()).toEqual(['account UPDATE 1', 'account UPDATE 2', 'account NO KEY UPDATE 3']);
+    });
+
+    it('omits the rows of a released savepoint inside one that was rolled back', async () => {
+      await client.query(`SELECT FROM parent WHERE id = 1 FOR SHARE; SAVEPOINT a; SAVEPOINT b;
+        SELECT FROM parent WHERE id = 2 FOR UPDATE; RELEASE b; ROLLBACK TO a`);
+      expect(await rowsListed()).toEqual(['parent SHARE 1']);
+    });
+
+    it.each([
+      ['INSERT INTO child VALUES (1, 1)', ['child']],
+      ['UPDATE part_low SET v = 1 WHERE id = 1', ['part']],
+      ['INSERT INTO heir VALUES (9)', ['account']],
+      ["COPY bare (y) FROM 'PG_VERSION'", ['bare']],
+      ['INSERT INTO parent VALUES (99) ON CONFLICT DO NOTHING', ['parent']],
+      ['INSERT INTO parent VALUES (1) ON CONFLICT (id) DO UPDATE SET v = 1', ['parent']],
+      ['TRUNCATE bare; INSERT INTO bare VALUES (1)', ['bare']],
+      ['INSERT INTO parent VALUES (1) ON CONFLICT DO NOTHING; SELECT FROM t FOR UPDATE', []],
+      ['DELETE FROM bare; SAVEPOINT s; INSERT INTO bare VALUES (1); ROLLBACK TO s', []],
+    ])('names the written tables in every list: %s', async (sql, written) => {
+      await client.query(sql);
+      expect(await open.list(false)).toMatchObject({ written, whole: [] });
+      expect(await open.list(false)).toEqual({ records: undefined, written, whole: [] });
+    });
+
+    it('names a materialized view that it has refreshed', async () => {
+      await client.query('TABLE summary');
+      expect((await open.list(false)).whole).toEqual([]);
+      await client.query('REFRESH MATERIALIZED VIEW summary');
+      expect((await open.list(false)).whole).toEqual(['summary']);
+    });
+
+    it('fails if the database is not connected', async () => {
+      await expect(new OpenTransactionLocks(() => undefined, 1, lsn(0n)).list(true)).rejects.toThrow('not connected');
+    });
+
+    it('shares three connections among lists, and closes them when they are idle', async () => {
+      const all: OpenTransactionLocks[] = [];
+      while (all.length < 20) all.push(await openLocks(await position()));
+      await client.query('UPDATE parent SET v = 1 WHERE id = 1');
+      const encode = vi.spyOn(LockSurvey.prototype, 'encode');
+      for (const list of await Promise.all(all.map((one) => one.list(true))))
+        expect(describedList(list)).toEqual([TABLE, 'parent NO KEY UPDATE 1']);
+      expect(new Set(encode.mock.contexts).size).toBe(3);
+      encode.mockRestore();
+      const connected = "SELECT FROM pg_stat_activity WHERE application_name = 'lists'";
+      await waitFor('they are closed', async () => (await other.query(connected)).rowCount === 0);
     });
 
     it('lists the rows while a migration waits', async () => {

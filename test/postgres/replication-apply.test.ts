@@ -366,6 +366,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         sessions: 3,
         statementCache: 50,
         standIns: { take: () => undefined, forget: () => undefined },
+        roomForStandIns: () => Promise.resolve(0),
         originPrefix: 'pgmm_pool_',
         holdOrigin: (connection, name) => holdOrigin(connection, pair.control, name),
         statements: {

@@ -109,30 +109,30 @@ export class ReplicationPair {
   }
 
   openSession(origin: string, more: Partial<ApplySessionOptions> = {}): Promise<ApplySession> {
-    return ApplySession.connect(
-      {
-        connection: this.connection(this.target),
-        holdOrigin: (connection, name) => holdOrigin(connection, this.control, name),
-        statementCache: 100,
-        statements: {
-          // The tests' schema changes are not signed: the message is the statement.
-          sequences: () => [],
-          ddl: (_gid, content) => ({
-            statements: ['SET LOCAL search_path = public', ...content.toString('utf8').split(';;')],
-            renamed: undefined,
-            runsScript: runsScript(content.toString('utf8')),
-          }),
-          nestedDdl: () => {
-            throw new Error('no catalog is installed here');
-          },
+    return ApplySession.connect({ ...this.sessionOptions, ...more }, origin);
+  }
+
+  get sessionOptions(): ApplySessionOptions {
+    return {
+      connection: this.connection(this.target),
+      holdOrigin: (connection, name) => holdOrigin(connection, this.control, name),
+      statementCache: 100,
+      statements: {
+        // The tests' schema changes are not signed: the message is the statement.
+        sequences: () => [],
+        ddl: (_gid, content) => ({
+          statements: ['SET LOCAL search_path = public', ...content.toString('utf8').split(';;')],
+          renamed: undefined,
+          runsScript: runsScript(content.toString('utf8')),
+        }),
+        nestedDdl: () => {
+          throw new Error('no catalog is installed here');
         },
-        notifications: { addReplayed: () => undefined },
-        onDdl: () => undefined,
-        events: { progress: () => undefined },
-        ...more,
       },
-      origin,
-    );
+      notifications: { addReplayed: () => undefined },
+      onDdl: () => undefined,
+      events: { progress: () => undefined },
+    };
   }
 
   async startDecoder(): Promise<void> {

@@ -5,10 +5,13 @@ import type { Members } from '../commit/commit-statements.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { dropTemporaryLeftovers, hasDependents } from '../databases/temporary-leftovers.ts';
 import { ApplySession, type ApplyResult, type ApplySessionOptions, type RecordSource } from './apply-session.ts';
+import { StandInSessions } from './stand-in-sessions.ts';
 import type { StandIns } from './stand-ins.ts';
 
 export interface ApplyPoolOptions extends ApplySessionOptions {
   readonly standIns: Pick<StandIns, 'take' | 'forget'>;
+  /** How many more connections stand-ins may open. */
+  readonly roomForStandIns: () => Promise<number>;
   /** Sessions at most; the n-th uses the origin `originPrefix` + n. */
   readonly sessions: number;
   /** Sessions that are there from the beginning, if not all; more come when they are at work. */
@@ -58,13 +61,14 @@ const STILL_WAITING = 1000;
 
 /** Replays transactions in parallel, in the order in which they became ready, on as many sessions as there are. */
 export class ApplyPool {
+  readonly standInSessions: StandInSessions;
   readonly #options: ApplyPoolOptions;
   #sessions: ApplySession[] = [];
   readonly #running = new Map<ApplySession, Running>();
   /** Those that commit for the committer meanwhile. */
   readonly #lent = new Set<ApplySession>();
-  /** Those whose places stand-ins have taken. */
-  readonly #replaced = new WeakSet<ApplySession>();
+  /** Includes the stand-ins and the spare sessions, which change places with those that replay. */
+  readonly #connected = new Set<ApplySession>();
   #queue: Queued[] = [];
   /** Replays that waited for a lock, and have left their sessions to others. */
   readonly #postponed: Queued[] = [];
@@ -78,6 +82,7 @@ export class ApplyPool {
 
   private constructor(options: ApplyPoolOptions) {
     this.#options = options;
+    this.standInSessions = new StandInSessions(() => this.#connectStandIn(), options.roomForStandIns);
   }
 
   static async connect(options: ApplyPoolOptions): Promise<ApplyPool> {
@@ -96,14 +101,22 @@ export class ApplyPool {
   }
 
   #watch(session: ApplySession): void {
+    this.#connected.add(session);
     session.onClose((error) => {
-      if (!this.#replaced.has(session)) this.#options.closed(error);
+      this.#connected.delete(session);
+      if (this.#sessions.includes(session)) this.#options.closed(error);
     });
   }
 
-  /** Returns a session that is not in the pool. */
-  connectStandIn(): Promise<ApplySession> {
-    return ApplySession.connect(this.#options);
+  async #connectStandIn(): Promise<ApplySession> {
+    const session = await ApplySession.connect(this.#options);
+    if (this.#ended) {
+      session.end();
+      throw new Error('the database is not connected');
+    }
+    session.schemaChanged(this.#changePending);
+    this.#watch(session);
+    return session;
   }
 
   get queued(): number {
@@ -184,7 +197,7 @@ export class ApplyPool {
   /** See ApplySession.schemaChanged. */
   schemaChanged(pending = false): void {
     this.#changePending = pending;
-    for (const session of this.#sessions) session.schemaChanged(pending);
+    for (const session of this.#connected) session.schemaChanged(pending);
   }
 
   /** Gives up what waits, and waits until nothing is being replayed. */
@@ -263,8 +276,8 @@ export class ApplyPool {
       return;
     }
     session.schemaChanged(this.#changePending);
-    this.#watch(session);
     this.#sessions.push(session);
+    this.#watch(session);
     this.#next();
   }
 
@@ -273,25 +286,23 @@ export class ApplyPool {
     const standIn = await taken;
     if (standIn === undefined) return idle;
     this.#options.standIns.forget(standIn);
-    if (this.#ended || standIn.isClosed) {
+    if (standIn.isClosed || !this.#connected.has(standIn)) {
       standIn.end();
       return idle;
     }
-    // Without an origin it must not replay. Its loss makes the replica reconnect.
-    await standIn.takeOrigin(idle).catch(() => standIn.end());
-    this.#replaced.add(idle);
-    idle.end();
+    try {
+      await standIn.takeOrigin(idle);
+    } catch (error) {
+      // Neither may have the origin now, and without one a session must not replay.
+      standIn.end();
+      idle.end();
+      this.#options.closed(error as PgError);
+      return idle;
+    }
     this.#sessions[this.#sessions.indexOf(idle)] = standIn;
     this.#running.set(standIn, this.#running.get(idle)!).delete(idle);
-    standIn.schemaChanged(this.#changePending);
-    this.#watch(standIn);
-    if (this.#isEnded()) standIn.end();
+    this.standInSessions.keep(idle);
     return standIn;
-  }
-
-  /** The compiler assumes that a property keeps its value across `await`. */
-  #isEnded(): boolean {
-    return this.#ended;
   }
 
   async #run(idle: ApplySession, { gid, source }: Queued): Promise<void> {
@@ -343,7 +354,7 @@ export class ApplyPool {
 
   end(): void {
     this.#stopping = this.#ended = true;
-    for (const session of this.#sessions) session.end();
+    for (const session of this.#connected) session.end();
   }
 }
 

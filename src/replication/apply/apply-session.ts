@@ -81,13 +81,14 @@ const SCHEMA_CHANGED = new PgError('40001', 'the schema changed while a transact
 const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without the settings of its session');
 
 const DUPLICATE_OBJECT = '42710';
+const LOCK_NOT_AVAILABLE = '55P03';
 const QUERY_CANCELED = '57014';
 /** Constraint violations, serialization failures, deadlocks and cancellations do not indicate a changed table. */
 const INDEPENDENT_OF_SCHEMA = /^(23|40|57014)/;
 /** A transaction of at least this many bytes may have enough similar changes to combine them. */
 const BULK_SIZE = 4096;
 
-/** Milliseconds. A stand-in meets only locks of transactions that have lost against its own. */
+/** Milliseconds. A stand-in meets only locks of transactions that are ending, or that conflict with its own. */
 const STAND_IN_LOCK_TIMEOUT = 1000;
 
 const slotOf = (origin: string | undefined): string =>
@@ -105,6 +106,9 @@ export class ApplySession {
   #origin: string | undefined;
   /** A former stand-in sets its slot twice, because the first SET is in a transaction that may be rolled back. */
   #slotChanges = 0;
+  /** True while a stand-in's transaction is open, and no replay has continued it. */
+  #isHolding = false;
+  #isEnded = false;
   #stale = false;
   /** A schema change is being committed: what is looked up now may be out of date at once. */
   #changePending = false;
@@ -130,31 +134,72 @@ export class ApplySession {
     return new ApplySession(options, connection, origin);
   }
 
-  /** Locks what the records name, in a transaction that stays open. The next `apply` continues it. */
+  /**
+   * Locks what the records name, in a transaction that stays open. The next `apply` continues it. If this rejects, the
+   * session has the same locks as before, or is closed.
+   */
   async holdLocks(gid: Gid, records: Uint8Array): Promise<void> {
+    try {
+      await this.#addLocks(gid, records);
+    } catch (error) {
+      const { sqlstate } = error as PgError;
+      if (this.isClosed || sqlstate === LOCK_NOT_AVAILABLE || INDEPENDENT_OF_SCHEMA.test(sqlstate)) throw error;
+      // A table or its owner may have changed since this session looked it up.
+      this.#stale = true;
+      await this.#addLocks(gid, records);
+    }
+  }
+
+  async #addLocks(gid: Gid, records: Uint8Array): Promise<void> {
+    if (this.#stale) this.#forget();
     const role = this.#role;
     role.begin([], ATTEMPTS[0].writer);
     const manner = { careful: false, large: false, together: undefined, isDecided: false };
     const replay = this.#replayOf(gid, new WaivedChecks(role.asProxy, false), manner);
-    replay.begin();
-    role.asProxy.once(`SET LOCAL lock_timeout = ${STAND_IN_LOCK_TIMEOUT}`);
-    await this.#feed(gid, replay, { type: 'inline', data: records });
-    role.asProxy.once('SET LOCAL lock_timeout = 0');
-    const error = await this.#pipeline.settle();
-    if (error !== undefined) throw error;
-    this.#stale = true;
+    const hasLocks = this.#isHolding;
+    try {
+      replay.begin(hasLocks);
+      if (hasLocks) role.asProxy.once('SAVEPOINT more');
+      role.asProxy.once(`SET LOCAL lock_timeout = ${STAND_IN_LOCK_TIMEOUT}`);
+      await this.#feed(gid, replay, { type: 'inline', data: records });
+      role.asProxy.once('SET LOCAL lock_timeout = 0');
+      if (hasLocks) role.asProxy.once('RELEASE more');
+      const error = await this.#pipeline.settle();
+      if (error !== undefined) throw error;
+      this.#isHolding = true;
+    } catch (error) {
+      await this.#pipeline.settle();
+      await this.#rollBackLocks(hasLocks ? 'ROLLBACK TO more; RELEASE more' : 'ROLLBACK');
+      throw error;
+    }
   }
 
-  /** Takes the place of an idle session, which must be ended afterwards. */
+  /** Ends a stand-in's transaction. Never rejects. */
+  async releaseLocks(): Promise<void> {
+    if (!this.#isHolding) return;
+    this.#isHolding = false;
+    await this.#rollBackLocks('ROLLBACK');
+  }
+
+  /** An owner's code that has failed may have left advisory locks. A session that cannot roll back is closed. */
+  async #rollBackLocks(rollback: string): Promise<void> {
+    if ((await this.#tryQuery(`${rollback}; SELECT pg_catalog.pg_advisory_unlock_all()`)) !== undefined) this.end();
+  }
+
+  /** Takes the place of an idle session, which can be a stand-in afterwards. */
   async takeOrigin(from: ApplySession): Promise<void> {
     const origin = (this.#origin = from.#origin ?? '');
-    await from.#connection.query('SELECT pg_catalog.pg_replication_origin_session_reset()');
+    from.#origin = undefined;
+    from.#expectsSessions = false;
+    await from.#connection.query(
+      `SELECT pg_catalog.pg_replication_origin_session_reset(); SET ${SLOT} = ${slotOf(undefined)}`,
+    );
     await this.#connection.query(`SELECT pg_catalog.pg_replication_origin_session_setup(${literal(origin)})`);
     this.#slotChanges = 2;
   }
 
   get isClosed(): boolean {
-    return this.#connection.closed !== undefined;
+    return this.#isEnded || this.#connection.closed !== undefined;
   }
 
   get pid(): number {
@@ -224,7 +269,8 @@ export class ApplySession {
     const replay = this.#replayOf(gid, waived, { careful, large, together, isDecided: source.isDecided === true });
     let error: PgError | undefined;
     try {
-      replay.begin();
+      replay.begin(this.#isHolding);
+      this.#isHolding = false;
       await this.#feed(gid, replay, source);
       await replay.finish(namesText(gid, source.members));
       if (this.#cancelled !== undefined) throw this.#cancelled;
@@ -387,6 +433,7 @@ export class ApplySession {
   }
 
   end(): void {
+    this.#isEnded = true;
     this.#connection.end();
   }
 }

@@ -2,14 +2,19 @@ import type { ConflictVictim } from '../../ports/conflicts.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ApplySession } from './apply-session.ts';
+import type { StandInSessions } from './stand-in-sessions.ts';
 
-/** Each takes a connection that a client might need. */
-const MOST = 32;
+/** Milliseconds between two warnings. */
+const WARNING_PAUSE = 10_000;
 
 interface StandIn {
-  session: ApplySession | undefined;
-  /** Resolves when it has taken all locks that were asked for. Never rejects. */
-  work: Promise<void>;
+  readonly gid: Gid;
+  borrowed: { readonly session: ApplySession; readonly from: StandInSessions } | undefined;
+  /** True if it has taken a complete list, and every list since. */
+  isComplete: boolean;
+  isDropped: boolean;
+  /** Resolves when it has tried all locks that were asked for. Never rejects. */
+  work: Promise<unknown>;
 }
 
 /**
@@ -17,51 +22,81 @@ interface StandIn {
  * a transaction continues its stand-in, so that no waiter gets a row in between.
  */
 export class StandIns {
-  readonly #connect: (database: string) => Promise<ApplySession>;
+  readonly #sessions: (database: string) => Promise<StandInSessions>;
   readonly #log: Logger;
   readonly #all = new Map<Gid, StandIn>();
-  /** Includes those that a replay is taking over. */
-  readonly #byBackend = new Map<number, Gid>();
+  /** Includes those that a replay is taking over, and those that are being rolled back. */
+  readonly #byBackend = new Map<number, StandIn>();
+  #warnedAt = -Infinity;
+  /** Since the last warning. */
+  #failures = 0;
 
-  constructor(connect: (database: string) => Promise<ApplySession>, log: Logger) {
-    this.#connect = connect;
+  constructor(sessions: (database: string) => Promise<StandInSessions>, log: Logger) {
+    this.#sessions = sessions;
     this.#log = log;
   }
 
-  /** Adds locks to the transaction's stand-in. Never rejects: without one, conflicts are found at COMMIT. */
-  hold(gid: Gid, database: string, locks: Uint8Array): Promise<void> {
-    const standIn = this.#all.get(gid) ?? { session: undefined, work: Promise.resolve() };
+  /**
+   * Adds locks to the transaction's stand-in. `isComplete` says that they include those of all earlier lists. Resolves
+   * to true if the stand-in now has these locks and all earlier ones. Never rejects.
+   */
+  hold(gid: Gid, database: string, locks: Uint8Array, isComplete: boolean): Promise<boolean> {
+    const standIn = this.#all.get(gid) ?? this.#create(gid);
+    return (standIn.work = standIn.work.then(async () => {
+      if (this.#all.get(gid) !== standIn) return false;
+      try {
+        const session = await this.#sessionOf(standIn, database);
+        if (standIn.isDropped) return false;
+        await session.holdLocks(gid, locks);
+        standIn.isComplete ||= isComplete;
+      } catch (error) {
+        standIn.isComplete = false;
+        this.#warn(gid, error);
+      }
+      return standIn.isComplete && !standIn.isDropped;
+    }));
+  }
+
+  #create(gid: Gid): StandIn {
+    const standIn = { gid, borrowed: undefined, isComplete: false, isDropped: false, work: Promise.resolve() };
     this.#all.set(gid, standIn);
-    standIn.work = standIn.work
-      .then(async () => {
-        if (this.#all.get(gid) !== standIn) return;
-        standIn.session ??= await this.#open(gid, database);
-        await standIn.session.holdLocks(gid, locks);
-      })
-      .catch((error: unknown) => {
-        this.#log.warn({ err: error, gid }, "could not take the locks of another node's long transaction");
-        this.#close(standIn);
-      });
-    return standIn.work;
+    return standIn;
   }
 
-  async #open(gid: Gid, database: string): Promise<ApplySession> {
-    if (this.#all.size > MOST) throw new Error(`more than ${MOST} long transactions are open`);
-    const session = await this.#connect(database);
-    this.#byBackend.set(session.pid, gid);
-    session.onClose(() => this.#byBackend.delete(session.pid));
-    return session;
+  async #sessionOf(standIn: StandIn, database: string): Promise<ApplySession> {
+    if (standIn.borrowed?.session.isClosed === true) await this.#release(standIn);
+    if (standIn.borrowed === undefined) {
+      const from = await this.#sessions(database);
+      standIn.borrowed = { session: await from.take(), from };
+      this.#byBackend.set(standIn.borrowed.session.pid, standIn);
+    }
+    return standIn.borrowed.session;
   }
 
-  #close(standIn: StandIn): void {
-    standIn.session?.end();
-    standIn.session = undefined;
+  #warn(gid: Gid, error: unknown): void {
+    const failures = ++this.#failures;
+    if (performance.now() - this.#warnedAt < WARNING_PAUSE) return;
+    this.#warnedAt = performance.now();
+    this.#failures = 0;
+    this.#log.warn({ err: error, gid, failures }, "could not take the locks of another node's long transaction");
+  }
+
+  async #release(standIn: StandIn): Promise<void> {
+    if (standIn.borrowed === undefined) return;
+    const { session, from } = standIn.borrowed;
+    standIn.borrowed = undefined;
+    standIn.isComplete = false;
+    await session.releaseLocks();
+    this.forget(session);
+    if (!session.isClosed) from.keep(session);
   }
 
   drop(gid: Gid): void {
     const standIn = this.#all.get(gid);
+    if (standIn === undefined) return;
     this.#all.delete(gid);
-    void standIn?.work.then(() => this.#close(standIn));
+    standIn.isDropped = true;
+    void standIn.work.then(() => this.#release(standIn));
   }
 
   dropAll(): void {
@@ -72,7 +107,7 @@ export class StandIns {
   take(gid: Gid): Promise<ApplySession | undefined> | undefined {
     const standIn = this.#all.get(gid);
     this.#all.delete(gid);
-    return standIn?.work.then(() => standIn.session);
+    return standIn?.work.then(() => standIn.borrowed?.session);
   }
 
   /** The session that `take` returned is an ordinary one from now on. */
@@ -80,13 +115,15 @@ export class StandIns {
     this.#byBackend.delete(session.pid);
   }
 
+  /** A dropped stand-in belongs to no transaction, so a replay waits for its rollback and cannot lose to it. */
   gidOf(pid: number): Gid | undefined {
-    return this.#byBackend.get(pid);
+    const standIn = this.#byBackend.get(pid);
+    return standIn?.isDropped === false ? standIn.gid : undefined;
   }
 
   /** A stand-in has the priority of its transaction. */
   victim(pid: number): ConflictVictim | undefined {
-    const gid = this.#byBackend.get(pid);
+    const gid = this.gidOf(pid);
     if (gid === undefined) return undefined;
     const abort = (): boolean => {
       this.drop(gid);

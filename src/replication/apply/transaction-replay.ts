@@ -216,13 +216,13 @@ export class TransactionReplay {
     return end;
   };
 
-  /** Before everything else. */
-  begin(): void {
+  /** Before everything else. `isOpen`: a stand-in has begun the transaction, so BEGIN would log a warning. */
+  begin(isOpen: boolean): void {
     const { cache } = this.#context;
     if (cache.isTentative === true) cache.statements.clear();
     cache.isTentative = false;
     this.#context.waived.begin();
-    this.#role.asProxy.prepared(BEGIN);
+    if (!isOpen) this.#role.asProxy.prepared(BEGIN);
   }
 
   #onRelation(bytes: Buffer): Promise<void> | undefined {

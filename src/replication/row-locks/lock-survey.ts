@@ -2,6 +2,7 @@ import type { Lsn } from '../../runtime/ids.ts';
 import { formatLsn, lsn, parseLsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
+import { FLUSH_WAL } from '../../postgres/flush-wal.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import { tableName } from '../apply/statements.ts';
 import { byteRows } from './byte-rows.ts';
@@ -24,6 +25,23 @@ export interface LockQuestion {
   readonly to: Lsn;
 }
 
+/** A lock of an open transaction on a table or materialized view. */
+export interface HeldRelation extends TableLock {
+  /** pg_class.relkind and relfilenode. */
+  readonly kind: string;
+  readonly node: number;
+  /** The names at the top of its partition or inheritance tree. Multiple inheritance gives several. */
+  readonly roots: readonly string[];
+}
+
+export interface OpenTransaction {
+  readonly xid: number | undefined;
+  /** The end of its WAL so far, which is on disk. */
+  readonly to: Lsn;
+  /** Includes the locks of its queries and row changes. */
+  readonly relations: readonly HeldRelation[];
+}
+
 const nameOf = ({ schema, table }: { readonly schema: string; readonly table: string }): string =>
   tableName({ schema, name: table });
 
@@ -34,8 +52,6 @@ const BINARY_RESULT = Buffer.from([0, 0, 0, 0, 0, 1, 0, 1]);
 
 /** The replay of a change takes that change's lock by itself. */
 const BEYOND_CHANGES: RowChoice = { withChanged: false, sinceRound: 0 };
-
-const KEPT = (slot: string) => `SELECT restart_lsn FROM pg_catalog.pg_replication_slots WHERE slot_name = '${slot}'`;
 
 /** Locks of tables that statements on rows don't take. */
 const TABLE_MODES: ReadonlyMap<string, string> = new Map([
@@ -66,8 +82,9 @@ const tableLocks = (rows: readonly (readonly (string | null)[])[]): TableLock[] 
     mode: ALL_TABLE_MODES.get(mode ?? '') ?? '',
   }));
 
-/** Tables of which nothing is replicated. */
-const REPLICATED = `c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384 AND n.nspname <> 'multimaster'`;
+/** The relations that all nodes have. */
+const SHARED = `c.relpersistence = 'p' AND c.oid >= 16384 AND n.nspname <> 'multimaster'`;
+const REPLICATED = `c.relkind IN ('r', 'p') AND ${SHARED}`;
 
 /** Prepared once, as planning takes longer than running them. */
 const PREPARED = `
@@ -87,10 +104,24 @@ WHERE x.locktype = 'transactionid' AND x.transactionid = $1
   AND l.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())
   AND l.mode IN (${[...TABLE_MODES.keys()].map((mode) => `'${mode}'`).join(', ')}) AND ${REPLICATED};
 
-PREPARE tables_of_backend (pg_catalog.int4) AS
-SELECT n.nspname, c.relname, l.mode FROM pg_catalog.pg_locks l
+PREPARE kept (name) AS
+SELECT restart_lsn FROM pg_catalog.pg_get_replication_slots() WHERE slot_name = $1;
+
+PREPARE progress (pg_catalog.int4) AS
+SELECT (SELECT backend_xid FROM pg_catalog.pg_stat_get_activity($1)), pg_catalog.pg_current_wal_insert_lsn();
+
+PREPARE flush AS ${FLUSH_WAL} WHERE pg_catalog.pg_current_wal_flush_lsn() < pg_catalog.pg_current_wal_insert_lsn();
+
+PREPARE relations_of_backend (pg_catalog.int4) AS
+SELECT n.nspname, c.relname, l.mode, c.relkind, c.relfilenode, (
+  WITH RECURSIVE above (oid) AS (
+    SELECT c.oid UNION SELECT i.inhparent FROM above a JOIN pg_catalog.pg_inherits i ON i.inhrelid = a.oid)
+  SELECT pg_catalog.json_agg((SELECT r.relname FROM pg_catalog.pg_class r WHERE r.oid = a.oid)) FROM above a
+  WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_inherits i WHERE i.inhrelid = a.oid))
+FROM pg_catalog.pg_locks l
 JOIN pg_catalog.pg_class c ON c.oid = l.relation JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-WHERE l.pid = $1 AND l.locktype = 'relation' AND l.granted AND l.mode <> 'SIReadLock' AND ${REPLICATED}
+WHERE l.pid = $1 AND l.locktype = 'relation' AND l.granted AND l.mode <> 'SIReadLock'
+  AND c.relkind IN ('r', 'p', 'm') AND ${SHARED}
 ORDER BY c.oid, l.mode;
 
 PREPARE table_of_file (oid, oid) AS
@@ -147,29 +178,29 @@ export class LockSurvey {
       this.#tables(question),
       this.read(found, question.from, question.to, { progress }),
     ]);
-    return await this.encode(tables, found, BEYOND_CHANGES, progress);
+    return await this.encode(tables, found, () => BEYOND_CHANGES, progress);
   }
 
-  /** Returns all table locks of an open transaction, including those of its queries and row changes. */
-  async tablesOf(backend: number): Promise<TableLock[]> {
-    return tableLocks(await this.#connection.query(`EXECUTE tables_of_backend (${backend})`));
-  }
-
-  /** Returns the file numbers of the tables in which an open transaction may have locked rows. */
-  async filesOf(backend: number): Promise<number[]> {
-    const files = await this.#connection.query(`
-      SELECT DISTINCT c.relfilenode FROM pg_catalog.pg_locks l
-      JOIN pg_catalog.pg_class c ON c.oid = l.relation JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-      WHERE l.pid = ${backend} AND l.mode IN ('RowShareLock', 'RowExclusiveLock') AND c.relkind = 'r'
-        AND ${REPLICATED}`);
-    return files.map(([node]) => Number(node));
+  /** Describes the transaction that a backend has open, in one round trip. */
+  async transactionOf(backend: number): Promise<OpenTransaction> {
+    // In this order, the relations include all that the WAL mentions.
+    const [[[xid, position]], rows] = await Promise.all([
+      this.#connection.query(`EXECUTE progress (${backend})`),
+      this.#connection.query(`EXECUTE relations_of_backend (${backend})`),
+      this.#connection.query('EXECUTE flush'),
+    ]);
+    const relations = tableLocks(rows).map((lock, at) => {
+      const [kind, node, roots] = rows[at].slice(3);
+      return { ...lock, kind: kind ?? '', node: Number(node), roots: JSON.parse(roots ?? '[]') as string[] };
+    });
+    return { xid: xid === null ? undefined : Number(xid), to: parseLsn(position ?? ''), relations };
   }
 
   /** Returns records of the table locks, and of the chosen rows that those do not cover. */
   async encode(
     tables: readonly TableLock[],
     found: TransactionLocks | undefined,
-    choice: RowChoice,
+    choose: (file: LockedFile) => RowChoice,
     progress: () => void = () => undefined,
   ): Promise<Buffer[]> {
     const records: Buffer[] = [];
@@ -177,8 +208,9 @@ export class LockSurvey {
     if (found === undefined) return records;
     const covered = new Set(tables.filter(({ mode }) => COVERS_ROWS.has(mode)).map(nameOf));
     for (const file of found.files) {
+      const choice = choose(file);
       if ((await file.count(choice, 0)) === 0) continue;
-      const target = await this.describe(file);
+      const target = await this.#describe(file);
       if (target === undefined || covered.has(nameOf(target))) continue;
       for await (const rows of new RowKeys(this.#connection, target, found).of(file.batches(choice))) {
         records.push(encodeLocks({ tables: [], rows: [rows] }));
@@ -199,7 +231,7 @@ export class LockSurvey {
     to: Lsn,
     { progress, isEnough }: { readonly progress?: () => void; readonly isEnough?: () => boolean },
   ): Promise<boolean> {
-    const kept = (await this.#connection.query(KEPT(this.#slot))).at(0)?.[0] ?? null;
+    const kept = (await this.#connection.query(`EXECUTE kept ('${this.#slot}')`)).at(0)?.[0] ?? null;
     const first = kept === null || parseLsn(kept) < from ? from : parseLsn(kept);
     const start = first - (first % BigInt(WAL_PAGE));
     const reader = new WalReader(start);
@@ -236,7 +268,7 @@ export class LockSurvey {
    * The table that a file belongs to; undefined for what is not replicated, and for a table that this transaction has
    * made.
    */
-  async describe({ file }: LockedFile): Promise<LockedTable | undefined> {
+  async #describe({ file }: LockedFile): Promise<LockedTable | undefined> {
     const described = await this.#connection.query(`EXECUTE table_of_file (${file.tablespace}, ${file.node})`);
     if (described.length === 0) return undefined;
     const [schema, table, byKey, names] = described[0];

@@ -4,6 +4,8 @@ import type { RelationFile } from './wal-record.ts';
 /** FOR KEY SHARE, FOR SHARE, FOR NO KEY UPDATE, FOR UPDATE, in this order. */
 export type LockStrength = 0 | 1 | 2 | 3;
 export const NO_LOCK = -1;
+/** The weakest lock that two transactions cannot share. */
+const NO_KEY_UPDATE = 2;
 
 /** The lock that a change takes, or `LEFT_PARTITION` for a row that an UPDATE has moved to another partition. */
 export type Change = LockStrength | typeof LEFT_PARTITION;
@@ -35,6 +37,8 @@ export interface RowChoice {
   readonly withChanged: boolean;
   /** Omits the rows whose locks were complete before this round. */
   readonly sinceRound: number;
+  /** Omits the rows that are not known to have more than a FOR SHARE lock. */
+  readonly onlyExclusive?: boolean;
 }
 
 /** What the files of one transaction share. */
@@ -51,9 +55,13 @@ interface RowState {
   readonly round: number;
   readonly locked: number;
   readonly changed: number;
+  /** The strongest lock, from whichever cause. */
+  readonly held: number;
   readonly multixacts: Multixacts | undefined;
   readonly before: RowState | undefined;
 }
+
+type RowEvent = Partial<Record<'lock' | 'change' | 'held' | 'multixact', number>>;
 
 /** Has an array for each block. A Map with an entry for each row would stall the process whenever it grows. */
 class PlaceMap<Value> {
@@ -89,32 +97,54 @@ export class LockedFile {
   /** The rows of one statement share this object. */
   #latest: RowState | undefined;
   #lasting = 0;
+  /** The subtransactions that have inserted or updated a row. */
+  readonly #writing = new Set<number>();
+  /** The subtransaction whose INSERT ... ON CONFLICT has yet to confirm or withdraw its row. */
+  #speculating: number | undefined;
 
   constructor(file: RelationFile, transaction: TransactionState) {
     this.file = file;
     this.#transaction = transaction;
   }
 
-  /** At least so many of the rows stay locked, whichever savepoints are rolled back. */
+  /** At least so many of the rows stay locked exclusively, whichever savepoints are rolled back. */
   get lasting(): number {
     return this.#lasting;
   }
 
+  /** True if the transaction has inserted or updated a row, and has not rolled that back. */
+  get isWritten(): boolean {
+    return [...this.#writing, this.#speculating].some(
+      (xid) => xid !== undefined && !this.#transaction.aborted.has(xid),
+    );
+  }
+
+  insert(xid: number, isSpeculative = false): void {
+    if (isSpeculative) this.#speculating = xid;
+    else this.#writing.add(xid);
+  }
+
+  withdrawSpeculative(): void {
+    this.#speculating = undefined;
+  }
+
   lock(xid: number, at: Place, strength: LockStrength): void {
-    this.#raise(xid, at, strength, NO_LOCK);
+    this.#raise(xid, at, { lock: strength });
   }
 
   lockInMultixact(xid: number, at: Place, multixact: number): void {
-    this.#raise(xid, at, NO_LOCK, NO_LOCK, multixact);
+    this.#raise(xid, at, { multixact });
   }
 
-  change(xid: number, at: Place, change: Change): void {
-    this.#raise(xid, at, NO_LOCK, change);
+  /** `held` is the row's lock afterwards, which the change may or may not have taken by itself. */
+  change(xid: number, at: Place, change: Change, held: number = change): void {
+    this.#raise(xid, at, { change, held });
   }
 
   move(xid: number, from: Place, to: Place): void {
     this.#originals.set(to, this.#original(from));
     this.#writers.set(to, xid);
+    this.#writing.add(xid);
   }
 
   /** PostgreSQL may give the place of a version that was rolled back to another row. */
@@ -130,7 +160,7 @@ export class LockedFile {
   }
 
   /** A rollback that undoes a lock undoes all later ones too, so a lock that adds nothing need not be recorded. */
-  #raise(xid: number, at: Place, lock: number, change: number, multixact?: number): void {
+  #raise(xid: number, at: Place, { lock = NO_LOCK, change = NO_LOCK, held = lock, multixact }: RowEvent): void {
     const original = this.#original(at);
     const before = this.#surviving(this.#rows.get(original));
     const older = before?.multixacts;
@@ -139,25 +169,26 @@ export class LockedFile {
       round: this.#transaction.round,
       locked: Math.max(lock, before?.locked ?? NO_LOCK),
       changed: Math.max(change, before?.changed ?? NO_LOCK),
+      held: Math.max(held, before?.held ?? NO_LOCK),
       multixacts: multixact === undefined || multixact === older?.id ? older : { id: multixact, older },
       before,
     };
     if (before !== undefined && holdSame(before, state)) return this.#rows.set(original, before);
-    if (before === undefined && xid === this.#transaction.xid) this.#lasting += 1;
+    if (isExclusive(state) && !isExclusive(before) && xid === this.#transaction.xid) this.#lasting += 1;
     if (change === LEFT_PARTITION) this.#lasting -= 1;
     if (this.#latest === undefined || !areEqual(this.#latest, state)) this.#latest = state;
     this.#rows.set(original, this.#latest);
   }
 
   /** Lists the rows in batches, none of them empty. The event loop runs meanwhile, but must add no events here. */
-  async *batches({ withChanged, sinceRound }: RowChoice): AsyncIterable<RowLock[]> {
+  async *batches({ withChanged, sinceRound, onlyExclusive = false }: RowChoice): AsyncIterable<RowLock[]> {
     const batch: RowLock[] = [];
     let examined = 0;
     for (const [block, states] of this.#rows.blocks) {
       for (let offset = 0; offset < states.length; offset++) {
         if (states[offset] === undefined) continue;
         const state = this.#surviving(states[offset]);
-        const isChosen = state !== undefined && state.round >= sinceRound;
+        const isChosen = state !== undefined && state.round >= sinceRound && (!onlyExclusive || isExclusive(state));
         const lock = isChosen ? rowLock(place(block, offset), state, withChanged) : undefined;
         if (lock !== undefined) batch.push(lock);
         if (batch.length === BATCH) yield batch.splice(0);
@@ -175,15 +206,21 @@ export class LockedFile {
   }
 }
 
+const isExclusive = (state: RowState | undefined): boolean => state !== undefined && state.held >= NO_KEY_UPDATE;
+
 const holdSame = (a: RowState, b: RowState): boolean =>
-  a.locked === b.locked && a.changed === b.changed && a.multixacts?.id === b.multixacts?.id;
+  a.locked === b.locked && a.changed === b.changed && a.held === b.held && a.multixacts?.id === b.multixacts?.id;
 
 const areEqual = (a: RowState, b: RowState): boolean =>
   a.xid === b.xid && a.round === b.round && a.before === b.before && holdSame(a, b);
 
-function rowLock(at: Place, { locked, changed, multixacts }: RowState, withChanged: boolean): RowLock | undefined {
+function rowLock(
+  at: Place,
+  { locked, changed, held, multixacts }: RowState,
+  withChanged: boolean,
+): RowLock | undefined {
   // An older proxy replays a move as DELETE and INSERT, so a waiter would skip the row. It must fail instead.
   if (changed === LEFT_PARTITION) return undefined;
   const mayExceedChange = locked > changed || (multixacts !== undefined && changed < 3);
-  return withChanged || mayExceedChange ? { place: at, strength: Math.max(locked, changed), multixacts } : undefined;
+  return withChanged || mayExceedChange ? { place: at, strength: held, multixacts } : undefined;
 }

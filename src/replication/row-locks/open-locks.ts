@@ -1,103 +1,144 @@
-import type { ConnectionOptions } from '../../postgres/connection.ts';
-import { connectForText } from '../../postgres/text-settings.ts';
-import { parseLsn, type Lsn } from '../../runtime/ids.ts';
-import { LockSurvey } from './lock-survey.ts';
-import type { RowChoice } from './locked-file.ts';
+import type { Lsn } from '../../runtime/ids.ts';
+import type { TableLock } from './lock-record.ts';
+import type { HeldRelation, LockSurvey } from './lock-survey.ts';
+import type { LockedFile, RowChoice } from './locked-file.ts';
+import type { SurveyPool } from './survey-pool.ts';
 import { TransactionLocks } from './transaction-locks.ts';
 
-/** One database, as far as `OpenTransactionLocks` needs it. */
-export interface SurveyedDatabase {
-  readonly connection: ConnectionOptions;
-  readonly slot: string;
-  flushWal(): Promise<void>;
+/**
+ * `written` and `whole` describe the transaction so far. They name the root of a table's partition or inheritance tree,
+ * without its schema, and omit the tables that the transaction has created.
+ */
+export interface ListedLocks {
+  /** Includes all locks taken since the previous list. Undefined if there are no such locks. */
+  readonly records: Uint8Array | undefined;
+  /** The tables in which the transaction may have inserted or updated a row. */
+  readonly written: readonly string[];
+  /** The tables with too many locked rows to list, and the materialized views, which a stand-in cannot lock. */
+  readonly whole: readonly string[];
 }
 
-/** The transaction may lock a system catalog, which the survey would wait for until the transaction ends. */
-const SETTINGS = { lock_timeout: '200ms' };
-
-/** With more locked rows than this, the stand-in locks their whole table. */
+/** A list omits the shared locks of a table with more locked rows. If the rest are still more, it locks the table. */
 const MOST_ROWS = 50_000;
 /** How many rows of earlier lists a list repeats at most, on average. */
 const REPEATED_ROWS = 1000;
 
 const ALL_ROWS: RowChoice = { withChanged: true, sinceRound: 0 };
+const EXCLUSIVE_ROWS: RowChoice = { ...ALL_ROWS, onlyExclusive: true };
 
 /**
  * Lists the locks of a transaction that is still running, again and again. Each time it reads only the new WAL, and
  * names the new rows. A node may have missed a list, so all rows are repeated as often as `REPEATED_ROWS` allows.
  */
 export class OpenTransactionLocks {
-  readonly #database: () => SurveyedDatabase | undefined;
+  readonly #surveys: () => SurveyPool | undefined;
   readonly #backend: number;
   #from: Lsn;
   #found: TransactionLocks | undefined;
   #newRows = ALL_ROWS;
   #listedTables = '[]';
+  /** The files of which the previous list has omitted rows. */
+  #crowded: ReadonlySet<LockedFile> = new Set();
   #partialLists = 0;
-  #listing: Promise<Uint8Array | undefined> = Promise.resolve(undefined);
+  #listing: Promise<unknown> = Promise.resolve();
 
   /** `from` is a position in the WAL before the transaction's first write. */
-  constructor(database: () => SurveyedDatabase | undefined, backend: number, from: Lsn) {
-    this.#database = database;
+  constructor(surveys: () => SurveyPool | undefined, backend: number, from: Lsn) {
+    this.#surveys = surveys;
     this.#backend = backend;
     this.#from = from;
   }
 
-  /** Returns records that include all locks taken since the previous list, or undefined if there are no such locks. */
-  list(): Promise<Uint8Array | undefined> {
+  /** With `isComplete`, the records repeat the locks of earlier lists. Rejects if the locks cannot be determined. */
+  list(isComplete: boolean): Promise<ListedLocks> {
+    const next = async (): Promise<ListedLocks> => {
+      const surveys = this.#surveys();
+      if (surveys === undefined) throw new Error('the database is not connected');
+      return await surveys.use((survey) => this.#list(survey, isComplete));
+    };
     // The lease does not wait for a slow list, and may ask for the next one meanwhile.
-    const next = (): Promise<Uint8Array | undefined> => this.#list();
     return (this.#listing = this.#listing.then(next, next));
   }
 
-  async #list(): Promise<Uint8Array | undefined> {
-    const database = this.#database();
-    if (database === undefined) return undefined;
-    const settings = { ...database.connection.settings, ...SETTINGS };
-    const connection = await connectForText({ ...database.connection, settings });
-    try {
-      const survey = await LockSurvey.open(connection, database.slot);
-      const [[xid, position]] = await connection.query(`SELECT
-        (SELECT backend_xid FROM pg_catalog.pg_stat_get_activity(${this.#backend})),
-        pg_catalog.pg_current_wal_insert_lsn()`);
-      if (xid !== null) {
-        await database.flushWal();
-        const to = parseLsn(position ?? '');
-        const found = (this.#found ??= new TransactionLocks(Number(xid)));
-        const nodes = await survey.filesOf(this.#backend);
-        // The rest of the WAL adds nothing once the stand-in has to lock each of these tables as a whole.
-        const isEnough = (): boolean =>
-          nodes.every((node) => found.files.some(({ file, lasting }) => file.node === node && lasting > MOST_ROWS));
-        if (await survey.read(found, this.#from, to, { isEnough })) this.#from = to;
-      }
-      return await this.#encode(survey);
-    } finally {
-      connection.end();
+  async #list(survey: LockSurvey, isComplete: boolean): Promise<ListedLocks> {
+    const { xid, to, relations } = await survey.transactionOf(this.#backend);
+    if (xid !== this.#found?.xid) {
+      this.#found = xid === undefined ? undefined : new TransactionLocks(xid);
+      this.#newRows = ALL_ROWS;
     }
+    const isRead = await this.#read(survey, to, relations);
+    const files = this.#found?.files ?? [];
+    const tables = relations.filter(({ kind }) => kind !== 'm').map(tableLock);
+    const whole = relations.filter(({ kind, mode }) => kind === 'm' && mode !== 'ACCESS SHARE');
+    const crowded = new Set<LockedFile>();
+    for (const file of files) {
+      const relation = relations.find(({ kind, node }) => kind === 'r' && node === file.file.node);
+      if (relation === undefined || !(await hasTooMany(file, ALL_ROWS))) continue;
+      crowded.add(file);
+      whole.push(relation);
+      if (await hasTooMany(file, EXCLUSIVE_ROWS)) tables.push(tableLock({ ...relation, mode: 'EXCLUSIVE' }));
+    }
+    // After ROLLBACK TO, the rows that were omitted may be few enough.
+    const hasShrunk = [...this.#crowded].some((file) => !crowded.has(file));
+    const records = await this.#encode(survey, tables, crowded, isComplete || hasShrunk);
+    this.#crowded = crowded;
+    const written = isRead ? writtenAmong(relations, files) : relations.filter(mayBeWritten);
+    return { records, written: rootsOf(written), whole: rootsOf(whole) };
   }
 
-  async #encode(survey: LockSurvey): Promise<Uint8Array | undefined> {
+  /** Returns false if it has left some of the WAL unread. */
+  async #read(survey: LockSurvey, to: Lsn, relations: readonly HeldRelation[]): Promise<boolean> {
     const found = this.#found;
-    const tables = await survey.tablesOf(this.#backend);
+    if (found === undefined) return true;
+    const withRows = relations.filter(({ kind, mode }) => kind === 'r' && mode.startsWith('ROW '));
+    // The rest of the WAL adds nothing once the stand-in has to lock each of these tables as a whole.
+    const isEnough = (): boolean =>
+      withRows.every(({ node }) => found.files.some(({ file, lasting }) => file.node === node && lasting > MOST_ROWS));
+    const isRead = await survey.read(found, this.#from, to, { isEnough });
+    if (isRead) this.#from = to;
+    return isRead;
+  }
+
+  async #encode(
+    survey: LockSurvey,
+    tables: readonly TableLock[],
+    crowded: ReadonlySet<LockedFile>,
+    isForced: boolean,
+  ): Promise<Uint8Array | undefined> {
+    const found = this.#found;
+    const within = (file: LockedFile, rows: RowChoice): RowChoice => ({ ...rows, onlyExclusive: crowded.has(file) });
     let rows = 0;
     let hasNewRows = false;
     for (const file of found?.files ?? []) {
-      const count = await file.count(ALL_ROWS, MOST_ROWS);
-      if (count > MOST_ROWS) {
-        const target = await survey.describe(file);
-        if (target !== undefined) tables.push({ schema: target.schema, table: target.table, mode: 'EXCLUSIVE' });
-      } else {
-        rows += count;
-        hasNewRows ||= (await file.count(this.#newRows, 0)) > 0;
-      }
+      const count = await file.count(within(file, ALL_ROWS), MOST_ROWS);
+      if (count > MOST_ROWS) continue;
+      rows += count;
+      hasNewRows ||= (await file.count(within(file, this.#newRows), 0)) > 0;
     }
     const listedTables = JSON.stringify(tables);
-    if (!hasNewRows && listedTables === this.#listedTables) return undefined;
-    const isComplete = rows <= (this.#partialLists + 1) * REPEATED_ROWS;
-    const records = await survey.encode(tables, found, isComplete ? ALL_ROWS : this.#newRows);
+    if (!isForced && !hasNewRows && listedTables === this.#listedTables) return undefined;
+    const isComplete = isForced || rows <= (this.#partialLists + 1) * REPEATED_ROWS;
+    const records = await survey.encode(tables, found, (file) => within(file, isComplete ? ALL_ROWS : this.#newRows));
     this.#listedTables = listedTables;
     this.#partialLists = isComplete ? 0 : this.#partialLists + 1;
     this.#newRows = { withChanged: true, sinceRound: found?.beginRound() ?? 0 };
     return records.length === 0 ? undefined : Buffer.concat(records);
   }
+}
+
+const hasTooMany = async (file: LockedFile, rows: RowChoice): Promise<boolean> =>
+  (await file.count(rows, MOST_ROWS)) > MOST_ROWS;
+
+const tableLock = ({ schema, table, mode }: TableLock): TableLock => ({ schema, table, mode });
+
+const rootsOf = (relations: readonly HeldRelation[]): string[] => [...new Set(relations.flatMap(({ roots }) => roots))];
+
+/** TRUNCATE and ALTER TABLE can give a table a new file, which no other session can relate to it. */
+const mayHaveNewFile = ({ mode }: HeldRelation): boolean => mode === 'ACCESS EXCLUSIVE';
+
+const mayBeWritten = (relation: HeldRelation): boolean => relation.mode === 'ROW EXCLUSIVE' || mayHaveNewFile(relation);
+
+function writtenAmong(relations: readonly HeldRelation[], files: readonly LockedFile[]): HeldRelation[] {
+  const nodes = new Set(files.filter(({ isWritten }) => isWritten).map(({ file }) => file.node));
+  return relations.filter((relation) => nodes.has(relation.node) || mayHaveNewFile(relation));
 }

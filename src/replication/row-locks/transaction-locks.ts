@@ -1,4 +1,4 @@
-import { LEFT_PARTITION, LockedFile, place, type Change, type LockStrength } from './locked-file.ts';
+import { LEFT_PARTITION, LockedFile, place, type LockStrength } from './locked-file.ts';
 import type { Block, WalRecord } from './wal-record.ts';
 import { readWalRecord, readXid } from './wal-record.ts';
 
@@ -7,10 +7,13 @@ const XACT = 1;
 const HEAP2 = 9;
 const HEAP = 10;
 const OPERATION = 0x70;
+const HEAP_INSERT = 0x00;
 const HEAP_DELETE = 0x10;
 const HEAP_UPDATE = 0x20;
 const HEAP_HOT_UPDATE = 0x40;
+const HEAP_CONFIRM = 0x50;
 const HEAP_LOCK = 0x60;
+const HEAP2_MULTI_INSERT = 0x50;
 const HEAP2_LOCK_UPDATED = 0x60;
 const XACT_ABORT = 0x20;
 const XACT_HAS_INFO = 0x80;
@@ -20,6 +23,8 @@ const IS_MULTI = 0x01;
 const EXCLUSIVE = 0x04;
 const KEY_SHARE = 0x08;
 const KEYS_UPDATED = 0x10;
+const INSERT_IS_SPECULATIVE = 0x04;
+const DELETE_IS_SUPER = 0x08;
 const IS_PARTITION_MOVE = 0x10;
 
 /**
@@ -60,10 +65,11 @@ export class TransactionLocks {
     if (xid === 0) return;
     const record = readWalRecord(bytes);
     if (record.topXid === this.xid) this.#xids.add(xid);
-    if (!this.includes(xid)) return;
     const operation = record.info & OPERATION;
-    if (record.resourceManager === XACT && operation === XACT_ABORT) this.#onAbort(record);
-    else if (record.resourceManager === HEAP2 && operation === HEAP2_LOCK_UPDATED) this.#onLock(record);
+    if (record.resourceManager === XACT && operation === XACT_ABORT) return this.#onAbort(record);
+    if (!this.includes(xid)) return;
+    if (record.resourceManager === HEAP2 && operation === HEAP2_LOCK_UPDATED) this.#onLock(record);
+    else if (record.resourceManager === HEAP2 && operation === HEAP2_MULTI_INSERT) this.#onInsert(record, false);
     else if (record.resourceManager === HEAP) this.#onHeap(record, operation);
   }
 
@@ -71,8 +77,13 @@ export class TransactionLocks {
     switch (operation) {
       case HEAP_LOCK:
         return this.#onLock(record);
+      case HEAP_INSERT:
+        // xl_heap_insert: offset, flags.
+        return this.#onInsert(record, (record.data[2] & INSERT_IS_SPECULATIVE) !== 0);
+      case HEAP_CONFIRM:
+        return this.#onInsert(record, false);
       case HEAP_DELETE:
-        return this.#onChange(record, record.blocks.get(0), record.data[7] & IS_PARTITION_MOVE ? LEFT_PARTITION : 3);
+        return this.#onDelete(record);
       case HEAP_UPDATE:
       case HEAP_HOT_UPDATE:
         return this.#onUpdate(record);
@@ -90,31 +101,45 @@ export class TransactionLocks {
     else this.#of(block).lock(xid, at, strength(bits));
   }
 
-  /** xl_heap_update and xl_heap_delete begin alike: xmax, the old row's offset, bits. */
-  #onChange({ xid, data }: WalRecord, block: Block | undefined, takes: Change): void {
-    if (block !== undefined) this.#of(block).change(xid, place(block.number, data.readUInt16LE(4)), takes);
+  #onInsert({ xid, blocks }: WalRecord, isSpeculative: boolean): void {
+    const block = blocks.get(0);
+    if (block !== undefined) this.#of(block).insert(xid, isSpeculative);
   }
 
-  /** xl_heap_update: what #onChange reads, flags, xmax and offset of the new row. */
-  #onUpdate(record: WalRecord): void {
-    const { xid, data, blocks } = record;
+  /** xl_heap_delete: xmax, offset, bits, flags. */
+  #onDelete({ xid, data, blocks }: WalRecord): void {
+    const block = blocks.get(0);
+    if (block === undefined) return;
+    const file = this.#of(block);
+    if ((data[7] & DELETE_IS_SUPER) !== 0) file.withdrawSpeculative();
+    else file.change(xid, place(block.number, data.readUInt16LE(4)), data[7] & IS_PARTITION_MOVE ? LEFT_PARTITION : 3);
+  }
+
+  /** xl_heap_update: the fields of xl_heap_delete for the old row, then xmax and offset of the new row. */
+  #onUpdate({ xid, data, blocks }: WalRecord): void {
     // Block 1 is the old row's where the new one went to another page.
     const [to, from] = [blocks.get(0), blocks.get(1) ?? blocks.get(0)];
     if (to === undefined || from === undefined) return;
     // That the key changed can't be told: the bits say FOR UPDATE after a lock of that kind as well.
-    this.#onChange(record, from, 2);
-    this.#of(to).move(xid, place(from.number, data.readUInt16LE(4)), place(to.number, data.readUInt16LE(12)));
+    const old = place(from.number, data.readUInt16LE(4));
+    this.#of(from).change(xid, old, 2, (data[6] & KEYS_UPDATED) === 0 ? 2 : 3);
+    this.#of(to).move(xid, old, place(to.number, data.readUInt16LE(12)));
   }
 
-  /** A savepoint was rolled back, with those inside it. */
+  /**
+   * A savepoint was rolled back, with those inside it. If only those have written, no record says to which transaction
+   * the savepoint belongs, so the rollbacks of all transactions come here.
+   */
   #onAbort({ xid, info, data }: WalRecord): void {
-    const { aborted } = this.#state;
-    aborted.add(xid);
+    const abort = (one: number): void => {
+      if (this.#xids.has(one)) this.#state.aborted.add(one);
+    };
+    abort(xid);
     if ((info & XACT_HAS_INFO) === 0) return;
     const present = data.readUInt32LE(8);
     let at = 12 + ((present & XINFO_HAS_DBINFO) === 0 ? 0 : 8);
     if ((present & XINFO_HAS_SUBXACTS) === 0) return;
-    for (let left = data.readInt32LE(at); left > 0; left--) aborted.add(data.readUInt32LE((at += 4)));
+    for (let left = data.readInt32LE(at); left > 0; left--) abort(data.readUInt32LE((at += 4)));
   }
 
   /** A transaction writes to one database. */

@@ -1,0 +1,64 @@
+import type { ControlClient } from '../../postgres/control-client.ts';
+import type { ApplySession } from './apply-session.ts';
+
+const MOST_SPARES = 8;
+/** Milliseconds after which a spare session is closed. */
+const IDLE = 3000;
+
+/** Stand-ins leave a fifth of the connections that ordinary roles may use to the clients and the proxy. */
+const ROOM = `
+SELECT (pg_catalog.current_setting('max_connections')::int
+    - pg_catalog.current_setting('superuser_reserved_connections')::int
+    - coalesce(pg_catalog.current_setting('reserved_connections', true)::int, 0)) * 4 / 5
+  - pg_catalog.count(*)::int AS room
+FROM pg_catalog.pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'`;
+
+/** Returns how many more connections stand-ins may open on the server. */
+export async function roomForStandIns(control: ControlClient): Promise<number> {
+  return (await control.ask<{ room: number }>(ROOM)).rows[0].room;
+}
+
+/** Opens the sessions of one database's stand-ins, and keeps a few for the next ones. */
+export class StandInSessions {
+  readonly #connect: () => Promise<ApplySession>;
+  readonly #room: () => Promise<number>;
+  /** Each with the timer that closes it. */
+  readonly #spares = new Map<ApplySession, NodeJS.Timeout>();
+  /** The requests of a burst share one query. */
+  #asking: Promise<{ left: number }> | undefined;
+  #opening = 0;
+
+  constructor(connect: () => Promise<ApplySession>, room: () => Promise<number>) {
+    this.#connect = connect;
+    this.#room = room;
+  }
+
+  /** Rejects if there is no spare session, and the server has too few free connections. */
+  async take(): Promise<ApplySession> {
+    // The oldest comes first, because a query for lock waits may just have seen the newest in its former transaction.
+    for (const [session, idle] of this.#spares) {
+      clearTimeout(idle);
+      this.#spares.delete(session);
+      if (!session.isClosed) return session;
+    }
+    const room = await (this.#asking ??= this.#ask().finally(() => (this.#asking = undefined)));
+    if (room.left-- <= 0) throw new Error('the remaining connections of PostgreSQL are reserved for clients');
+    this.#opening += 1;
+    return await this.#connect().finally(() => (this.#opening -= 1));
+  }
+
+  async #ask(): Promise<{ left: number }> {
+    const opening = this.#opening;
+    return { left: (await this.#room()) - opening };
+  }
+
+  /** Takes a session that has neither an origin nor a transaction. */
+  keep(session: ApplySession): void {
+    if (this.#spares.size >= MOST_SPARES) return session.end();
+    const close = (): void => {
+      this.#spares.delete(session);
+      session.end();
+    };
+    this.#spares.set(session, setTimeout(close, IDLE).unref());
+  }
+}

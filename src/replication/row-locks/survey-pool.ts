@@ -1,0 +1,78 @@
+import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
+import { connectForText } from '../../postgres/text-settings.ts';
+import { LockSurvey } from './lock-survey.ts';
+
+const MOST_CONNECTIONS = 3;
+/** Milliseconds after which an unused connection is closed. */
+const IDLE = 3000;
+
+/**
+ * The transaction may lock a system catalog, which the survey would wait for until the transaction ends. A survey
+ * writes nothing that a standby needs.
+ */
+const SETTINGS = { lock_timeout: '200ms', synchronous_commit: 'local' };
+
+interface Shared {
+  survey?: Promise<LockSurvey>;
+  connection?: ServerConnection;
+  idle?: NodeJS.Timeout;
+  users: number;
+}
+
+/**
+ * The connections that list the locks of one database's open transactions. Each request of a survey is a transaction of
+ * its own, so several lists can share a connection, and a long one does not hold up the others.
+ */
+export class SurveyPool {
+  readonly #options: ConnectionOptions;
+  readonly #slot: () => string;
+  readonly #all = new Set<Shared>();
+  #isEnded = false;
+
+  constructor(options: ConnectionOptions, slot: () => string) {
+    this.#options = { ...options, settings: { ...options.settings, ...SETTINGS } };
+    this.#slot = slot;
+  }
+
+  async use<Result>(work: (survey: LockSurvey) => Promise<Result>): Promise<Result> {
+    if (this.#isEnded) throw new Error('the database is not connected');
+    const shared = this.#choose();
+    clearTimeout(shared.idle);
+    shared.users += 1;
+    try {
+      return await work(await (shared.survey ??= this.#open(shared)));
+    } finally {
+      if (--shared.users === 0) shared.idle = setTimeout(() => this.#close(shared), IDLE).unref();
+    }
+  }
+
+  #choose(): Shared {
+    const least = [...this.#all].sort((a, b) => a.users - b.users).at(0);
+    if (least !== undefined && (least.users === 0 || this.#all.size === MOST_CONNECTIONS)) return least;
+    const added: Shared = { users: 0 };
+    this.#all.add(added);
+    return added;
+  }
+
+  async #open(shared: Shared): Promise<LockSurvey> {
+    try {
+      shared.connection = await connectForText(this.#options);
+      if (this.#isEnded) throw new Error('the database is not connected');
+      shared.connection.onClose(() => this.#all.delete(shared));
+      return await LockSurvey.open(shared.connection, this.#slot());
+    } catch (error) {
+      this.#close(shared);
+      throw error;
+    }
+  }
+
+  #close(shared: Shared): void {
+    this.#all.delete(shared);
+    shared.connection?.end();
+  }
+
+  end(): void {
+    this.#isEnded = true;
+    for (const shared of this.#all) this.#close(shared);
+  }
+}
