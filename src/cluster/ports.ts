@@ -15,7 +15,7 @@ import type { BulkMessage, Chunk, CloneMessage, CopyRequest, HistoryMessage, Pee
 /** The locks of a transaction that is still running. */
 export interface OpenLocks {
   /** Returns them as records of a transaction's changes, or undefined if they are the same as at the last call. */
-  list(): Promise<Uint8Array | undefined>;
+  list(isComplete: boolean): Promise<{ readonly records: Uint8Array | undefined }>;
 }
 
 /** This node's PostgreSQL, as the cluster node uses it. Results come back as events of the node core. */

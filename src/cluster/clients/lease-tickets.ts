@@ -136,7 +136,7 @@ export class LeaseTickets implements Lease {
     const { gid } = effect;
     if (effect.type === 'drop-locks') return replica.standIns.drop(gid);
     if (effect.type === 'hold-locks') {
-      const held = replica.standIns.hold(gid, effect.database, effect.locks);
+      const held = replica.standIns.hold(gid, effect.database, effect.locks, true);
       return void held.then(() => this.#node.step({ type: 'locks-held', gid }));
     }
     const ticket = this.#tickets.get(gid);
@@ -165,11 +165,11 @@ export class LeaseTickets implements Lease {
   }
 
   async #listLocks({ request: { gid, database }, locks: open }: Ticket): Promise<void> {
-    const locks = await open.list().catch((error: unknown) => {
+    const locks = await open.list(false).catch((error: unknown) => {
       this.#options.log.warn({ err: error, gid }, 'could not list the locks of a long transaction');
       return undefined;
     });
-    this.#node.step({ type: 'locks-listed', gid, database, locks });
+    this.#node.step({ type: 'locks-listed', gid, database, locks: locks?.records });
   }
 
   /** The core has taken a step. */
