@@ -128,9 +128,13 @@ export class ApplySession {
   /** A session without an origin is a stand-in, and must get one by `takeOrigin` before it replays. */
   static async connect(options: ApplySessionOptions, origin?: string): Promise<ApplySession> {
     // The script of an extension may read the value that search_path would be reset to, as that of PostGIS does.
-    const settings = { ...APPLY_SETTINGS, [SLOT]: slotOf(origin), search_path: undefined };
+    const settings = { ...APPLY_SETTINGS, [SLOT]: slotOf(undefined), search_path: undefined };
     const connection = await connectForText({ ...options.connection, settings });
-    if (origin !== undefined) await options.holdOrigin(connection, origin);
+    if (origin !== undefined) {
+      await options.holdOrigin(connection, origin);
+      // The slot moves with the origin, so RESET ALL in such a script must not bring it back.
+      await connection.query(`SET ${SLOT} = ${slotOf(origin)}`);
+    }
     return new ApplySession(options, connection, origin);
   }
 
