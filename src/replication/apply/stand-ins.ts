@@ -42,7 +42,7 @@ export class StandIns {
    */
   hold(gid: Gid, database: string, locks: Uint8Array, isComplete: boolean): Promise<boolean> {
     const standIn = this.#all.get(gid) ?? this.#create(gid);
-    return (standIn.work = standIn.work.then(async () => {
+    const held = standIn.work.then(async () => {
       if (this.#all.get(gid) !== standIn) return false;
       try {
         const session = await this.#sessionOf(standIn, database);
@@ -54,7 +54,9 @@ export class StandIns {
         this.#warn(gid, error);
       }
       return standIn.isComplete && !standIn.isDropped;
-    }));
+    });
+    standIn.work = held;
+    return held;
   }
 
   #create(gid: Gid): StandIn {
