@@ -112,6 +112,8 @@ describe('a node whose live slot is lost', () => {
     const acknowledged: string[] = [];
     const writers = nodes.flatMap((node) => [0, 1, 2].map((i) => write(node, `${node} ${i}`, acknowledged)));
     await waitFor('writes', () => acknowledged.length > 100, PATIENCE);
+    // Two survivors would go on at once, and without their slots they could not tell the third what it has missed.
+    await Promise.all(nodes.map((node) => cluster.dev('pause', String(node), 'proxy')));
     await Promise.all(nodes.map((node) => cluster.dev('kill', String(node), 'proxy')));
     await Promise.all(writers);
     for (const node of nodes)
