@@ -1,3 +1,4 @@
+import type { Role } from '../sql/scopes/schema.ts';
 import { HARMLESS_LIBRARIES } from './reach.ts';
 
 /** The rows of a query as JSON, in which an oid would be a string and an int8 is a number. */
@@ -6,19 +7,33 @@ const rows = (query: string): string => `(SELECT coalesce(pg_catalog.json_agg(r)
 const OWN_SCHEMA = `coalesce(pg_catalog.to_regnamespace('multimaster')::oid, 0)`;
 const LOOSE_COLLATIONS = 'SELECT oid FROM loose_collation';
 
+/** The roles that have one of these privileges on relation `c`, or on a column of it. */
+const grantees = (privileges: string): string => `ARRAY(
+  SELECT DISTINCT g.grantee::int8 FROM (
+    SELECT c.relacl UNION ALL SELECT attacl FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND attacl IS NOT NULL
+  ) a (acl), pg_catalog.aclexplode(CASE WHEN pg_catalog.cardinality(a.acl) > 0 THEN a.acl END) g
+  WHERE g.privilege_type = ANY ('{${privileges}}'))`;
+
 /**
  * One statement, so that all parts have one snapshot. It returns expressions as stored trees, because turning them
  * into SQL would lock their tables.
  */
 export const LOCK_CATALOG = String.raw`
 WITH relation AS (
-  SELECT oid, relname, relnamespace, relkind, relrowsecurity FROM pg_catalog.pg_class
+  SELECT oid, relname, relnamespace, relkind, relrowsecurity, relowner, relacl FROM pg_catalog.pg_class
   WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND relpersistence <> 't'
     AND relnamespace <> (SELECT ${OWN_SCHEMA})
 ), loose_collation AS (SELECT oid FROM pg_catalog.pg_collation WHERE NOT collisdeterministic)
 SELECT ${rows(`
-  SELECT c.oid::int8, n.nspname AS schema, relname AS name, relkind AS kind, relrowsecurity AS "hasRowSecurity"
+  SELECT c.oid::int8, n.nspname AS schema, relname AS name, relkind AS kind, relrowsecurity AS "hasRowSecurity",
+    relowner::int8 || ${grantees('UPDATE,DELETE,TRUNCATE')} AS lockers, ${grantees('INSERT')} AS inserters
   FROM relation c JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace`)} AS relations,
+${rows(`
+  SELECT u.oid::int8, rolname AS name, rolsuper AS "isSuperuser", ARRAY(
+    SELECT roleid::int8 FROM pg_catalog.pg_auth_members WHERE member = u.oid
+    UNION ALL SELECT 'pg_database_owner'::regrole::oid::int8 FROM pg_catalog.pg_database
+    WHERE datdba = u.oid AND datname = pg_catalog.current_database()) AS "memberOf"
+  FROM pg_catalog.pg_roles u`)} AS roles,
 ${rows(`SELECT inhrelid::int8 AS relation, inhparent::int8 AS parent FROM pg_catalog.pg_inherits`)} AS parents,
 ${rows(`
   SELECT attrelid::int8 AS relation, attnum AS number, attname AS name, adbin::text AS tree,
@@ -98,7 +113,14 @@ type OfRelations<Row> = readonly Readonly<Row & { relation: number }>[];
 
 /** `numbers` are those of columns, and a `tree` is a pg_node_tree. */
 export interface LockCatalog {
-  readonly relations: readonly (Named & { schema: string; kind: string; hasRowSecurity: boolean })[];
+  readonly roles: Role[];
+  readonly relations: readonly (Named & {
+    schema: string;
+    kind: string;
+    hasRowSecurity: boolean;
+    lockers: number[];
+    inserters: number[];
+  })[];
   readonly parents: OfRelations<{ parent: number }>;
   readonly columns: OfRelations<{
     number: number;

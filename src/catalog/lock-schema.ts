@@ -70,6 +70,7 @@ class SchemaBuilder {
     });
     return {
       relations: this.#relations(),
+      roles: this.#catalog.roles,
       routines: functions.filter(({ oid }) => !this.#harmless.has(oid)).map((row) => this.#routine(row)),
       harmlessFunctions: [...new Set(this.#harmless.values())],
       operators: operators.filter((row) => !this.#harmless.has(row.function)).map((row) => [row.name, row.function]),

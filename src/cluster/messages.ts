@@ -3,6 +3,7 @@ import type { HistoryPiece } from '../replication/history/history-server.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../runtime/ids.ts';
 import type { ErrorReport, LogCommand, Rejection } from '../commit/core/types.ts';
 import type { StandingMessage } from '../consensus/core/standing.ts';
+import type { ClaimsMessage, RulingsMessage } from './core/claims/claim.ts';
 
 /**
  * Everything that one proxy says to another. Links keep the order of what one node sends to one other; a message is
@@ -93,6 +94,9 @@ export type PeerMessage =
 
 /** See core/write-lease.ts and core/long-transactions.ts. Sent from protocol version 7 on. */
 export type LeaseMessage =
+  /** These two are sent from protocol version 11 on, as are the optional fields below. */
+  | ClaimsMessage
+  | RulingsMessage
   /** To all members, repeatedly: transactions of the sender wait for the lease, which it knows to be in this term. */
   | { readonly t: 'want-lease'; readonly term: LogIndex; readonly isUrgent: boolean }
   /** Take these locks for an open transaction, once everything up to `dependsOn` is committed. */
@@ -102,15 +106,17 @@ export type LeaseMessage =
       readonly database: string;
       readonly dependsOn: LogIndex;
       readonly locks: Uint8Array;
+      readonly isComplete?: boolean;
+      readonly backend?: number;
     }
-  | { readonly t: 'stand-in-ready'; readonly gid: Gid }
+  | { readonly t: 'stand-in-ready'; readonly gid: Gid; readonly isHeld?: boolean }
   /** The databases in which the sender has pending migrations. Sent from protocol version 10 on. */
   | { readonly t: 'migrations'; readonly databases: readonly string[] }
   /** The sender's transactions that still need their stand-ins, and for whom its transactions wait. */
   | {
       readonly t: 'long-transactions';
       readonly gids: readonly Gid[];
-      readonly waits: readonly (readonly [waiter: Gid, holder: Gid])[];
+      readonly waits: readonly (readonly [waiter: string, holder: string])[];
     };
 
 /** See clients/table-users.ts. Sent from protocol version 10 on. */

@@ -206,6 +206,7 @@ export class ClusterNode implements LocalNode {
       case 'locks-lost':
       case 'confirm-locks':
         return commits?.perform(effect);
+      case 'claim-notice':
       case 'lease-granted':
       case 'lease-revoked':
       case 'lease-contested':

@@ -10,12 +10,14 @@ import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../ports/commits.ts';
 import type { NodeCore } from './core/node-core.ts';
 import type { NodeEvent } from './core/types.ts';
+import type { LockSchema } from '../sql/scopes/schema.ts';
+import type { LockList } from './core/long-transactions.ts';
 import type { BulkMessage, Chunk, CloneMessage, CopyRequest, HistoryMessage, PeerMessage } from './messages.ts';
 
 /** The locks of a transaction that is still running. */
 export interface OpenLocks {
-  /** Returns them as records of a transaction's changes, or undefined if they are the same as at the last call. */
-  list(isComplete: boolean): Promise<{ readonly records: Uint8Array | undefined }>;
+  /** Without `isComplete`, the records may lack the locks of the last list. */
+  list(isComplete: boolean): Promise<LockList>;
 }
 
 /** This node's PostgreSQL, as the cluster node uses it. Results come back as events of the node core. */
@@ -38,6 +40,7 @@ export interface Replica {
   readonly standIns: Pick<StandIns, 'hold' | 'drop' | 'gidOf'>;
   /** To be called before the backend's transaction writes. */
   openLocks(database: string, backend: number): OpenLocks;
+  lockSchema(database: string): Promise<LockSchema>;
   resolveLocks(migration: Migration): Promise<ResolvedLocks>;
   /** This proxy's clients whose locks conflict with these. */
   tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]>;

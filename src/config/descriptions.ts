@@ -124,11 +124,11 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'Whether transactions wait for the write lease instead of failing with 40001. This is the default of the setting ' +
     '`multimaster.write_lease`. See docs/reference/isolation.md.',
   'lease.slice':
-    'How long the node that holds the write lease admits transactions while another node waits. A longer time ' +
-    'raises throughput and latency.',
+    'How long a node may start transactions on rows for which another node waits. A longer time raises throughput ' +
+    'and latency.',
   'lease.patience':
-    'How long the holder then waits for its next transaction to finish, before the lease moves on without the ' +
-    'remaining ones. An idle transaction delays the other nodes once by this time.',
+    'How long an idle transaction delays those of other nodes that may want its rows, before these nodes take its ' +
+    'actual locks. See docs/internals/lease.md.',
 
   'conflicts.retry_patience':
     'Without the lease, clients that lost a conflict retry one at a time, and wait at most this long. `0s` lets all ' +

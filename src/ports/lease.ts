@@ -1,11 +1,13 @@
 import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
+import type { Scope } from '../sql/core/scopes.ts';
+import type { LockSchema } from '../sql/scopes/schema.ts';
 import type { Migrations } from './migrations.ts';
 
 export interface LeaseRequest {
   readonly gid: Gid;
   readonly database: string;
-  /** The process ID of the transaction's backend. */
+  /** The process ID of the client's backend, or 0 for a transaction of the proxy. */
   readonly backend: number;
 }
 
@@ -15,7 +17,7 @@ export interface LeaseRequest {
  */
 export type TicketState = 'waiting' | 'granted' | 'revoked';
 
-/** One transaction's claim to the write lease. */
+/** One transaction's request for the whole lease. */
 export interface LeaseTicket {
   readonly state: TicketState;
   /** Makes a revoked ticket wait again. */
@@ -26,6 +28,38 @@ export interface LeaseTicket {
   end(): void;
 }
 
+/** What a session says about its transaction's claim. */
+export type ClaimStep =
+  /** The requests of a transaction are numbered from 1, and it has one at a time. */
+  | { readonly type: 'ask'; readonly request: number; readonly scopes: readonly Scope[] }
+  /** The waiting statement has a short timeout. */
+  | { readonly type: 'hurry' }
+  | { readonly type: 'withdraw' }
+  /** The answer to `recalled`, and again when those statements end. `granted` is the last grant that it knows. */
+  | { readonly type: 'running'; readonly granted: number; readonly scopes: readonly Scope[] };
+
+export type ClaimNotice =
+  /** `isHeld` is false if this node could not reach the arbiter. */
+  | { readonly type: 'granted'; readonly request: number; readonly isHeld: boolean }
+  /** A statement with NOWAIT would have to wait. */
+  | { readonly type: 'refused'; readonly request: number; readonly table: string }
+  /** The transaction must ask again for every scope that its next statements need. */
+  | { readonly type: 'recalled' };
+
+export interface ClaimHandle {
+  step(step: ClaimStep): void;
+  /** Idempotent. */
+  end(): void;
+}
+
+/** The scopes of the write lease. */
+export interface Claims {
+  /** Undefined if the catalog cannot be read. Never rejects. */
+  schema(database: string): Promise<LockSchema | undefined>;
+  /** `listener` may be called during a step. */
+  open(transaction: LeaseRequest, listener: (notice: ClaimNotice) => void): ClaimHandle;
+}
+
 /** The write lease (docs/internals/lease.md). One node at a time holds it. */
 export interface Lease {
   /** The value of `multimaster.write_lease` for sessions that do not set it. */
@@ -34,6 +68,8 @@ export interface Lease {
   readonly isAvailable: boolean;
   /** Undefined while some proxy is too old for it. */
   readonly migrations?: Migrations | undefined;
+  /** Undefined while some proxy is too old for it. Otherwise only SERIALIZABLE needs `request`. */
+  readonly claims?: Claims | undefined;
   /**
    * Checks a SERIALIZABLE transaction that has written. Returns the term to pass in `CommitRequest.serializable`, or
    * the reason why it must not commit on this node. The transaction began later than `after`, in monotonic

@@ -31,6 +31,7 @@ import { DatabaseSlots, type SlotUser } from './slots/database-slots.ts';
 import type { Retention } from './history/history-slot.ts';
 import type { HeldTransactions } from './commit/held-transactions.ts';
 import { APPLICATION_NAME, applyOrigins, endWriters, holdOrigin } from './commit/origins.ts';
+import type { LockSchema } from '../sql/scopes/schema.ts';
 import { KnownSchema } from './databases/known-schema.ts';
 import { settleLentOrigins } from './commit/lent-origins.ts';
 import { readWriters } from './decode/message-writers.ts';
@@ -446,6 +447,10 @@ export class DatabaseReplica {
 
   get key(): string {
     return this.#options.key;
+  }
+
+  lockSchema(): Promise<LockSchema> {
+    return this.#schema.lockSchema();
   }
 
   get safety(): SafetyNames {

@@ -1,5 +1,6 @@
 import { Committer } from '../commit/committer.ts';
 import { CommitProgress, type LanePositions } from '../commit/core/commit-progress.ts';
+import type { LockSchema } from '../sql/scopes/schema.ts';
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import { parseGid } from '../commit/gid.ts';
@@ -435,6 +436,10 @@ export class LocalReplica {
       this.#options.log.warn({ err: error }, 'could not query the waits for locks');
       return new Map();
     }
+  }
+
+  async lockSchema(database: string): Promise<LockSchema> {
+    return await (await this.#connected(database)).lockSchema();
   }
 
   async resolveLocks(migration: Migration): Promise<ResolvedLocks> {

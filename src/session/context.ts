@@ -258,8 +258,8 @@ export class Context implements ContextParts {
   }
 
   forgetTransaction(): void {
-    const { revealed, gid, lease } = this.transaction;
-    lease?.end();
+    const { revealed, gid } = this.transaction;
+    this.transaction.leaveLease();
     if (revealed && gid !== undefined) this.commits.withdraw(gid);
     this.link.undoReadOnly();
     this.advisoryIfUsed?.transactionEnded();

@@ -253,9 +253,10 @@ export class Engine implements ConflictVictim {
   }
 
   abort(error: PgError): boolean {
-    const { lease, hasRun } = this.#context.transaction;
+    const { lease, claim, hasRun } = this.#context.transaction;
     // A transaction that waits before its first statement has no locks, so the request was meant for an earlier one.
-    return (lease?.state !== 'waiting' || hasRun) && this.#abort(error);
+    const hasNoLocks = !hasRun && (lease?.state === 'waiting' || claim?.isNew === true);
+    return (!hasNoLocks || error.sqlstate === '40P01') && this.#abort(error);
   }
 
   #abort(error: PgError): boolean {
@@ -330,6 +331,7 @@ export class Engine implements ConflictVictim {
     }
     const next = this.#dispatcher.next();
     if (next !== 'wait') this.#hasTurn = false;
+    else if (this.#context.isSettled) this.#context.transaction.claim?.settle();
     if (typeof next === 'object') this.#procedure = next;
     return next !== 'wait';
   }
@@ -363,13 +365,13 @@ export class Engine implements ConflictVictim {
     if (this.#link.status === 'I') {
       context.doomed = undefined;
       if (!this.#hasTurn) context.endTurn('other');
-      const { revealed, stands, lease, isReadOnly } = context.transaction;
-      if (revealed || stands || lease !== undefined || isReadOnly) context.forgetTransaction();
+      const { revealed, stands, lease, claim, analysis, isReadOnly } = context.transaction;
+      if (revealed || stands || (lease ?? claim ?? analysis) !== undefined || isReadOnly) context.forgetTransaction();
       context.advisoryIfUsed?.transactionEnded();
       context.advisoryIfUsed?.unfollow();
     }
     // Without savepoints, PostgreSQL releases the locks of a failed transaction at once.
-    if (this.#link.status === 'E' && !context.transaction.savepoints) context.transaction.lease?.end();
+    if (this.#link.status === 'E' && !context.transaction.savepoints) context.transaction.leaveLease();
     if (context.hasLocksToSettle && this.#link.status !== 'E' && !context.backend.isLost)
       return settleLocks(context, 'extended');
     if (context.duplicateIn !== undefined && this.#link.status === 'I' && !context.backend.isLost)

@@ -1,6 +1,8 @@
 import type { ClientName } from '../commit/core/types.ts';
 import type { LeaseTicket } from '../ports/lease.ts';
 import type { Gid, LogIndex, Lsn } from '../runtime/ids.ts';
+import type { Analysis } from './analysis.ts';
+import type { SessionClaim } from './claim.ts';
 import { Confinement } from './commit/fast-path.ts';
 import type { InjectedSegment } from './backend/segments.ts';
 
@@ -43,8 +45,12 @@ export class Transaction {
   maySkipChecks = false;
   /** It locks whole tables; see `ConflictVictim.precedence`. */
   stands = false;
-  /** Set once it has asked for the write lease. */
+  /** Set once it has asked for the whole write lease. */
   lease: LeaseTicket | undefined;
+  /** Set once it has asked for scopes of the lease. */
+  claim: SessionClaim | undefined;
+  /** What finds the scopes of its statements. */
+  analysis: Analysis | undefined;
   /** It has the priority of the lease, which a session that does not use the lease lacks even if SERIALIZABLE. */
   isLeased = false;
   /** It has asked for the lease as a SERIALIZABLE transaction. */
@@ -63,4 +69,9 @@ export class Transaction {
   onlyReads = false;
   /** See sql/renames.ts. */
   renames = false;
+
+  leaveLease(): void {
+    this.lease?.end();
+    this.claim?.end();
+  }
 }

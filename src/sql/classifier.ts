@@ -100,6 +100,11 @@ export class Classifier {
     return this.#writing.get(bytes.toString('latin1', start, end)) === undefined ? 'read' : 'locking';
   }
 
+  /** Another object whenever the schema may have changed. */
+  get edition(): object {
+    return this.#safety();
+  }
+
   /** Up to date with the names by which texts are judged now. */
   get unsafeSince(): Pick<UnsafeSince, 'edition' | 'affects'> {
     this.#names();

@@ -9,12 +9,13 @@ import type { ListenerTls } from '../session/frontend/client-tls.ts';
 import type { SessionEvent, Traffic } from '../session/context.ts';
 import type { CommitLevel } from '../ports/commit-level.ts';
 import type { CommitOutcome, Commits, LentOrigin, LockCarrier, Timeout } from '../ports/commits.ts';
-import type { LeaseRequest, TicketState } from '../ports/lease.ts';
+import type { ClaimNotice, ClaimStep, LeaseRequest, TicketState } from '../ports/lease.ts';
 import type { Migration, MigrationStep } from '../ports/migrations.ts';
 import type { AcquireOptions, HeldLock, LockWait } from '../ports/locks.ts';
 import type { Reads, ReadNeeds } from '../ports/reads.ts';
 import type { AnnouncedDdl, JobWait, SequenceFronts, Sequences, SharedObjects } from '../ports/schema.ts';
 import type { TwoPhase } from '../ports/two-phase.ts';
+import type { LockSchema } from '../sql/scopes/schema.ts';
 import type { JobStatement } from '../sql/jobs.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import type { Channel } from './channel.ts';
@@ -41,6 +42,7 @@ export interface Standing {
   readonly epoch: Epoch;
   readonly canHold: boolean;
   readonly hasLease: boolean;
+  readonly hasScopes: boolean;
   /** The databases with pending migrations. Undefined where `Lease.migrations` is. */
   readonly migrating: readonly string[] | undefined;
   readonly inBlocks: boolean;
@@ -134,6 +136,10 @@ export interface CommitCalls
   /** The states of the ticket come by `leaseChanged`. */
   requestLease(request: LeaseRequest): void;
   useTicket(gid: Gid, action: 'renew' | 'hurry' | 'end'): void;
+  lockSchema(database: string): Promise<LockSchema | undefined>;
+  /** The first step opens the claim. The answers come by `claimNotice`. */
+  stepClaim(transaction: LeaseRequest, step: ClaimStep): void;
+  endClaim(gid: Gid): void;
   awaitTables(migration: Migration): Promise<MigrationStep>;
   awaitContest(gid: Gid): Promise<void>;
   stopMigration(gid: Gid): void;
@@ -201,6 +207,7 @@ export interface WorkerCalls {
   cancel(pid: number, key: Buffer): Promise<void>;
   abort(pid: number, error: PgError): boolean | Promise<boolean>;
   leaseChanged(gid: Gid, state: TicketState): void;
+  claimNotice(gid: Gid, notice: ClaimNotice): void;
   blocked(gid: Gid): void;
   decided(gid: Gid, outcome: CommitOutcome): void;
   confirmHeld(gid: Gid, question: number): void;

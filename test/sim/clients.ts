@@ -3,6 +3,8 @@ import { HOME_MOVES, LEASE_SINCE, PARKED_SINCE } from '../../src/commit/core/pro
 import { PgError } from '../../src/runtime/errors.ts';
 import type { Gid, LogIndex } from '../../src/runtime/ids.ts';
 import type { Tx, Write } from './locks.ts';
+import { WHOLE_DATABASE } from '../../src/sql/core/scopes.ts';
+import { scopeOf } from './lease-clients.ts';
 import type { SimNode } from './node.ts';
 import type { Backend, Reply } from './postgres.ts';
 import { Violation } from './trace.ts';
@@ -119,7 +121,11 @@ class Client {
     const waits = this.#isLeased || (isSerializable && core.refusal === undefined && world.rng.chance(0.7));
     if (!waits) return run();
     this.#gid ??= this.#node.allocate(this.#senior);
-    this.#node.leases.enter(this.#gid, run);
+    const [{ leases }, gid] = [this.#node, this.#gid];
+    if (!leases.hasScopes || !this.#isLeased) return leases.enter(gid, run);
+    const scopes = stands ? [WHOLE_DATABASE] : statements.map(({ key }) => scopeOf(key));
+    if (isSerializable) leases.enter(gid, () => leases.claim(gid, scopes, run));
+    else leases.claim(gid, scopes, run);
   }
 
   #run(statements: readonly Statement[], position: number): void {

@@ -1,9 +1,26 @@
 import type { LeaseAgentEffect } from '../../src/cluster/core/lease-agent.ts';
 import type { Wait } from '../../src/cluster/core/long-transactions.ts';
+import { SCOPES_SINCE } from '../../src/commit/core/protocol-version.ts';
+import type { ClaimNotice } from '../../src/ports/lease.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
+import { SessionClaim } from '../../src/session/claim.ts';
+import type { Scope } from '../../src/sql/core/scopes.ts';
 import type { SimNode } from './node.ts';
 import { DATABASE } from './postgres.ts';
 import { Violation } from './trace.ts';
+
+const TABLE = 't';
+const WHOLE_TABLE: Scope = { table: TABLE, mode: 'update', equalities: [], isExact: false };
+
+/** No stand-in can lock such a row. */
+const isNew = (key: string): boolean => key.startsWith('new');
+
+export const scopeOf = (key: string): Scope => ({
+  table: TABLE,
+  mode: isNew(key) ? 'key' : 'update',
+  equalities: [['id', [key]]],
+  isExact: true,
+});
 
 /** A transaction that only locks rows. It keeps them in a table of its own, apart from the model of PostgreSQL. */
 interface Locker {
@@ -13,6 +30,8 @@ interface Locker {
   /** Milliseconds that it spends after each of them. */
   readonly pause: number;
   readonly isRepeated: boolean;
+  /** True if its statements do not show which rows they lock. */
+  readonly isVague: boolean;
   hasLease: boolean;
   isBlocked: boolean;
   /** True while it waits in a lock queue as a migration. */
@@ -31,10 +50,14 @@ export class LeaseClients {
   readonly #lockers = new Map<Gid, Locker>();
   /** The transaction, or the stand-in, that has each row here. */
   readonly #rows = new Map<string, Gid>();
+  readonly #claims = new Map<Gid, SessionClaim>();
+  readonly #listeners = new Map<Gid, (notice: ClaimNotice) => void>();
   #isRepeating = false;
   #hasReported = false;
   /** The number of lockers that have ended. */
   ended = 0;
+  /** False while this node has no connection for a stand-in. */
+  canStandIn = true;
 
   constructor(node: SimNode) {
     this.#node = node;
@@ -44,23 +67,52 @@ export class LeaseClients {
     return this.#lockers.size > 0;
   }
 
+  /** The other seeds, among them those that have found its faults, use the whole lease as with an older proxy. */
+  get hasScopes(): boolean {
+    return [2, 5, 6].includes(this.#node.world.seed % 7) && this.#node.core.logState.version >= SCOPES_SINCE;
+  }
+
   holds(key: string): boolean {
     return this.#lockers.has(this.#rows.get(key)!);
   }
 
   enter(gid: Gid, granted: () => void): void {
     this.#waiting.set(gid, granted);
-    this.#node.feed({ type: 'lease-enter', gid });
+    this.#node.feed({ type: 'lease-enter', gid, hasScopes: this.hasScopes });
+  }
+
+  claim(gid: Gid, scopes: readonly Scope[], granted: () => void): void {
+    const claim = this.#claims.get(gid) ?? this.#open(gid);
+    const attempt = (): void => {
+      if (claim.take(scopes) && this.#waiting.delete(gid)) granted();
+    };
+    this.#waiting.set(gid, attempt);
+    attempt();
+  }
+
+  #open(gid: Gid): SessionClaim {
+    const claim = new SessionClaim(
+      {
+        open: (transaction, listener) => {
+          this.#listeners.set(gid, listener);
+          return { step: (step) => this.#node.feed({ type: 'claim', transaction, step }), end: () => this.leave(gid) };
+        },
+      },
+      { gid, database: DATABASE, backend: 0 },
+      () => this.#later(0.05, () => this.#waiting.get(gid)?.()),
+    );
+    this.#claims.set(gid, claim);
+    return claim;
   }
 
   leave(gid: Gid): void {
-    this.#waiting.delete(gid);
-    if (this.#node.core.leases.lease.has(gid)) this.#node.feed({ type: 'lease-leave', gid });
+    for (const map of [this.#waiting, this.#claims, this.#listeners]) map.delete(gid);
+    if (this.#node.core.leases.has(gid)) this.#node.feed({ type: 'lease-leave', gid });
   }
 
   /** The proxy has died. */
   lost(): void {
-    for (const map of [this.#waiting, this.#lockers, this.#rows]) map.clear();
+    for (const map of [this.#waiting, this.#lockers, this.#rows, this.#claims, this.#listeners]) map.clear();
   }
 
   /** Two sessions want one row without a pause, so the node always has a transaction that is running. */
@@ -73,8 +125,8 @@ export class LeaseClients {
     this.#isRepeating = false;
   }
 
-  runLong(keys: string[], pause = 3 * this.#node.world.settings.lease.patience): void {
-    this.#begin(keys, pause, false);
+  runLong(keys: string[], pause = 3 * this.#node.world.settings.lease.patience, isVague = false): void {
+    this.#begin(keys, pause, false, isVague);
   }
 
   /** The locker that has this row is about to lock a table. With `isQueued`, it waits for a user on its own node. */
@@ -98,13 +150,14 @@ export class LeaseClients {
     for (const locker of this.#lockers.values()) this.#end(locker);
   }
 
-  #begin(keys: string[], pause: number, isRepeated: boolean): void {
+  #begin(keys: string[], pause: number, isRepeated: boolean, isVague = false): void {
     const gid = this.#node.allocate(undefined, true);
     const locker = {
       gid,
       keys,
       pause,
       isRepeated,
+      isVague,
       hasLease: false,
       isBlocked: false,
       protectedKeys: new Set<string>(),
@@ -116,6 +169,8 @@ export class LeaseClients {
   #next(locker: Locker): void {
     if (!this.#lockers.has(locker.gid)) return;
     if (locker.keys.length === 0) this.#end(locker);
+    else if (this.hasScopes)
+      this.claim(locker.gid, [locker.isVague ? WHOLE_TABLE : scopeOf(locker.keys[0])], () => this.#lock(locker));
     else if (locker.hasLease) this.#lock(locker);
     else this.enter(locker.gid, () => this.#lock(locker));
   }
@@ -127,6 +182,7 @@ export class LeaseClients {
     if (locker.hasLease) this.#protect(locker, key);
     this.#rows.set(key, locker.gid);
     locker.keys.shift();
+    this.#claims.get(locker.gid)?.settle();
     if (locker.pause !== Infinity) this.#later(locker.pause, () => this.#next(locker));
   }
 
@@ -154,8 +210,9 @@ export class LeaseClients {
   reportWaits(): void {
     const blocked = [...this.#lockers.values()].filter(({ isBlocked }) => isBlocked);
     const waits = blocked.map(({ gid, keys }): Wait => [gid, this.#rows.get(keys[0])!]);
-    if (waits.length > 0 || this.#hasReported) this.#node.feed({ type: 'lease-waits', waits });
-    this.#hasReported = waits.length > 0;
+    const isDue = waits.length > 0 || (this.hasScopes && this.busy);
+    if (isDue || this.#hasReported) this.#node.feed({ type: 'lease-waits', waits });
+    this.#hasReported = isDue;
   }
 
   perform(effect: LeaseAgentEffect): void {
@@ -163,6 +220,10 @@ export class LeaseClients {
     const locker = this.#lockers.get(gid);
     this.#node.world.count(effect.type);
     switch (effect.type) {
+      case 'claim-notice':
+        if (locker !== undefined && effect.notice.type === 'granted') locker.hasLease = effect.notice.isHeld;
+        if (locker?.isQueued === true) throw new Violation('migration', `${gid} is recalled in a lock queue`);
+        return this.#listeners.get(gid)?.(effect.notice);
       case 'lease-granted':
         if (locker?.isRepeated === true && !effect.isHeld)
           throw new Violation('lease starvation', `${gid} has waited for the lease in vain`);
@@ -190,14 +251,16 @@ export class LeaseClients {
 
   #list(gid: Gid): void {
     const keys = [...this.#rows].filter(([, owner]) => owner === gid).map(([key]) => key);
-    const locks = keys.length === 0 ? undefined : new TextEncoder().encode(keys.join(' '));
-    this.#node.feed({ type: 'locks-listed', gid, database: DATABASE, locks });
+    const old = keys.filter((key) => !isNew(key));
+    const records = old.length === 0 ? undefined : new TextEncoder().encode(old.join(' '));
+    const list = { records, written: keys.some(isNew) ? [TABLE] : [], whole: [] };
+    this.#node.feed({ type: 'locks-listed', gid, database: DATABASE, backend: 0, list });
   }
 
   #hold(gid: Gid, keys: readonly string[]): void {
     this.#later(2, () => {
-      for (const key of keys) if (!this.#rows.has(key)) this.#rows.set(key, gid);
-      this.#node.feed({ type: 'locks-held', gid });
+      for (const key of keys) if (this.canStandIn && !this.#rows.has(key)) this.#rows.set(key, gid);
+      this.#node.feed({ type: 'locks-held', gid, isHeld: this.canStandIn });
     });
   }
 

@@ -3,6 +3,7 @@ import type { Mutation } from './mutations.ts';
 const LEASE = 'src/cluster/core/write-lease.ts';
 const LONG = 'src/cluster/core/long-transactions.ts';
 const MIGRATIONS = 'src/cluster/core/migrations.ts';
+const CLAIMS = 'src/cluster/core/claims';
 
 export const LEASE_MUTATIONS: readonly Mutation[] = [
   {
@@ -32,5 +33,39 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
   {
     name: 'keeps the migration of a dead node pending',
     edits: [[MIGRATIONS, 'this.onReport(node, [], now);', 'continue;']],
+  },
+  {
+    name: 'lets one node keep a scope for which another waits',
+    edits: [[`${CLAIMS}/claim-table.ts`, 'if (!queues.leads(earlier.entry.claim.gid, claim.gid)) return earlier;', '']],
+  },
+  {
+    name: 'lets statements on two nodes wait for one stand-in',
+    edits: [[`${CLAIMS}/passing.ts`, 'queues ? Infinity :', 'queues ? 0 :']],
+  },
+  {
+    name: 'gives up a new key for stand-ins',
+    edits: [[`${CLAIMS}/own-claim.ts`, "mode === 'key' ? unlisted.written : unlisted.whole", 'unlisted.whole']],
+  },
+  {
+    name: 'grants scopes before all members have reported theirs',
+    edits: [[`${CLAIMS}/arbiter.ts`, 'reporters.every(({ isKnown }) => isKnown)', 'true']],
+  },
+  {
+    name: 'relies on a stand-in that has failed',
+    edits: [[LONG, 'sent.isHeld &&= isHeld;', '']],
+  },
+  {
+    name: 'keeps using scopes after their recall',
+    edits: [['src/session/claim.ts', 'this.#held = [];', '']],
+  },
+  {
+    name: 'makes different rows overlap',
+    edits: [
+      [
+        'src/sql/core/scopes.ts',
+        'equalities, held)) return Overlap.none;',
+        'equalities, held)) return Overlap.possible;',
+      ],
+    ],
   },
 ];

@@ -20,7 +20,15 @@ const root = fileURLToPath(new URL('../..', import.meta.url));
 /** The sources with the mutation in them, and the simulator, in a directory of their own. */
 async function copyWith(mutation: Mutation): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), 'sim-mutation-'));
-  for (const folder of ['src/cluster', 'src/commit', 'src/consensus', 'src/runtime', 'test/sim']) {
+  for (const folder of [
+    'src/cluster',
+    'src/commit',
+    'src/consensus',
+    'src/runtime',
+    'src/sql/core',
+    'src/session/claim.ts',
+    'test/sim',
+  ]) {
     await cp(join(root, folder), join(directory, folder), { recursive: true });
   }
   await writeFile(join(directory, 'package.json'), '{ "type": "module" }\n');

@@ -19,6 +19,8 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['keeps the stand-ins of a dead node', 'liveness'],
   ['hands the lease over while a migration is in a lock queue', 'migration'],
   ['keeps the migration of a dead node pending', 'liveness'],
+  ['lets statements on two nodes wait for one stand-in', 'lease', 13],
+  ['gives up a new key for stand-ins', 'lease', 2],
   ['salvages without naming what is in doubt', 'salvage'],
   ['counts the vote of a removed node', 'liveness', 4],
   ['excludes every member when one has stopped', 'blame'],

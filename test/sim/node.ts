@@ -385,6 +385,7 @@ export class SimNode implements Endpoint {
       case 'locks-lost':
       case 'confirm-locks':
         return this.locks.perform(effect);
+      case 'claim-notice':
       case 'lease-granted':
       case 'lease-revoked':
       case 'lease-contested':

@@ -14,6 +14,7 @@ import { NEWEST_VERSION, SimNode } from './node.ts';
 import { Oracle } from './oracle.ts';
 import { Rng } from './rng.ts';
 import { drawSettings, type SimSettings } from './settings.ts';
+import { scopeScenario } from './scope-scenarios.ts';
 import { Trace, Violation } from './trace.ts';
 import { TransactionManager } from './two-phase.ts';
 import { nodeListOf } from './removal.ts';
@@ -221,6 +222,7 @@ export class World {
     other.leases.runLong(['y', 'x']);
     this.#until('a deadlock between nodes ends', () => this.nodes.every((node) => !node.leases.busy));
     this.#migrate(one, other);
+    if (one.leases.hasScopes) for (const [what, isSo] of scopeScenario(this, one, other)) this.#until(what, isSo);
   }
 
   /** A waiting migration lets the lease go and keeps its row. Readers on all nodes wait for it only for a while. */

@@ -158,7 +158,7 @@ export function leaseCases(cluster: () => ReplayCluster<RunningCluster>): void {
 
   it('shows who holds the lease and who has outlasted it', async () => {
     const first = await begun(1, increment(1));
-    await begun(2, increment(2), 'COMMIT');
+    await begun(2, 'UPDATE t SET n = 1 WHERE id + 0 = 2', 'COMMIT');
     const { rows } = await first.query('SELECT holder, state, pid = pg_backend_pid() AS is_own FROM multimaster.lease');
     expect(rows, TIMING).toEqual([{ holder: expect.any(Number) as number, state: 'revoked', is_own: true }]);
   });

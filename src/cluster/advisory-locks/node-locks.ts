@@ -110,6 +110,14 @@ export class NodeLocks implements ClusterLocks {
     return [...this.#sessions.values()].some((session) => session.waits && session.backend === backend);
   }
 
+  /** A backend waits for the lock that it has asked for, and a lock waits for the backends that hold it. */
+  *waits(): Iterable<readonly [waiter: number | string, holder: number | string]> {
+    for (const { backend, awaited, held } of this.#sessions.values()) {
+      if (awaited !== undefined) yield [backend, awaited];
+      for (const refused of held.values()) for (const request of refused) yield [request, backend];
+    }
+  }
+
   /** The log says that a session of another node has let go of locks. */
   onReleasedElsewhere(): void {
     this.#releasedElsewhere += 1;
@@ -230,6 +238,8 @@ class Session implements LockSession {
   readonly number: number;
   /** Process id of its server connection, once it has asked for a lock. */
   backend = 0;
+  /** For each lock that it holds, the requests that conflict with it. */
+  readonly held = new Map<string, readonly string[]>();
   readonly #database: string;
   readonly #lost: (error: PgError) => void;
   readonly #parts: SessionParts;
@@ -252,6 +262,14 @@ class Session implements LockSession {
   /** For an advisory lock. */
   get waits(): boolean {
     return this.#wait !== undefined && this.#wait.result === undefined;
+  }
+
+  get awaited(): string | undefined {
+    return this.waits && this.#asked !== undefined ? this.#requestName(this.#asked) : undefined;
+  }
+
+  #requestName({ key, shared }: HeldLock): string {
+    return `${shared ? 'shared' : 'exclusive'} ${this.#name(key)}`;
   }
 
   get runsUnforeseen(): boolean {
@@ -337,6 +355,8 @@ class Session implements LockSession {
     const session = this.number;
     this.#wait = new Wait(wake, () => undefined);
     const wait = this.#wait;
+    this.#asked = undefined;
+    for (const [key, shared] of locks) this.held.delete(this.#requestName({ key, shared }));
     const named = locks.map(([key, shared]) => [this.#name(key), shared] as const);
     this.#parts.request({ type: 'release', session, locks: named });
     return wait;
@@ -345,10 +365,16 @@ class Session implements LockSession {
   answer(answer: LockAnswer): void {
     const wait = this.#wait;
     this.#wait = undefined;
+    if (answer.type === 'granted' && this.#asked !== undefined && wait?.result === undefined) this.#hold(this.#asked);
     if (answer.type === 'granted') return wait?.end(answer.doubtful === true ? 'doubtful' : 'granted');
     if (answer.type !== 'failed') return wait?.end(answer.type);
     const { sqlstate, message, detail, hint } = answer.error;
     wait?.end(new PgError(sqlstate, message, { detail, hint }));
+  }
+
+  #hold(lock: HeldLock): void {
+    const refused = (lock.shared ? [false] : [false, true]).map((shared) => this.#requestName({ ...lock, shared }));
+    this.held.set(this.#requestName(lock), refused);
   }
 
   /**

@@ -57,6 +57,7 @@ export interface ClientCommitsOptions {
     | 'notificationsOf'
     | 'standIns'
     | 'openLocks'
+    | 'lockSchema'
     | 'resolveLocks'
     | 'tableUsers'
     | 'overruleBackend'
@@ -136,6 +137,7 @@ export class ClientCommits implements Commits {
       replica: options.replica,
       links: options.links,
       waitsForAdvisoryLock: (backend) => this.advisoryLocks?.isWaiting(backend) === true,
+      advisoryWaits: () => this.advisoryLocks?.waits() ?? [],
       observer: options.observer.lease,
       log: options.log,
     });

@@ -1,14 +1,25 @@
 import { performance } from 'node:perf_hooks';
-import { HOME_MOVES, LEASE_SINCE, MIGRATIONS_SINCE } from '../../commit/core/protocol-version.ts';
+import { HOME_MOVES, LEASE_SINCE, MIGRATIONS_SINCE, SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
 import * as reports from '../../commit/core/reports.ts';
-import type { Lease, LeaseRequest, LeaseTicket, TicketState } from '../../ports/lease.ts';
+import { parseGid } from '../../commit/gid.ts';
+import type {
+  ClaimHandle,
+  ClaimNotice,
+  Claims,
+  Lease,
+  LeaseRequest,
+  LeaseTicket,
+  TicketState,
+} from '../../ports/lease.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
+import type { LockSchema } from '../../sql/scopes/schema.ts';
+import { RECONSIDER_AFTER } from '../core/claims/arbiter.ts';
 import type { LeaseAgentEffect } from '../core/lease-agent.ts';
-import type { Wait } from '../core/long-transactions.ts';
 import type { LocalNode, OpenLocks, Replica } from '../ports.ts';
 import { MigrationWaits, type MigrationWaitsOptions, type TableWaitStatus } from './migrations.ts';
 import { SerializableHome } from './serializable-home.ts';
+import { WaitSearch, type WaitSearchOptions } from './wait-search.ts';
 
 /** Hooks for metrics. */
 export interface LeaseObserver {
@@ -17,10 +28,10 @@ export interface LeaseObserver {
   event(event: 'acquired' | 'revoked' | 'deadlock'): void;
 }
 
-export interface LeaseTicketsOptions extends MigrationWaitsOptions {
+export interface LeaseTicketsOptions extends MigrationWaitsOptions, WaitSearchOptions {
   readonly isDefault: () => boolean;
   readonly replica: MigrationWaitsOptions['replica'] &
-    Pick<Replica, 'standIns' | 'openLocks' | 'lockWaits' | 'overruleBackend'>;
+    Pick<Replica, 'standIns' | 'openLocks' | 'lockWaits' | 'lockSchema' | 'overruleBackend'>;
   readonly observer: LeaseObserver;
 }
 
@@ -32,32 +43,36 @@ export interface LeaseStatus {
   readonly tableWaits: readonly TableWaitStatus[];
 }
 
-/** Milliseconds between two searches for deadlocks, while there are long transactions or the lease is stalled. */
-const DEADLOCK_CHECK = 500;
-
-interface Ticket extends LeaseTicket {
-  state: TicketState;
-  askedAt: number;
+/** A transaction that has asked for the whole lease, for scopes, or for both. */
+interface Entrant {
   readonly request: LeaseRequest;
   readonly locks: OpenLocks;
-  wake: (() => void) | undefined;
+  askedAt: number;
+  /** The first table of its last request for scopes. */
+  table: string;
+  ticket?: LeaseTicket & { state: TicketState };
+  wake?: (() => void) | undefined;
+  listener?: (notice: ClaimNotice) => void;
 }
 
 /** Joins this node's sessions and its PostgreSQL with the core's part for the write lease (core/lease-agent.ts). */
-export class LeaseTickets implements Lease {
+export class LeaseTickets implements Lease, Claims {
   readonly waits: MigrationWaits;
   readonly #options: LeaseTicketsOptions;
   readonly #serializable: SerializableHome;
-  readonly #tickets = new Map<Gid, Ticket>();
-  /** Sessions are woken after the core's step, when `#serializable` knows of it. */
-  readonly #changed: Ticket[] = [];
+  readonly #search: WaitSearch;
+  readonly #entrants = new Map<Gid, Entrant>();
+  /** Sessions are told after the core's step, when `#serializable` knows of it. */
+  readonly #news: (() => void)[] = [];
   #wasHere = false;
-  #checkedAt = 0;
-  #hasWaits = false;
+  #alarm: NodeJS.Timeout | undefined;
 
   constructor(options: LeaseTicketsOptions) {
     this.#options = options;
-    this.waits = new MigrationWaits(options);
+    this.waits = new MigrationWaits(options, (backend) =>
+      [...this.#entrants.values()].some(({ request }) => request.backend === backend && this.#awaitsScope(request.gid)),
+    );
+    this.#search = new WaitSearch(options, this.#entrants);
     this.#serializable = new SerializableHome(options.self);
   }
 
@@ -78,53 +93,97 @@ export class LeaseTickets implements Lease {
     return this.#node.core.logState.version >= MIGRATIONS_SINCE ? this.waits : undefined;
   }
 
+  get claims(): Claims | undefined {
+    return this.#node.core.logState.version >= SCOPES_SINCE ? this : undefined;
+  }
+
   admit(after: number): LogIndex | PgError {
     return this.#serializable.admit(after, this.#node.core.logState.version >= HOME_MOVES);
   }
 
+  async schema(database: string): Promise<LockSchema | undefined> {
+    try {
+      return await this.#options.replica.lockSchema(database);
+    } catch (error) {
+      this.#options.log.warn({ err: error, database }, 'could not read the keys of tables, so unrelated writes wait');
+      return undefined;
+    }
+  }
+
+  open(transaction: LeaseRequest, listener: (notice: ClaimNotice) => void): ClaimHandle {
+    const entrant = this.#entrant(transaction);
+    entrant.listener = listener;
+    return {
+      step: (step) => {
+        if (step.type === 'ask') [entrant.askedAt, entrant.table] = [performance.now(), step.scopes[0].table];
+        this.#node.step({ type: 'claim', transaction, step });
+      },
+      end: () => this.#end(transaction.gid),
+    };
+  }
+
   request(request: LeaseRequest, wake: () => void): LeaseTicket {
-    const { gid, database, backend } = request;
-    const ticket: Ticket = {
-      state: 'waiting',
-      askedAt: 0,
-      request,
-      locks: this.#options.replica.openLocks(database, backend),
-      wake: undefined,
-      renew: () => this.#enter(ticket, wake),
+    const { gid } = request;
+    const entrant = this.#entrant(request);
+    const ticket = (entrant.ticket = {
+      state: 'waiting' as TicketState,
+      renew: (): void => {
+        ticket.state = 'waiting';
+        entrant.askedAt = performance.now();
+        // The session needs no waking for a ticket that is granted at once.
+        entrant.wake = undefined;
+        this.#node.step({ type: 'lease-enter', gid, hasScopes: this.claims !== undefined });
+        entrant.wake = wake;
+      },
       hurry: () => this.#node.step({ type: 'lease-hurry' }),
       end: () => this.#end(gid),
-    };
-    this.#tickets.set(gid, ticket);
-    this.#enter(ticket, wake);
+    });
+    ticket.renew();
     return ticket;
   }
 
-  /** The session needs no waking for a ticket that is granted at once. */
-  #enter(ticket: Ticket, wake: () => void): void {
-    ticket.state = 'waiting';
-    ticket.askedAt = performance.now();
-    ticket.wake = undefined;
-    this.#node.step({ type: 'lease-enter', gid: ticket.request.gid });
-    ticket.wake = wake;
+  #entrant(request: LeaseRequest): Entrant {
+    const { gid, database, backend } = request;
+    const known = this.#entrants.get(gid);
+    if (known !== undefined) return known;
+    const entrant = { request, locks: this.#options.replica.openLocks(database, backend), askedAt: 0, table: '' };
+    this.#entrants.set(gid, entrant);
+    return entrant;
   }
 
   #end(gid: Gid): void {
     this.waits.stop(gid);
-    if (this.#tickets.delete(gid) && this.#node.core.leases.lease.has(gid))
-      this.#node.step({ type: 'lease-leave', gid });
+    if (this.#entrants.delete(gid) && this.#node.core.leases.has(gid)) this.#node.step({ type: 'lease-leave', gid });
+  }
+
+  #awaitsScope(gid: Gid): boolean {
+    return this.#node.core.leases.claims.get(gid)?.claim.wanted !== undefined;
   }
 
   get status(): LeaseStatus {
+    const { logState, leases } = this.#node.core;
     const now = performance.now();
-    const transactions = [...this.#tickets.values()]
-      .filter(({ state }) => state !== 'granted')
-      .map(({ request: { gid, backend }, state, askedAt }) => ({
-        gid,
-        pid: backend,
-        state,
-        seconds: (now - askedAt) / 1000,
-      }));
-    return { holder: this.#node.core.logState.home?.node ?? null, transactions, tableWaits: this.waits.list() };
+    const entrants = [...this.#entrants.values()].filter(({ request }) => request.backend !== 0);
+    const transactions = entrants.flatMap(({ request: { gid, backend }, ticket, askedAt }) => {
+      const isWaiting = ticket?.state === 'waiting' || this.#awaitsScope(gid);
+      if (!isWaiting && ticket?.state !== 'revoked' && !leases.long.own.has(gid)) return [];
+      return { gid, pid: backend, state: isWaiting ? 'waiting' : 'revoked', seconds: (now - askedAt) / 1000 } as const;
+    });
+    const tableWaits = [...this.waits.list(), ...entrants.flatMap((entrant) => this.#waitsOf(entrant))];
+    return { holder: logState.home?.node ?? null, transactions, tableWaits };
+  }
+
+  #waitsOf({ request, table }: Entrant): TableWaitStatus[] {
+    const { claims, long } = this.#node.core.leases;
+    const blockers = this.#awaitsScope(request.gid)
+      ? claims.get(request.gid)!.blockers
+      : this.#search.standInsAwaitedBy(request.gid).map((gid) => ({ gid, table, backend: long.backendOf(gid) }));
+    return blockers.map((blocker) => ({
+      pid: request.backend,
+      relation: blocker.table === '' ? null : blocker.table,
+      blockingNode: parseGid(blocker.gid)?.node,
+      blockingPid: blocker.backend,
+    }));
   }
 
   get isHeld(): boolean {
@@ -136,88 +195,64 @@ export class LeaseTickets implements Lease {
     const { gid } = effect;
     if (effect.type === 'drop-locks') return replica.standIns.drop(gid);
     if (effect.type === 'hold-locks') {
-      const held = replica.standIns.hold(gid, effect.database, effect.locks, true);
-      return void held.then(() => this.#node.step({ type: 'locks-held', gid }));
+      const held = replica.standIns.hold(gid, effect.database, effect.locks, effect.isComplete);
+      return void held.then((isHeld) => this.#node.step({ type: 'locks-held', gid, isHeld }));
     }
-    const ticket = this.#tickets.get(gid);
-    if (ticket === undefined) return;
+    const entrant = this.#entrants.get(gid);
+    if (entrant === undefined) return;
+    const seconds = (performance.now() - entrant.askedAt) / 1000;
     switch (effect.type) {
+      case 'claim-notice':
+        if (effect.notice.type === 'granted') observer.waited(seconds, effect.notice.isHeld);
+        return void this.#news.push(() => entrant.listener?.(effect.notice));
       case 'lease-granted':
-        observer.waited((performance.now() - ticket.askedAt) / 1000, effect.isHeld);
-        return this.#change(ticket, 'granted');
+        observer.waited(seconds, effect.isHeld);
+        return this.#change(entrant, 'granted');
       case 'lease-revoked':
         observer.event('revoked');
-        return this.#change(ticket, 'revoked');
+        return this.#change(entrant, 'revoked');
       case 'lease-contested':
         return this.waits.stop(gid);
       case 'list-locks':
-        return void this.#listLocks(ticket);
+        if (entrant.listener !== undefined) observer.event('revoked');
+        return void this.#listLocks(entrant, effect.isComplete);
       case 'lease-deadlock':
-        return void replica.overruleBackend(ticket.request.backend, reports.deadlock(effect.cycle)).then((hasEnded) => {
-          if (hasEnded) observer.event('deadlock');
+        return void replica.overruleBackend(entrant.request.backend, reports.deadlock(effect.cycle)).then((ended) => {
+          if (ended) observer.event('deadlock');
         });
     }
   }
 
-  #change(ticket: Ticket, state: TicketState): void {
-    ticket.state = state;
-    this.#changed.push(ticket);
+  #change(entrant: Entrant, state: TicketState): void {
+    if (entrant.ticket !== undefined) entrant.ticket.state = state;
+    this.#news.push(() => entrant.wake?.());
   }
 
-  async #listLocks({ request: { gid, database }, locks: open }: Ticket): Promise<void> {
-    const locks = await open.list(false).catch((error: unknown) => {
-      this.#options.log.warn({ err: error, gid }, 'could not list the locks of a long transaction');
+  async #listLocks({ request, locks }: Entrant, isComplete: boolean): Promise<void> {
+    const list = await locks.list(isComplete).catch((error: unknown) => {
+      this.#options.log.warn({ err: error, gid: request.gid }, 'could not list the locks of a long transaction');
       return undefined;
     });
-    this.#node.step({ type: 'locks-listed', gid, database, locks: locks?.records });
+    this.#node.step({ type: 'locks-listed', ...request, list });
   }
 
   /** The core has taken a step. */
   progressed(): void {
-    const { logState, committed } = this.#node.core;
+    const { logState, committed, leases } = this.#node.core;
     this.#serializable.look(logState.home, logState.index, committed, performance.now());
     if (this.#serializable.isHere && !this.#wasHere) this.#options.observer.event('acquired');
     this.#wasHere = this.#serializable.isHere;
-    if (this.#changed.length > 0) for (const { wake } of this.#changed.splice(0)) wake?.();
+    // A session may cause further steps, whose news must not overtake these.
+    while (this.#news.length > 0) this.#news.shift()!();
+    if (leases.claims.arbiter?.isPressing !== true) return;
+    this.#alarm ??= setTimeout(() => {
+      this.#alarm = undefined;
+      this.#node.step({ type: 'lease-time' });
+    }, RECONSIDER_AFTER).unref();
   }
 
   /** To be called often. */
   tick(now: number): void {
-    const { lease, long } = this.#node.core.leases;
-    if (now - this.#checkedAt < DEADLOCK_CHECK || !(long.any || this.#hasWaits || lease.isStalled(now))) return;
-    this.#checkedAt = Infinity;
-    void this.#findWaits().then((waits) => {
-      this.#checkedAt = performance.now();
-      this.#hasWaits = waits.length > 0;
-      this.#node.step({ type: 'lease-waits', waits });
-      this.#releaseAdvisoryWaiters();
-    });
-  }
-
-  async #findWaits(): Promise<Wait[]> {
-    const { replica } = this.#options;
-    // A backend that has begun another transaction meanwhile must not inherit the waits of its previous one.
-    const before = [...this.#tickets.values()].map(({ request }) => request);
-    const blockers = before.length === 0 ? undefined : await replica.lockWaits();
-    const own = new Map(before.filter(({ gid }) => this.#tickets.has(gid)).map(({ backend, gid }) => [backend, gid]));
-    const waits: Wait[] = [];
-    for (const [backend, waiter] of own) {
-      const reached = new Set(blockers?.get(backend));
-      for (const pid of reached) {
-        const holder = own.get(pid) ?? replica.standIns.gidOf(pid);
-        if (holder !== undefined) waits.push([waiter, holder]);
-        else for (const further of blockers?.get(pid) ?? []) reached.add(further);
-      }
-    }
-    return waits;
-  }
-
-  /** The search does not see waits for advisory locks, so such a waiter loses the stand-ins that block somebody. */
-  #releaseAdvisoryWaiters(): void {
-    const { long } = this.#node.core.leases;
-    for (const [gid, { request }] of this.#tickets) {
-      if (long.isAwaited(gid) && this.#options.waitsForAdvisoryLock(request.backend))
-        this.#node.step({ type: 'lease-leave', gid });
-    }
+    this.#search.tick(now);
   }
 }

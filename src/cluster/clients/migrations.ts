@@ -21,12 +21,13 @@ export interface MigrationWaitsOptions extends TableUsersOptions {
   readonly waitsForAdvisoryLock: (backend: number) => boolean;
 }
 
-/** A migration, and one of the transactions for which it waits. */
+/** A statement, and one of the transactions for which it waits. */
 export interface TableWaitStatus {
   readonly pid: number;
-  readonly relation: string;
-  readonly blockingNode: number;
-  readonly blockingPid: number;
+  /** Null for the whole database. */
+  readonly relation: string | null;
+  readonly blockingNode: number | undefined;
+  readonly blockingPid: number | undefined;
 }
 
 interface Waiting {
@@ -43,11 +44,14 @@ export class MigrationWaits implements Migrations {
   readonly #waiting = new Map<Gid, Waiting>();
   readonly #queued = new Map<Gid, () => void>();
 
-  constructor(options: MigrationWaitsOptions) {
+  constructor(options: MigrationWaitsOptions, waitsForScope: (backend: number) => boolean) {
     this.#options = options;
     const isMigration = (pid: number): boolean =>
       [...this.#waiting.values()].some(({ migration }) => migration.backend === pid);
-    this.users = new TableUsers(options, (pid) => isMigration(pid) || options.waitsForAdvisoryLock(pid));
+    this.users = new TableUsers(
+      options,
+      (pid) => isMigration(pid) || options.waitsForAdvisoryLock(pid) || waitsForScope(pid),
+    );
   }
 
   get databases(): readonly string[] {

@@ -1,4 +1,5 @@
 import { comparePriority, parseGid } from '../../commit/gid.ts';
+import type { LeaseRequest } from '../../ports/lease.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
 
@@ -8,26 +9,41 @@ export interface LongSettings {
   readonly heartbeatTimeout: number;
 }
 
-/** The first transaction waits for a lock of the second, or of its stand-in. */
-export type Wait = readonly [waiter: Gid, holder: Gid];
+/** The first waits for the second, or for its stand-in. Each is a gid, or else the name of an advisory lock. */
+export type Wait = readonly [waiter: string, holder: string];
+
+/** The tables in which a transaction has more than its stand-ins can lock row by row. */
+export interface UnlistedLocks {
+  /** It may have new keys there. */
+  readonly written: readonly string[];
+  /** It has locked too many rows there. */
+  readonly whole: readonly string[];
+}
+
+export interface LockList extends UnlistedLocks {
+  /** Undefined if there are no locks, or no new ones. */
+  readonly records: Uint8Array | undefined;
+}
 
 export type LongEvent =
-  /** The answer to `list-locks`. `locks` is undefined if there are none, or no new ones. */
-  | {
-      readonly type: 'locks-listed';
-      readonly gid: Gid;
-      readonly database: string;
-      readonly locks: Uint8Array | undefined;
-    }
-  /** The answer to `hold-locks`, also if it has failed. */
-  | { readonly type: 'locks-held'; readonly gid: Gid }
+  /** The answer to `list-locks`. `list` is undefined if that has failed. */
+  | ({ readonly type: 'locks-listed'; readonly list: LockList | undefined } & LeaseRequest)
+  /** The answer to `hold-locks`. */
+  | { readonly type: 'locks-held'; readonly gid: Gid; readonly isHeld: boolean }
   /** For whom this node's transactions wait now. */
   | { readonly type: 'lease-waits'; readonly waits: readonly Wait[] };
 
 export type LongEffect =
-  | { readonly type: 'list-locks'; readonly gid: Gid }
+  /** Without `isComplete`, the locks since the last list suffice. */
+  | { readonly type: 'list-locks'; readonly gid: Gid; readonly isComplete: boolean }
   /** Takes the locks in a transaction, which the replay of `gid` continues. */
-  | { readonly type: 'hold-locks'; readonly gid: Gid; readonly database: string; readonly locks: Uint8Array }
+  | {
+      readonly type: 'hold-locks';
+      readonly gid: Gid;
+      readonly database: string;
+      readonly locks: Uint8Array;
+      readonly isComplete: boolean;
+    }
   | { readonly type: 'drop-locks'; readonly gid: Gid }
   /** This node's transaction is the youngest in a cycle of waits that passes through another node. */
   | { readonly type: 'lease-deadlock'; readonly gid: Gid; readonly cycle: readonly Gid[] };
@@ -39,6 +55,8 @@ export interface LongView {
   readonly isCommitting: (gid: Gid) => boolean;
   readonly committed: () => LogIndex;
   readonly handedOut: () => LogIndex;
+  /** The answer to `share`. `unlisted` is undefined unless all peers have taken the locks. */
+  readonly shared: (gid: Gid, unlisted: UnlistedLocks | undefined) => void;
   readonly emit: (effect: LongEffect | { type: 'send'; to: NodeId; message: PeerMessage }) => void;
 }
 
@@ -52,8 +70,15 @@ interface Origin {
   readonly standIns: Map<Gid, Of<'stand-in'>[]>;
 }
 
+interface Sharing {
+  readonly since: number;
+  readonly isComplete: boolean;
+  /** Set when the locks are listed. `missing` are the peers that have not confirmed them. */
+  sent?: { readonly at: number; readonly list: LockList; readonly missing: Set<NodeId>; isHeld: boolean };
+}
+
 /**
- * A _long transaction_ is still open when the write lease leaves its node. On each other member a _stand-in_ takes its
+ * A _long transaction_ is still open when another node gets its scopes. On each other member a _stand-in_ takes its
  * locks, so that PostgreSQL makes other transactions wait for them there. This class is both ends of that exchange, and
  * finds the deadlocks that no single server can see.
  */
@@ -62,19 +87,38 @@ export class LongTransactions {
   readonly #view: LongView;
   /** This node's transactions that have stand-ins. */
   readonly #shared = new Set<Gid>();
-  /** Those whose locks are on their way. `missing` is undefined until they are listed. */
-  readonly #sharing = new Map<Gid, { readonly since: number; missing: Set<NodeId> | undefined }>();
+  /** Those whose last list every peer has confirmed. */
+  readonly #confirmed = new Set<Gid>();
+  /** Those whose locks are on their way. */
+  readonly #sharing = new Map<Gid, Sharing>();
   #waits: readonly Wait[] = [];
   #reportedAt = -Infinity;
   readonly #origins = new Map<NodeId, Origin>();
+  readonly #backends = new Map<Gid, number | undefined>();
 
   constructor(settings: LongSettings, view: LongView) {
     this.#settings = settings;
     this.#view = view;
   }
 
-  get isSharing(): boolean {
-    return this.#sharing.size > 0;
+  /** True if some locks are on their way, and have not taken too long. */
+  isSharing(now: number): boolean {
+    return [...this.#sharing.values()].some(({ since }) => now - since <= this.#settings.heartbeatTimeout);
+  }
+
+  /** What all members have reported. */
+  get waits(): readonly Wait[] {
+    if (this.#origins.size === 0) return this.#waits;
+    return [...this.#waits, ...[...this.#origins.values()].flatMap((origin) => origin.waits)];
+  }
+
+  /** The process ID, on its own node, of a transaction that has a stand-in here. */
+  backendOf(gid: Gid): number | undefined {
+    return this.#backends.get(gid);
+  }
+
+  has(gid: Gid): boolean {
+    return this.#shared.has(gid) || this.#sharing.has(gid);
   }
 
   /** True if any transaction in the cluster has stand-ins. */
@@ -96,42 +140,58 @@ export class LongTransactions {
 
   share(gid: Gid, now: number): void {
     if (this.#sharing.has(gid) || this.#view.isCommitting(gid)) return;
-    this.#sharing.set(gid, { since: now, missing: undefined });
-    this.#view.emit({ type: 'list-locks', gid });
+    const isComplete = !this.#confirmed.has(gid);
+    this.#sharing.set(gid, { since: now, isComplete });
+    this.#view.emit({ type: 'list-locks', gid, isComplete });
   }
 
-  /** `isOpen`: the transaction has not left the lease since. */
-  onListed({ gid, database, locks }: Extract<LongEvent, { type: 'locks-listed' }>, isOpen: boolean): void {
-    const peers = this.#view.peers();
-    if (locks === undefined || !isOpen || peers.length === 0 || this.#view.isCommitting(gid)) {
-      this.#sharing.delete(gid);
-      return;
-    }
-    this.#shared.add(gid);
+  onListed({ gid, database, backend, list }: Extract<LongEvent, { type: 'locks-listed' }>, now: number): void {
     const sharing = this.#sharing.get(gid);
-    if (sharing !== undefined) sharing.missing = new Set(peers);
-    this.#broadcast({ t: 'stand-in', gid, database, dependsOn: this.#view.handedOut(), locks });
+    if (sharing === undefined) return;
+    const peers = this.#view.peers();
+    if (peers.length === 0 || this.#view.isCommitting(gid)) return this.#finish(gid, undefined);
+    if (list?.records === undefined) return this.#finish(gid, list);
+    this.#shared.add(gid);
+    sharing.sent = { at: now, list, missing: new Set(peers), isHeld: true };
+    const [{ isComplete }, dependsOn] = [sharing, this.#view.handedOut()];
+    this.#broadcast({ t: 'stand-in', gid, database, backend, dependsOn, locks: list.records, isComplete });
   }
 
-  onReady(from: NodeId, gid: Gid): void {
-    const missing = this.#sharing.get(gid)?.missing;
-    if (missing?.delete(from) === true && missing.size === 0) this.#sharing.delete(gid);
+  onReady(from: NodeId, { gid, isHeld = true }: Of<'stand-in-ready'>): void {
+    const sent = this.#sharing.get(gid)?.sent;
+    if (sent?.missing.delete(from) !== true) return;
+    sent.isHeld &&= isHeld;
+    if (sent.missing.size === 0) this.#finish(gid, sent.isHeld ? sent.list : undefined);
+  }
+
+  #finish(gid: Gid, unlisted: UnlistedLocks | undefined): void {
+    this.#sharing.delete(gid);
+    if (unlisted !== undefined && this.#shared.has(gid)) this.#confirmed.add(gid);
+    else this.#confirmed.delete(gid);
+    this.#view.shared(gid, unlisted);
   }
 
   end(gid: Gid, now: number): void {
     this.#sharing.delete(gid);
+    this.#confirmed.delete(gid);
     if (this.#shared.delete(gid)) this.#report(now);
   }
 
+  /** A server, or the log for advisory locks, ends the cycles in which nobody waits for another node's transaction. */
   onWaits(waits: readonly Wait[], now: number): void {
+    const { self } = this.#settings;
     const wasWaiting = this.#waits.length > 0;
     this.#waits = waits;
     if (wasWaiting || waits.length > 0) this.#report(now);
-    const all = [...waits, ...[...this.#origins.values()].flatMap((origin) => origin.waits)];
-    for (const gid of new Set(waits.map(([waiter]) => waiter))) {
-      const cycle = cycleOfOlder(gid, all);
-      if (cycle?.some((other) => parseGid(other)?.node !== this.#settings.self) === true)
-        this.#view.emit({ type: 'lease-deadlock', gid, cycle });
+    const crossing = [[self, { waits }] as const, ...this.#origins].flatMap(([node, reported]) =>
+      reported.waits.filter(([, holder]) => (parseGid(holder)?.node ?? node) !== node),
+    );
+    if (crossing.length === 0) return;
+    const all = this.waits;
+    for (const gid of new Set(waits.map(([waiter]) => waiter).filter(isGid))) {
+      const cycle = cycleOfOlder(gid, all) ?? [];
+      if (crossing.some((wait) => wait.every((one) => cycle.includes(one))))
+        this.#view.emit({ type: 'lease-deadlock', gid, cycle: cycle.filter(isGid) });
     }
   }
 
@@ -147,7 +207,9 @@ export class LongTransactions {
   // ---- those of other nodes
 
   onStandIn(from: NodeId, request: Of<'stand-in'>, now: number): void {
-    if (!this.#view.peers().includes(from) || this.#view.isCommitting(request.gid)) return this.onHeld(request.gid);
+    if (!this.#view.peers().includes(from) || this.#view.isCommitting(request.gid))
+      return this.onHeld(request.gid, false);
+    this.#backends.set(request.gid, request.backend);
     const { standIns } = this.#origin(from, now);
     standIns.set(request.gid, [...(standIns.get(request.gid) ?? []), request]);
     this.onCommitted();
@@ -158,16 +220,16 @@ export class LongTransactions {
     for (const { standIns } of this.#origins.values()) {
       for (const [gid, requests] of standIns) {
         while (requests.length > 0 && requests[0].dependsOn <= this.#view.committed()) {
-          const { database, locks } = requests.shift()!;
-          if (!this.#view.isCommitting(gid)) this.#view.emit({ type: 'hold-locks', gid, database, locks });
+          const { database, locks, isComplete = true } = requests.shift()!;
+          if (!this.#view.isCommitting(gid)) this.#view.emit({ type: 'hold-locks', gid, database, locks, isComplete });
         }
       }
     }
   }
 
-  onHeld(gid: Gid): void {
+  onHeld(gid: Gid, isHeld: boolean): void {
     const to = parseGid(gid)?.node;
-    if (to !== undefined) this.#view.emit({ type: 'send', to, message: { t: 'stand-in-ready', gid } });
+    if (to !== undefined) this.#view.emit({ type: 'send', to, message: { t: 'stand-in-ready', gid, isHeld } });
   }
 
   onReport(from: NodeId, { gids, waits }: Of<'long-transactions'>, now: number): void {
@@ -186,13 +248,15 @@ export class LongTransactions {
 
   #drop(origin: Origin, gid: Gid): void {
     origin.standIns.delete(gid);
+    this.#backends.delete(gid);
     this.#view.emit({ type: 'drop-locks', gid });
   }
 
   /** A report may be lost, and an origin may die. So stand-ins last only while their origin repeats its report. */
   tick(now: number): void {
     const { resendAfter, heartbeatTimeout } = this.#settings;
-    for (const [gid, { since }] of this.#sharing) if (now - since > heartbeatTimeout) this.#sharing.delete(gid);
+    for (const [gid, { sent }] of this.#sharing)
+      if (now - (sent?.at ?? now) > 2 * heartbeatTimeout) this.#finish(gid, undefined);
     if (this.#shared.size > 0 && now - this.#reportedAt >= resendAfter) this.#report(now);
     for (const [node, origin] of this.#origins) {
       if (now - origin.heardAt < heartbeatTimeout + 2 * resendAfter && this.#view.peers().includes(node)) continue;
@@ -202,14 +266,16 @@ export class LongTransactions {
   }
 }
 
+const isGid = (name: string): name is Gid => parseGid(name) !== undefined;
+
 /** Returns a cycle of waits from `start` back to it through older transactions only, so each cycle has one victim. */
-export function cycleOfOlder(start: Gid, waits: readonly Wait[]): Gid[] | undefined {
+export function cycleOfOlder(start: string, waits: readonly Wait[]): string[] | undefined {
   const own = parseGid(start);
-  const isOlder = (gid: Gid): boolean => {
+  const isOlder = (gid: string): boolean => {
     const other = parseGid(gid);
-    return own !== undefined && other !== undefined && comparePriority(other, own) < 0;
+    return other === undefined || (own !== undefined && comparePriority(other, own) < 0);
   };
-  const paths = new Map<Gid, Gid[]>([[start, [start]]]);
+  const paths = new Map<string, string[]>([[start, [start]]]);
   for (const [gid, path] of paths) {
     for (const [waiter, holder] of waits) {
       if (waiter !== gid) continue;

@@ -176,7 +176,7 @@ export class NodeCore {
     return this.#participant;
   }
 
-  get leases(): Pick<LeaseAgent, 'lease' | 'long' | 'migrations'> {
+  get leases(): Pick<LeaseAgent, 'has' | 'needsWaits' | 'claims' | 'long' | 'migrations'> {
     return this.#leases;
   }
 
@@ -365,6 +365,9 @@ export class NodeCore {
       case 'lost':
         if (this.#state === 'recovering') this.#lostMeanwhile.add(event.gid);
         return this.#coordinate(event);
+      case 'claim':
+      case 'lease-time':
+      case 'lease-silence':
       case 'lease-enter':
       case 'lease-hurry':
       case 'lease-leave':
@@ -569,6 +572,7 @@ export class NodeCore {
           error: message.error,
         });
       case 'progress':
+        if (message.isBlocked === true) this.#leases.claims.get(message.gid)?.replayWaits();
         return this.#coordinate({ type: 'progress', gid: message.gid, now: this.#now });
       case 'not-active':
         // A snapshot may hide its COMMIT at or before that index. It is asked about again until that is known.
@@ -591,6 +595,8 @@ export class NodeCore {
       case 'stand-in-ready':
       case 'long-transactions':
       case 'migrations':
+      case 'claims':
+      case 'rulings':
         return this.#leases.onMessage(from, message);
       case 'memories':
       case 'memory':
@@ -877,7 +883,7 @@ export class NodeCore {
     };
     this.#proposals.propose(effect.to, effect.term, command, effect.votes);
     // Every member has their locks now, and a handover of the lease follows this proposal into the log.
-    for (const name of members ?? [gid]) this.#leases.leave(name);
+    for (const name of members ?? [gid]) this.#leases.proposed(name);
   }
 
   #participate(event: ParticipantEvent): void {

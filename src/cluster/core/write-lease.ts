@@ -3,30 +3,23 @@ import { HOME_MOVES, LEASE_SINCE } from '../../commit/core/protocol-version.ts';
 import type { LogCommand } from '../../commit/core/types.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { PeerMessage } from '../messages.ts';
-import { cycleOfOlder, type LongSettings, type Wait } from './long-transactions.ts';
+import { HASTE } from './claims/claim.ts';
+import type { ClaimSettings } from './claims/claim-table.ts';
+import { cycleOfOlder, type Wait } from './long-transactions.ts';
 
-/** Milliseconds. They may change at any time. */
-interface LeaseSettings {
-  /** How long the holder admits transactions while another node waits. */
-  readonly slice: number;
-  /** How long the holder then waits for the next of its transactions to finish. */
-  readonly patience: number;
-}
+export type LeaseNodeSettings = ClaimSettings;
 
-export interface LeaseNodeSettings extends LongSettings {
-  readonly lease: LeaseSettings;
-}
-
-/** The patience is this many times shorter for a long transaction, and for a waiter with a short timeout. */
-const HASTE = 10;
 /** A transaction runs without the lease after so many times the patience, and twice `heartbeat.timeout`. */
 const LONGEST_WAIT = 8;
 /** The longest pause before long transactions ask for the lease again, as a share of the patience. */
 const LONGEST_PAUSE = 0.25;
 
 export type LeaseEvent =
-  /** The transaction is about to write. A long transaction sends this again for each statement that it begins. */
-  | { readonly type: 'lease-enter'; readonly gid: Gid }
+  /**
+   * The transaction needs the whole lease. A long transaction sends this again for each statement that it begins. With
+   * `hasScopes`, a claim protects its locks.
+   */
+  | { readonly type: 'lease-enter'; readonly gid: Gid; readonly hasScopes?: boolean }
   /** A waiting transaction has a short timeout. */
   | { readonly type: 'lease-hurry' }
   | { readonly type: 'lease-leave'; readonly gid: Gid }
@@ -71,7 +64,8 @@ interface Want {
 /**
  * This node's part in the write lease (docs/internals/lease.md). The log names the holder (commit/core/home.ts). A node
  * whose transactions wait tells all members, and the holder proposes the next one when its own transactions are done.
- * Only SERIALIZABLE depends on the lease for its safety, and the leader checks that.
+ * Only SERIALIZABLE depends on the lease for its safety, and the leader checks that. Other transactions wait here only
+ * while some proxy is too old for scopes (claims/).
  */
 export class WriteLease {
   readonly #self: NodeId;
@@ -180,12 +174,18 @@ export class WriteLease {
 
   /** PostgreSQL ends a deadlock of running transactions after deadlock_timeout, so they do not become long ones. */
   onWaits(waits: readonly Wait[], now: number): void {
-    const own = waits.filter((gids) => gids.every((gid) => this.#running.has(gid)));
+    const own = waits.filter((gids) => gids.every((gid) => this.#running.has(gid as Gid)));
     if (own.some(([waiter]) => cycleOfOlder(waiter, own) !== undefined)) this.#progressAt = now;
   }
 
   onWant(from: NodeId, { term, isUrgent }: Extract<PeerMessage, { t: 'want-lease' }>, now: number): void {
     this.#wants.set(from, { term, isUrgent, at: now });
+  }
+
+  /** Acts as if that node had asked, unless a transaction needs the lease here. */
+  offer(node: NodeId, now: number): void {
+    if (this.#term !== undefined && this.#running.size + this.#waiting.size + this.#wants.size === 0)
+      this.#wants.set(node, { term: this.#term, isUrgent: false, at: now });
   }
 
   /** Acts as if every other member had asked. */

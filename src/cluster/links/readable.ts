@@ -4,6 +4,9 @@ import type { Memory } from '../../consensus/core/standing.ts';
 import type { Entry, Snapshot } from '../../consensus/core/entries.ts';
 import type { TableUser } from '../../ports/migrations.ts';
 import type { HistoryPiece } from '../../replication/history/history-server.ts';
+import { SCOPE_MODES, type Scope } from '../../sql/core/scopes.ts';
+import { RULING_TYPES, STAND_IN_STATES } from '../core/claims/claim.ts';
+import type { Blocker, Claim, ClaimTimes, Ruling } from '../core/claims/claim.ts';
 import { Unreadable } from './frames.ts';
 import type { LinkKind } from './handshake.ts';
 import type { BulkMessage, Chunk, CloneMessage, HistoryMessage, PeerMessage } from '../messages.ts';
@@ -40,6 +43,8 @@ const whole = is('a whole number', (value) => Number.isSafeInteger(value) && (va
 /** For show only. */
 const estimate = is('a number', (value) => typeof value === 'number');
 const bytes = is('bytes', (value) => value instanceof Uint8Array);
+
+const among = (words: readonly unknown[]): Check => is('a known word', (value) => words.includes(value));
 
 const optional =
   (check: Check): Check =>
@@ -97,6 +102,41 @@ function oneOf(field: string, kinds: Readonly<Record<string, Check>>, unknown: C
  */
 const refused: Check = () => ' is of an unknown kind';
 const passed: Check = () => undefined;
+
+const scopes = list(
+  record<Scope>({
+    table: text,
+    mode: among(SCOPE_MODES),
+    index: optional(text),
+    equalities: list(pair(text, list(text))),
+    isExact: flag,
+    otherKeys: optional(list(pair(text, list(text)))),
+    policy: optional(text),
+    isWeak: optional(flag),
+    isOptional: optional(flag),
+    isDeferred: optional(flag),
+  }),
+);
+
+const claim = record<Claim>({
+  gid: text,
+  database: text,
+  backend: whole,
+  held: scopes,
+  request: whole,
+  wanted: optional(scopes),
+  running: optional(scopes),
+  standIns: among(STAND_IN_STATES),
+  isLong: flag,
+  isUrgent: flag,
+});
+
+const rulingFields = record<Ruling>({
+  gid: text,
+  request: whole,
+  blockers: optional(list(record<Blocker>({ gid: text, backend: whole, table: text, mayDeadlock: flag }))),
+});
+const ruling = oneOf('type', Object.fromEntries(RULING_TYPES.map((type) => [type, rulingFields])), refused);
 
 type Of<Union, Key extends string, Kind> = Extract<Union, Readonly<Record<Key, Kind>>>;
 type Kinds<Union extends Readonly<Record<Key, string>>, Key extends string> = {
@@ -227,8 +267,23 @@ const MESSAGES: Kinds<PeerMessage, 't'> = {
   vote: record<Peer<'vote'>>({ gid: text, epoch: whole, error: optional(error) }),
   progress: record<Peer<'progress'>>({ gid: text, isBlocked: optional(flag) }),
   'want-lease': record<Peer<'want-lease'>>({ term: whole, isUrgent: flag }),
-  'stand-in': record<Peer<'stand-in'>>({ gid: text, database: text, dependsOn: whole, locks: bytes }),
-  'stand-in-ready': record<Peer<'stand-in-ready'>>({ gid: text }),
+  'stand-in': record<Peer<'stand-in'>>({
+    gid: text,
+    database: text,
+    dependsOn: whole,
+    locks: bytes,
+    isComplete: optional(flag),
+    backend: optional(whole),
+  }),
+  'stand-in-ready': record<Peer<'stand-in-ready'>>({ gid: text, isHeld: optional(flag) }),
+  claims: record<Peer<'claims'>>({
+    term: whole,
+    serial: whole,
+    isComplete: flag,
+    claims: list(pair(claim, record<ClaimTimes>({ began: number, asked: number, active: number }))),
+    ended: list(text),
+  }),
+  rulings: record<Peer<'rulings'>>({ term: whole, rulings: list(ruling), wantsAll: flag }),
   'long-transactions': record<Peer<'long-transactions'>>({ gids: list(text), waits: list(pair(text, text)) }),
   migrations: record<Peer<'migrations'>>({ databases: list(text) }),
   'want-table-users': record<Peer<'want-table-users'>>({ id: whole, database: text, locks: list(pair(text, text)) }),

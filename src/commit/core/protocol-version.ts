@@ -5,7 +5,10 @@ import type { LogCommand } from './types.ts';
  * added; docs/how-to/upgrade.md names the first commit of each. Whoever adds a kind of entry or message raises it, and
  * says here what needs it.
  */
-export const PROTOCOL_VERSION = 10;
+export const PROTOCOL_VERSION = 11;
+
+/** Since when transactions claim scopes of the write lease (cluster/core/claims/). */
+export const SCOPES_SINCE = 11;
 
 /** Since when a statement waits for the users of its tables on all nodes (docs/internals/migrations.md). */
 export const MIGRATIONS_SINCE = 10;

@@ -1,9 +1,11 @@
+import { loadLockSchema } from '../../catalog/lock-schema.ts';
 import { loadReach } from '../../catalog/reach.ts';
 import { RememberedAnswers } from '../../catalog/remembered-answers.ts';
 import { loadSafety } from '../../catalog/safety.ts';
 import type { Gid, Lsn } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { SafetyNames } from '../../sql/names.ts';
+import type { LockSchema } from '../../sql/scopes/schema.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 
 export interface KnownSchemaOptions {
@@ -32,6 +34,7 @@ export class KnownSchema {
   #changes = 0;
   #looking: Promise<void> | undefined;
   #safety!: SafetyNames;
+  #lockSchema: Promise<LockSchema> | undefined;
   #still: NodeJS.Timeout | undefined;
 
   constructor(options: KnownSchemaOptions) {
@@ -46,6 +49,12 @@ export class KnownSchema {
 
   get safety(): SafetyNames {
     return this.#safety;
+  }
+
+  /** It is read when a session first needs it, so a series of schema changes does not pay for it. */
+  lockSchema(): Promise<LockSchema> {
+    // The processes that ask keep it themselves.
+    return (this.#lockSchema ??= loadLockSchema(this.#options.control).finally(() => (this.#lockSchema = undefined)));
   }
 
   /** A transaction changes the schema, or may do so. */
@@ -82,6 +91,7 @@ export class KnownSchema {
   async changed(): Promise<void> {
     this.#options.changed(this.#committingDdl.size > 0);
     this.#changes += 1;
+    this.#lockSchema = undefined;
     this.#looking ??= this.#look().finally(() => {
       this.#looking = undefined;
     });

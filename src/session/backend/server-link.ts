@@ -58,6 +58,8 @@ export class ServerLink implements ServerSink {
   #readOnlyBefore: boolean | undefined;
   encoding = 'UTF8';
   standardStrings = true;
+  /** The session user. */
+  user = '';
   /** Segments not done that hold transaction control. */
   controlInFlight = 0;
   /** When no transaction was open last, in monotonic milliseconds: the one in progress began later. */
@@ -271,6 +273,9 @@ export class ServerLink implements ServerSink {
         if (!this.#events.refusesWrites()) return true;
         this.toClient.push(parameterStatus(name, 'on'));
         return false;
+      case 'session_authorization':
+        this.user = Buffer.from(value, 'latin1').toString();
+        return true;
       case 'client_encoding':
         this.encoding = value;
         return true;

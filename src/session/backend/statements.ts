@@ -3,6 +3,7 @@ import type { Checks } from './check-setting.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
 import { MAYBE } from '../../sql/kinds.ts';
 import type { Words } from '../../sql/reach.ts';
+import type { StatementSource } from '../../sql/scopes/analyzer.ts';
 
 /** A text as the client sent it, and the client_encoding at that time. */
 export interface ClientText {
@@ -10,8 +11,22 @@ export interface ClientText {
   readonly encoding: string;
 }
 
+/** What the write lease has to know of a statement. */
+export interface Demand {
+  readonly kind: StatementKind;
+  /** Its text may lock rows or tables. */
+  readonly locks: boolean;
+  /** Without it, the statement may lock anything. */
+  readonly source?: StatementSource | undefined;
+}
+
+/** The demand of a prepared statement with the parameters of a Bind message. */
+export function boundDemand({ kind, locks, source }: Demand, bind: Buffer): Demand {
+  return { kind, locks, source: source && { text: source.text, parameterTypes: source.parameterTypes, bind } };
+}
+
 /** A statement that the client prepared, as far as the session must know it. */
-export interface Prepared {
+export interface Prepared extends Demand {
   readonly name: string;
   /** Becomes a write when what looked like a read turns out to write. */
   kind: StatementKind;
@@ -57,7 +72,7 @@ export class Statements {
   readonly #confirmed = new Map<string, Prepared>();
   readonly #pending = new Map<string, Prepared>();
   readonly #portals = new Map<string, Prepared>();
-  /** The Bind messages of portals that lock or call. */
+  /** The Bind messages of portals that write, lock or call. */
   readonly #binds = new Map<string, Buffer>();
 
   announce(prepared: Prepared): void {
@@ -83,16 +98,22 @@ export class Statements {
     return this.#pending.get(name) ?? this.#confirmed.get(name) ?? UNKNOWN;
   }
 
-  /** Of the message only that of a portal that locks or calls is kept. */
+  /** Of the message only that of a portal that writes, locks or calls is kept. */
   bind(portal: string, prepared: Prepared, bytes: Buffer, start: number, end: number): void {
     const switches = prepared.checks === 'by parameter' && namesCheckSetting(bytes, start, end);
     this.#portals.set(portal, switches ? { ...prepared, checks: 'switches' } : prepared);
     if (prepared.parameterTypes !== undefined) this.#binds.set(portal, Buffer.from(bytes.subarray(start, end)));
+    else if (prepared.source !== undefined) this.#binds.set(portal, bytes.subarray(start, end));
   }
 
   /** The Bind message of such a portal. */
   boundBy(portal: string): Buffer {
     return this.#binds.get(portal) ?? Buffer.alloc(0);
+  }
+
+  demandOf(portal: string): Demand {
+    const prepared = this.portal(portal);
+    return prepared.source === undefined ? prepared : boundDemand(prepared, this.boundBy(portal));
   }
 
   portal(name: string): Prepared {

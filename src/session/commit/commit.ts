@@ -192,7 +192,12 @@ function* awaitReplay(context: Context, style: Style, pending: PendingCommit, is
   if (context.backend.isLost) return;
   const timeout = waitsForTables(context) ? undefined : yield* readTimeout(context, style);
   if (timeout !== undefined) pending.interrupt(timeout.error, timeout.after);
-  const error = yield* waitActively(context, { style, summary: 'COMMIT', sparesSnapshot: false, isOver });
+  const error = yield* waitActively(context, {
+    style,
+    comment: 'COMMIT: waiting for a table lock',
+    sparesSnapshot: false,
+    isOver,
+  });
   if (error !== undefined) pending.interrupt(error);
 }
 

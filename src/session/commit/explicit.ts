@@ -9,6 +9,7 @@ import { PassSegment } from '../backend/segments.ts';
 import { settleLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { mayDeferLocks } from '../features/last-look.ts';
+import { leaseForDeferred } from '../features/lease.ts';
 import { commitTransaction } from './commit.ts';
 import { keepCursors, restoreCursors } from '../features/kept-cursors.ts';
 import { sendProbe, readModes, type Probe } from './probe.ts';
@@ -21,6 +22,8 @@ export function* commitExplicit(
   style: Style,
   chain: boolean,
 ): Procedure<{ error: CommitError; modes?: Modes }> {
+  const unleased = yield* leaseForDeferred(context, style);
+  if (unleased !== undefined) return { error: yield* abortWith(context, style, errorResponse(unleased)) };
   const cursors = yield* keepCursors(context, style);
   if (Buffer.isBuffer(cursors)) return { error: yield* abortWith(context, style, failureOf(context, cursors)) };
   if (mayDeferLocks(context) && !context.advisory.isFollowed) yield* beginUnforeseen(context);

@@ -18,15 +18,17 @@ export function* within(context: Context, milliseconds: number, isOver: () => bo
     state.isLate = true;
     context.wake();
   };
-  const timer = milliseconds === Infinity ? undefined : setTimeout(end, milliseconds).unref();
+  const timer = milliseconds === Infinity ? undefined : setTimeout(end, Math.max(0, milliseconds)).unref();
   while (!isOver() && !state.isLate) yield;
   clearTimeout(timer);
 }
 
 export interface ActiveWait {
   readonly style: Style;
-  /** What pg_stat_activity shows of the client's statement. It must not be able to end a comment. */
-  readonly summary: string;
+  /** What pg_stat_activity shows meanwhile. It must not be able to end a comment. */
+  readonly comment: string;
+  /** Milliseconds during which the backend only gets a short statement now and then, against the idle timeouts. */
+  readonly idlesFor?: number;
   /** True if the transaction must not get its snapshot from this wait. */
   readonly sparesSnapshot: boolean;
   readonly isOver: () => boolean;
@@ -38,8 +40,7 @@ export interface ActiveWait {
  */
 export function* waitActively(context: Context, wait: ActiveWait): Procedure<PgError | undefined> {
   const sent: InjectedSegment[] = [];
-  const send = (sql: string): InjectedSegment =>
-    context.inject(wait.style, `/* ${wait.summary}: waiting for a table lock */ ${sql}`);
+  const send = (sql: string): InjectedSegment => context.inject(wait.style, `/* ${wait.comment} */ ${sql}`);
   const isOver = (): boolean => wait.isOver() || context.backend.isLost || sent.some(hasFailed);
   function* ask(sql: string): Procedure<string | null | undefined> {
     if (isOver()) return undefined;
@@ -49,6 +50,10 @@ export function* waitActively(context: Context, wait: ActiveWait): Procedure<PgE
   }
 
   yield* within(context, SLICE, isOver);
+  for (let left = wait.idlesFor ?? 0; left > 0 && !isOver(); left -= SLICE) {
+    yield* ask(ISOLATION);
+    yield* within(context, SLICE, isOver);
+  }
   const mayQuery = !wait.sparesSnapshot || (yield* ask(ISOLATION)) === 'read committed';
   const maySleep = mayQuery && (yield* ask(MAY_SLEEP)) === 't';
   while (!isOver()) {

@@ -9,14 +9,12 @@ import { answered, CANCELLED, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { waitActively } from './active-wait.ts';
 import { leaseFor } from './lease.ts';
-import { readTimeout } from './timeouts.ts';
+import { endsWait, readTimeout } from './timeouts.ts';
 
 /** After so many waits for ever new users, a statement runs and queues for its locks, which ends starvation. */
 const ROUNDS = 5;
 
 const SAVEPOINT = 'SAVEPOINT "multimaster lock"';
-/** A timeout, a cancel request and a deadlock. After any other error of LOCK TABLE, the statement has its own. */
-const ENDS_WAIT: ReadonlySet<string> = new Set(['55P03', '57014', '40P01']);
 
 /** True if a statement has to wait for the users of its tables. A SERIALIZABLE block must not let the lease go. */
 export const isMigration = ({ commits, transaction }: Context, kind: StatementKind): boolean =>
@@ -76,7 +74,8 @@ class TableWait {
       if (step instanceof PgError) return step;
       if (step.type === 'timed-out' && when !== 'perhaps')
         return timedOut(step.user, noWait ? undefined : timeout?.error);
-      const hadLease = context.transaction.lease?.state === 'granted';
+      const { claim, lease } = context.transaction;
+      const hadLease = claim === undefined ? lease?.state === 'granted' : !claim.isRecalled;
       const error = yield* leaseFor(context, this.#style, { kind: DDL, locks: false });
       if (error !== undefined || step.type === 'timed-out' || (step.type === 'run' && hadLease)) return error;
       if (step.type === 'deadlock') break;
@@ -92,9 +91,10 @@ class TableWait {
       context.wake();
     });
     context.waitsToRepeat = true;
+    context.transaction.claim?.settle();
     const error = yield* waitActively(context, {
       style: this.#style,
-      summary: this.#tables.summary,
+      comment: `${this.#tables.summary}: waiting for a table lock`,
       sparesSnapshot: this.#isLockTable || context.isSerializable,
       isOver: () => answer.step !== undefined || context.cancelled || context.aborted !== undefined,
     });
@@ -130,7 +130,8 @@ class TableWait {
     yield* answered(...ended);
     if (context.cancelled || context.link.status !== 'T') return ended[0].error ?? CANCELLED;
     if (leaves && error?.sqlstate === CANCELLED.sqlstate) return { type: 'ask-again' };
-    return error !== undefined && ENDS_WAIT.has(error.sqlstate) ? error : { type: 'run' };
+    // After any other error of LOCK TABLE the statement runs, and PostgreSQL reports what is wrong with it.
+    return error !== undefined && endsWait(error) ? error : { type: 'run' };
   }
 }
 

@@ -11,6 +11,9 @@ const TIMEOUTS = [
 
 const MILLISECONDS: Readonly<Partial<Record<string, number>>> = { s: 1e3, min: 6e4, h: 36e5, d: 864e5 };
 
+/** True for a timeout, a cancel request and a deadlock. */
+export const endsWait = ({ sqlstate }: PgError): boolean => ['55P03', '57014', '40P01'].includes(sqlstate);
+
 /** Returns the timeout that would end a wait for a lock first, if any. SHOW takes no snapshot. */
 export function* readTimeout(context: Context, style: Style): Procedure<Timeout | undefined> {
   const shown = TIMEOUTS.map(([name]) => context.injectFixed(style, `SHOW ${name}`));

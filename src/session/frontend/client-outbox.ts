@@ -18,6 +18,8 @@ export class ClientOutbox extends Outbox {
   #held: Buffer[] | undefined;
   /** How much more is held. */
   #room = 0;
+  /** True once an answer has been too long to be held. */
+  hasOverflowed = false;
   /** Told of each notice that the server sends. */
   onNotice: (() => void) | undefined;
 
@@ -35,6 +37,7 @@ export class ClientOutbox extends Outbox {
     this.#room -= end - start;
     // A copy: what came from the server is read over.
     this.#held.push(Buffer.from(bytes.subarray(start, end)));
+    this.hasOverflowed ||= this.#room < 0;
     if (this.#room < 0) this.release();
   }
 

@@ -16,7 +16,8 @@ import { ClientSegment, PassSegment } from '../backend/segments.ts';
 import type { Segment } from '../backend/segments.ts';
 import { BatchSender } from './batch-sender.ts';
 import type { Repetition } from './batch-sender.ts';
-import type { ClientText, Prepared } from '../backend/statements.ts';
+import { boundDemand } from '../backend/statements.ts';
+import type { ClientText, Demand, Prepared } from '../backend/statements.ts';
 import { ALREADY_IN_TRANSACTION, Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
 import type { Forward } from './block.ts';
 import { examineCall, runCall } from '../features/call.ts';
@@ -39,8 +40,9 @@ import {
   needsSettingsReport,
   mayLockUnseen,
   mayTakeHiddenLocks,
+  routeLease,
 } from './route.ts';
-import { awaitLease, leaseForSerializable, needsLease, noteModes, takeLease } from '../features/lease.ts';
+import { awaitLease, leaseForSerializable, noteModes, takeLease } from '../features/lease.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
 import { continuesPipeline, executesOnce, isPreparatory, runsSomething } from './look-ahead.ts';
 
@@ -142,7 +144,7 @@ export class Batch {
         const names = readBind(bytes, start, end);
         const prepared = statements.find(names?.statement ?? '');
         if (prepared.kind.type === 'begin') yield* this.#beforeBlock();
-        yield* this.#ready(prepared);
+        yield* this.#ready(prepared, boundDemand(prepared, bytes.subarray(start, end)));
         if (this.#sender.failed) return;
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;
@@ -197,7 +199,7 @@ export class Batch {
   *#execute(prepared: Prepared, bytes: Buffer, start: number, end: number): Procedure {
     const { kind } = prepared;
     this.#sender.setFlushing(false);
-    yield* this.#ready(prepared);
+    yield* this.#ready(prepared, this.#context.backend.statements.demandOf(readExecute(bytes, start, end)));
     if (this.#sender.failed) return;
     const cancelled = yield* sequencesFor(this.#context, prepared.targets ?? NO_TARGETS);
     if (cancelled !== undefined) return yield* this.#block.refuse(cancelled);
@@ -301,14 +303,14 @@ export class Batch {
   }
 
   /** Opens the implicit transaction and takes the write lease, as far as the statement needs them. */
-  *#ready({ kind, locks, repeatable }: Prepared): Procedure {
+  *#ready(prepared: Prepared, demand: Demand = prepared): Procedure {
     const context = this.#context;
-    yield* this.#ensureBlock(kind);
+    yield* this.#ensureBlock(prepared.kind);
     if (this.#sender.failed || this.#block.state === 'none') return;
     const inBlock = this.#block.state === 'explicit';
-    if (!needsLease(context, kind, locks, context.runsAhead && repeatable, inBlock) || takeLease(context)) return;
-    if (!(yield* this.#sender.cut())) return;
-    const error = yield* awaitLease(context, 'extended');
+    const need = routeLease(context, demand, context.runsAhead && prepared.repeatable, inBlock);
+    if (takeLease(context, demand, need)) return;
+    const error = yield* awaitLease(context, 'extended', demand, () => this.#sender.cut());
     if (error !== undefined) yield* this.#block.refuse(error);
   }
 

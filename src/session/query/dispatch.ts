@@ -26,15 +26,16 @@ import { isSetting, locksTables, MAYBE } from '../../sql/kinds.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { PassSegment } from '../backend/segments.ts';
 import type { Segment } from '../backend/segments.ts';
+import { boundDemand, type Demand } from '../backend/statements.ts';
 import { classifyLater } from './classify-later.ts';
 import { recordInBlock, recordSettings, recordText } from './effects.ts';
 import { findQuestions, SEARCHED } from './find-questions.ts';
 import type { Questions } from './find-questions.ts';
 import { isRepeatable, mayRepeat } from './repeatable.ts';
-import { routeExecute, routeFunctionCall, routeQuery } from './route.ts';
+import { routeExecute, routeFunctionCall, routeLease, routeQuery } from './route.ts';
 import type { Route, Begin } from './route.ts';
 import { survey } from './survey.ts';
-import { awaitLease, leaseForSerializable, needsLease, noteModes, takeLease } from '../features/lease.ts';
+import { awaitLease, leaseForSerializable, noteModes, takeLease } from '../features/lease.ts';
 import { awaitSequences, lacksSequences } from '../features/sequence-order.ts';
 import { sequenceDumpQuery } from '../../sql/sequence-dump.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
@@ -44,6 +45,8 @@ import type { PgError } from '../../runtime/errors.ts';
 type Wait = Procedure<PgError | undefined>;
 
 const DOUBTFUL_READ = { style: 'simple', certain: false, copyIn: false, locks: false, isRead: true } as const;
+
+const ANY_CALL: Demand = { kind: MAYBE, locks: false };
 
 /** pg_proc.dat: built-in oids never change. */
 const SET_CONFIG = 2077;
@@ -223,8 +226,8 @@ export class Dispatcher {
   }
 
   /** True if a statement in a transaction block has to wait for the write lease. */
-  #lacksLease({ kind, locks }: { readonly kind: StatementKind; readonly locks: boolean }): boolean {
-    return needsLease(this.#context, kind, locks) && !takeLease(this.#context);
+  #lacksLease(demand: Demand): boolean {
+    return !takeLease(this.#context, demand, routeLease(this.#context, demand));
   }
 
   /** What the exposed Query has to wait for in a transaction block. A `Script` waits before each of its statements. */
@@ -232,7 +235,8 @@ export class Dispatcher {
     const context = this.#context;
     if (query.type === 'several') return undefined;
     const parsed = asParsed(query);
-    if (this.#lacksLease(parsed)) return awaitLease(context, 'simple');
+    const demand = { kind: parsed.kind, locks: parsed.locks, source: { text: this.#sql } };
+    if (this.#lacksLease(demand)) return awaitLease(context, 'simple', demand);
     if (query.type !== 'plain') return undefined;
     const { bytes, start, end } = context.stream;
     const targets = sequenceTargets(parsed.kind, bytes, start + 5, end);
@@ -372,8 +376,8 @@ export class Dispatcher {
     const { stream, link } = context;
     const oid = stream.end - stream.start >= 9 ? stream.bytes.readUInt32BE(stream.start + 5) : 0;
     if (oid === SET_CONFIG) context.reads.touch();
-    if (link.status === 'T' && this.#lacksLease({ kind: MAYBE, locks: false }))
-      return this.#after(awaitLease(context, 'extended'));
+    if (link.status === 'T' && this.#lacksLease(ANY_CALL))
+      return this.#after(awaitLease(context, 'extended', ANY_CALL));
     const route = routeFunctionCall(context, oid);
     switch (route.type) {
       case 'pass':
@@ -443,14 +447,16 @@ export class Dispatcher {
       case Frontend.bind: {
         const names = readBind(bytes, start, end);
         const prepared = statements.find(names?.statement ?? '');
-        if (this.#lacksLease(prepared)) return new Batch(context, context.link.open).run(true);
+        if (this.#lacksLease(boundDemand(prepared, bytes.subarray(start, end))))
+          return new Batch(context, context.link.open).run(true);
         statements.bind(names?.portal ?? '', prepared, bytes, start, end);
         break;
       }
       case Frontend.execute: {
-        const prepared = statements.portal(readExecute(bytes, start, end));
-        const isPlain = routeExecute(context, prepared) !== 'batch';
-        if (!isPlain || this.#lacksLease(prepared) || lacksSequences(context, prepared.targets ?? NO_TARGETS))
+        const portal = readExecute(bytes, start, end);
+        const prepared = statements.portal(portal);
+        const isPlain = routeExecute(context, prepared) !== 'batch' && !this.#lacksLease(statements.demandOf(portal));
+        if (!isPlain || lacksSequences(context, prepared.targets ?? NO_TARGETS))
           return new Batch(context, context.link.open).run(true);
         context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
         if (locksTables(prepared.kind)) context.stand();

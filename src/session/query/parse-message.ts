@@ -63,6 +63,7 @@ function announce(
     text: needsText ? context.clientText(kept ?? '') : undefined,
     edition: context.classifier.unsafeSince.edition,
     locks,
+    source: kind.type === 'write' || kind.type === 'locking' || locks ? sourceOf(bytes, fields, end) : undefined,
     words: isBeginOrCommit(kind) ? [] : context.classifier.words(bytes, textStart, textEnd, context.link),
     targets: sequenceTargets(kind, bytes, textStart, textEnd),
     asks: asks(bytes, textStart, textEnd),
@@ -83,6 +84,12 @@ function announce(
     bytes.subarray(textEnd + 1, end),
   );
   return { prepared, replacement };
+}
+
+/** A named statement lasts, so it must not keep the bytes around its message. */
+function sourceOf(bytes: Buffer, { name, textStart, textEnd }: ParseFields, end: number): Prepared['source'] {
+  const rest = name === '' ? bytes.subarray(textStart, end) : Buffer.from(bytes.subarray(textStart, end));
+  return { text: rest.subarray(0, textEnd - textStart), parameterTypes: rest.subarray(textEnd - textStart + 1) };
 }
 
 function replacementText(context: Context, { kind }: Prepared, text: Buffer | undefined): string | undefined {

@@ -34,6 +34,7 @@ export function* repeated(
   context.cancelled = false;
   let left = context.statementRetries;
   let hasLost = false;
+  let hasDeadlocked = false;
   const notices = new ProgressNotices(client, left > 0, context.wake);
   for (let moves = SEQUENCE_MOVES, tries = LOCK_TRIES, again = false; ; again = true) {
     client.hold(context.retryBytes);
@@ -45,6 +46,9 @@ export function* repeated(
     const { sqlstate = '', reports } = client.heldAnswer;
     // PREPARE TRANSACTION makes settings of the session final: a second run would start from others than the first.
     if (reports || sqlstate === '') break;
+    // The session's advisory locks outlast the rollback, so the next attempt may close the same cycle.
+    if (sqlstate === '40P01' && hasDeadlocked && context.advisoryIfUsed?.any === true) break;
+    hasDeadlocked ||= sqlstate === '40P01';
     const lostLock = context.advisoryIfUsed?.takeUndone() === true || persists();
     if (lostLock && tries > 0 && sqlstate === '40001') tries--;
     else if (moves > 0 && (yield* valuesMoved(context))) moves--;

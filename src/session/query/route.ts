@@ -1,10 +1,10 @@
 import type { PgError } from '../../runtime/errors.ts';
 import { LOCK_OIDS } from '../../sql/advisory.ts';
 import type { Statement } from '../../sql/classify.ts';
-import { isSetting, serializesOf } from '../../sql/kinds.ts';
+import { isSetting, locksTables, serializesOf, takesSnapshot } from '../../sql/kinds.ts';
 import type { Forgets, StatementKind } from '../../sql/kinds.ts';
 import { LARGE_OBJECT_OIDS } from '../../sql/names.ts';
-import type { Prepared } from '../backend/statements.ts';
+import type { Demand, Prepared } from '../backend/statements.ts';
 import { needsHome, refused } from '../context.ts';
 import type { Context } from '../context.ts';
 import type { Classified, Plain } from './classify.ts';
@@ -141,6 +141,55 @@ function routeInBlock(state: RouteState, statement: Statement): Route {
       return state.link.status === 'T' ? script([statement]) : PASS;
   }
 }
+
+/**
+ * What of the write lease a statement waits for. `whole`: the lease must be on this node; the scopes follow. Then it
+ * waits for the users of `kind.tables`, and for the sequences that it names. Its read level comes before all of these.
+ */
+export type LeaseNeed = 'nothing' | 'scopes' | 'whole';
+
+/**
+ * `runsAhead`: the session can run the statement again if it loses a conflict. `inBlock`: further statements may follow
+ * in its transaction.
+ */
+export function routeLease(
+  context: Context,
+  demand: Demand,
+  runsAhead = false,
+  inBlock = context.link.status === 'T',
+): LeaseNeed {
+  const { transaction, link, commits, usesLease, isSerializable } = context;
+  const { kind } = demand;
+  if (link.status === 'E') return 'nothing';
+  const writes = mayWrite(context, demand);
+  // Once the lease has moved, a SERIALIZABLE transaction cannot commit a write. Taking it back would fail others too.
+  const mayAsk = transaction.lease?.state !== 'granted' && !(transaction.needsOneTerm && transaction.hasRun);
+  if (mayAsk && isSerializable && !transaction.hasRun && (writes || (usesLease && locksTables(kind)))) return 'whole';
+  if (!usesLease) return 'nothing';
+  const need = commits.lease.claims !== undefined ? 'scopes' : mayAsk ? 'whole' : 'nothing';
+  if (locksTables(kind)) return need;
+  // A statement cannot be run again once a part of its result has been sent. One that takes jobs may return much.
+  const mayReturnMuch = need === 'scopes' && (demand.locks || context.client.hasOverflowed);
+  if (runsAhead && !isSerializable && kind.tables === undefined && !mayReturnMuch) return 'nothing';
+  return writes || (inBlock && (readsBeforeMigration(context, kind) || locksLate(context, kind))) ? need : 'nothing';
+}
+
+function mayWrite({ transaction, link }: Context, { kind, locks }: Demand): boolean {
+  if (kind.type === 'write' && kind.certain) return kind.temporary === undefined;
+  if (transaction.isReadOnly || link.clientReadOnly) return false;
+  if (kind.type === 'write') return kind.temporary === undefined && kind.listens === undefined;
+  return kind.type === 'locking' || (locks && takesSnapshot(kind) && !isSetting(kind) && kind.type !== 'lock');
+}
+
+/** A block that has read a table cannot write it once another node's migration has locked it there. */
+function readsBeforeMigration({ commits, database, transaction, link }: Context, kind: StatementKind): boolean {
+  if (commits.lease.migrations?.databases.includes(database) !== true) return false;
+  return kind.type === 'read' && !transaction.isReadOnly && !link.clientReadOnly;
+}
+
+/** FETCH and SET CONSTRAINTS may take the locks of earlier statements. */
+const locksLate = ({ transaction: { claim } }: Context, kind: StatementKind): boolean =>
+  kind.type === 'local' && takesSnapshot(kind) && claim !== undefined && claim.deferred.length > 0;
 
 /** What a FunctionCall needs before it runs. */
 export type CallRoute =

@@ -33,8 +33,8 @@ import { attendReads } from '../features/reads.ts';
 import { withCopyData } from './wrapped.ts';
 import { noteSkippedChecks, tellBeforeChange, tellBeforeReset } from '../features/session-state.ts';
 import { noteOfSession, openIfNeeded } from '../features/temporary-tables.ts';
-import { isTemporary, mayTakeHiddenLocks } from './route.ts';
-import { leaseFor, leaseForSerializable, needsLease, noteModes } from '../features/lease.ts';
+import { isTemporary, mayTakeHiddenLocks, routeLease } from './route.ts';
+import { leaseFor, leaseForSerializable, noteModes } from '../features/lease.ts';
 import { sequencesFor } from '../features/sequence-order.ts';
 import { sequenceTargets } from '../../sql/sequence-targets.ts';
 
@@ -231,10 +231,11 @@ export class Script {
   }
 
   /** Returns false if the wait for the write lease has failed. */
-  *#lease({ writer: kind, locks }: Part): Procedure<boolean> {
-    if (!needsLease(this.#context, kind, locks, this.#context.runsAhead)) return true;
+  *#lease(part: Part): Procedure<boolean> {
+    const demand = { kind: part.writer, locks: part.locks, source: { text: this.#sql(part) } };
+    if (routeLease(this.#context, demand, this.#context.runsAhead) === 'nothing') return true;
     this.#ensureBlock();
-    const error = yield* leaseFor(this.#context, 'simple', { kind, locks });
+    const error = yield* leaseFor(this.#context, 'simple', demand);
     if (error !== undefined) yield* this.#block.refuse(error);
     return error === undefined;
   }

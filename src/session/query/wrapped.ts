@@ -57,8 +57,9 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   const begin = context.injectBegin(style);
   const isQuery = message[0] === Frontend.query;
   const kind = certain ? WRITE : parts.isRead === true ? READ : MAYBE;
+  const source = isQuery ? { text: message.subarray(5, -1) } : undefined;
   const interrupted =
-    (yield* leaseFor(context, style, { kind, locks: parts.locks })) ??
+    (yield* leaseFor(context, style, { kind, locks: parts.locks, source })) ??
     (yield* sequencesFor(context, isQuery ? sequenceTargets(kind, message, 5, message.length) : NO_TARGETS));
   if (interrupted !== undefined) {
     yield* rollBack(context, style);

@@ -23,10 +23,14 @@ export interface Scope {
   readonly equalities: readonly Equality[];
   /** True if the equalities name whole unique keys, or are the statement's only conditions. */
   readonly isExact: boolean;
+  /** What the one row that the equalities name had in its other unique keys, if its session has looked that up. */
+  readonly otherKeys?: readonly Equality[];
   /** What the statement does about a locked row, instead of waiting. */
   readonly policy?: 'nowait' | 'skip locked';
   /** A `key` that the statement neither inserts nor locks if it exists, as with ON CONFLICT DO NOTHING. */
   readonly isOptional?: boolean;
+  /** True if the session user may lack the privilege for these locks. Nobody waits long for such a scope. */
+  readonly isWeak?: boolean;
   /** True if the lock may be taken after the statement: by FETCH, or by a deferred trigger or constraint. */
   readonly isDeferred?: boolean;
 }
@@ -37,8 +41,8 @@ export const TABLE_USE: Scope = { table: '', mode: 'use', equalities: [], isExac
 /** A transaction's scopes become wider beyond so many. */
 const MOST_SCOPES = 64;
 
-/** How two scopes meet, in rising order. `database`: one of them is the whole database. */
-export const Overlap = { none: 0, database: 1, possible: 2, certain: 3 } as const;
+/** How two scopes meet, in rising order. `weak`: one of them is weak, or is the whole database. */
+export const Overlap = { none: 0, weak: 1, possible: 2, certain: 3 } as const;
 export type Overlap = (typeof Overlap)[keyof typeof Overlap];
 
 const rank = ({ mode }: Scope): number => (ROW_MODES as readonly ScopeMode[]).indexOf(mode);
@@ -46,18 +50,26 @@ const rank = ({ mode }: Scope): number => (ROW_MODES as readonly ScopeMode[]).in
 const valuesOf = ({ equalities }: Scope, column: string): readonly string[] | undefined =>
   equalities.find(([name]) => name === column)?.[1];
 
-const bindsAllOf = (scope: Scope, other: Scope): boolean =>
-  other.equalities.every(([column]) => valuesOf(scope, column) !== undefined);
+type Equalities = readonly Equality[] | undefined;
+
+const contradicts = (equalities: Equalities, scope: Scope): boolean =>
+  equalities?.some(([name, values]) => valuesOf(scope, name)?.some((one) => values.includes(one)) === false) === true;
+
+const bindsAllOf = (equalities: Equalities, scope: Scope): boolean =>
+  scope.equalities.every(([column]) => equalities?.some(([name]) => name === column));
 
 /** Whether a statement with the scope `wanted` would wait for a transaction with the scope `held` on one server. */
 export function overlap(wanted: Scope, held: Scope): Overlap {
-  if (wanted.mode === 'any' || held.mode === 'any') return Overlap.database;
+  if (wanted.mode === 'any' || held.mode === 'any') return Overlap.weak;
   if (wanted.table !== held.table || !modesConflict(wanted, held)) return Overlap.none;
-  for (const [column, values] of wanted.equalities)
-    if (valuesOf(held, column)?.some((value) => values.includes(value)) === false) return Overlap.none;
-  if (wanted.isExact && held.isExact && (bindsAllOf(wanted, held) || bindsAllOf(held, wanted))) return Overlap.certain;
+  if (contradicts(wanted.equalities, held)) return Overlap.none;
+  const isNested = bindsAllOf(wanted.equalities, held) || bindsAllOf(held.equalities, wanted);
+  // Other keys may have changed since they were read, so they count only where the equalities leave it open.
+  if (!isNested && (contradicts(wanted.otherKeys, held) || contradicts(held.otherKeys, wanted))) return Overlap.none;
+  if (wanted.isExact && held.isExact && (isNested || bindsAllOf(wanted.otherKeys, held))) return Overlap.certain;
   // Otherwise every DELETE would delay every INSERT. Such an INSERT finds the old row, as if it had come first.
-  return wanted.mode === 'key' && held.mode !== 'key' ? Overlap.none : Overlap.possible;
+  if (wanted.mode === 'key' && held.mode !== 'key') return Overlap.none;
+  return wanted.isWeak === true || held.isWeak === true ? Overlap.weak : Overlap.possible;
 }
 
 function modesConflict(wanted: Scope, held: Scope): boolean {

@@ -7,10 +7,12 @@ import { parseBytes } from '../parser.ts';
 import { charsetOf } from '../reading.ts';
 import type { Reading } from '../reading.ts';
 import type { Database } from './effects.ts';
+import { lookupOf, type Lookup } from './lookup.ts';
 import type { Plan } from './plan.ts';
+import { Privileges } from './privileges.ts';
 import { Routines } from './routines.ts';
 import type { LockSchema, ValueKind } from './schema.ts';
-import { shapeOf } from './shape.ts';
+import { shapeOf, type Shape } from './shape.ts';
 import { planOf } from './statements.ts';
 import { Tables } from './tables.ts';
 import { parametersOf, Values } from './values.ts';
@@ -27,13 +29,17 @@ const MOST_SHAPES = 1000;
 /** The plan of a long shape can be large, so fewer are kept. */
 const LONG_SHAPE = 2048;
 const MOST_LONG_SHAPES = 64;
+const LONG_TEXT = 16 * 1024;
 
 /** Tells what statements may lock in one state of a database's schema (docs/internals/scopes.md). */
 export class ScopeAnalyzer {
+  readonly privileges: Privileges;
   readonly #database: Database;
   readonly #kinds: ReadonlyMap<number, ValueKind>;
   readonly #plans = new Lru<Plan>(MOST_SHAPES);
   readonly #longPlans = new Lru<Plan>(MOST_LONG_SHAPES);
+  /** By the memory that holds the text, so that an entry lasts no longer than its message. */
+  readonly #longShapes = new WeakMap<ArrayBufferLike, { text: Buffer; shape: Shape | undefined }>();
 
   constructor(schema: LockSchema) {
     const named = new Map<string, ValueKind | undefined>();
@@ -46,12 +52,13 @@ export class ScopeAnalyzer {
       kindOf: (name) => named.get(name),
       typeUses: schema.typeUses,
     };
+    this.privileges = new Privileges(this.#database.tables, schema.roles);
   }
 
   /** Empty if the text neither writes nor locks. The parser must be loaded. */
   scopesOf({ text, parameterTypes, bind }: StatementSource, reading: Reading): readonly Scope[] {
     try {
-      const shape = shapeOf(text, reading);
+      const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
       const plan = shape && this.#planOf(shape.text, charsetOf(reading));
       if (shape === undefined || plan === undefined) return [WHOLE_DATABASE];
       const parameters = bind === undefined ? [] : parametersOf(bind, parameterTypes);
@@ -61,6 +68,19 @@ export class ScopeAnalyzer {
       if (error instanceof GrammarFailure || error instanceof RangeError) return [WHOLE_DATABASE];
       throw error;
     }
+  }
+
+  lookupOf(scope: Scope): Lookup | undefined {
+    return lookupOf(this.#database.tables, scope);
+  }
+
+  /** A session asks about one statement several times: at Parse, Bind and Execute, and after a wait. */
+  #longShape(text: Buffer, reading: Reading): Shape | undefined {
+    const known = this.#longShapes.get(text.buffer);
+    if (known?.text.byteOffset === text.byteOffset && known.text.length === text.length) return known.shape;
+    const shape = shapeOf(text, reading);
+    this.#longShapes.set(text.buffer, { text, shape });
+    return shape;
   }
 
   #planOf(shape: string, charset: Charset): Plan | undefined {

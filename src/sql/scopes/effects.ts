@@ -36,7 +36,7 @@ export interface Conflict {
 }
 
 /** Tells apart the tables of one name. No real column has an empty name. */
-const SCHEMA_COLUMN = '';
+export const SCHEMA_COLUMN = '';
 /** Bounds the time for which one statement occupies the thread. */
 const MOST_STEPS = 10_000;
 

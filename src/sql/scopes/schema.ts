@@ -78,6 +78,9 @@ export interface Relation {
   readonly foreignKeys: readonly ForeignKey[];
   readonly triggers: readonly Trigger[];
   readonly hasRowSecurity: boolean;
+  /** The roles that own it or have a privilege by which they can lock its rows, and those that may insert. */
+  readonly lockers: readonly number[];
+  readonly inserters: readonly number[];
   /** The query of a view, or the policies of a table. */
   readonly readUses?: Uses;
   /** Checks, index expressions, partition keys and trigger conditions. */
@@ -97,9 +100,17 @@ export interface Routine {
   readonly uses?: Uses;
 }
 
+export interface Role {
+  readonly oid: number;
+  readonly name: string;
+  readonly isSuperuser: boolean;
+  readonly memberOf: readonly number[];
+}
+
 /** What decides the locks of statements in one database. It is plain data, because worker threads receive it. */
 export interface LockSchema {
   readonly relations: readonly Relation[];
+  readonly roles: readonly Role[];
   readonly routines: readonly Routine[];
   /** The names of compiled functions that lock no row. */
   readonly harmlessFunctions: readonly string[];

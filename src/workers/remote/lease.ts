@@ -1,4 +1,4 @@
-import type { Lease, LeaseRequest, LeaseTicket, TicketState } from '../../ports/lease.ts';
+import type { ClaimNotice, Claims, Lease, LeaseRequest, LeaseTicket, TicketState } from '../../ports/lease.ts';
 import type { Migrations } from '../../ports/migrations.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
@@ -6,11 +6,29 @@ import type { ToCore } from '../calls.ts';
 import { toMachineTime } from '../machine-clock.ts';
 import type { Mirror } from './mirror.ts';
 
+function remoteClaims(core: ToCore): Claims {
+  const listeners = new Map<Gid, (notice: ClaimNotice) => void>();
+  core.serve({ claimNotice: (gid, notice) => listeners.get(gid)?.(notice) });
+  return {
+    schema: (database) => core.request('lockSchema', database),
+    open: (transaction, listener) => {
+      listeners.set(transaction.gid, listener);
+      return {
+        step: (step) => core.tell('stepClaim', transaction, step),
+        end: () => {
+          if (listeners.delete(transaction.gid)) core.tell('endClaim', transaction.gid);
+        },
+      };
+    },
+  };
+}
+
 /** `Lease` in a worker. Every ticket waits at least for the core's answer. */
 export class RemoteLease implements Lease {
   readonly #core: ToCore;
   readonly #mirror: Mirror;
   readonly #migrations: Migrations;
+  readonly #claims: Claims;
   readonly #listeners = new Map<Gid, (state: TicketState) => void>();
 
   constructor(core: ToCore, mirror: Mirror) {
@@ -24,6 +42,7 @@ export class RemoteLease implements Lease {
       contested: (gid) => core.request('awaitContest', gid),
       stop: (gid) => core.tell('stopMigration', gid),
     };
+    this.#claims = remoteClaims(core);
     core.serve({ leaseChanged: (gid, state) => this.#listeners.get(gid)?.(state) });
   }
 
@@ -37,6 +56,10 @@ export class RemoteLease implements Lease {
 
   get migrations(): Migrations | undefined {
     return this.#mirror.standing.migrating === undefined ? undefined : this.#migrations;
+  }
+
+  get claims(): Claims | undefined {
+    return this.#mirror.standing.hasScopes ? this.#claims : undefined;
   }
 
   admit(after: number): LogIndex | PgError {

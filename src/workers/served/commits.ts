@@ -1,7 +1,7 @@
 import type { TurnEnd } from '../../commit/turns.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
-import type { LeaseRequest, LeaseTicket } from '../../ports/lease.ts';
+import type { ClaimHandle, LeaseRequest, LeaseTicket } from '../../ports/lease.ts';
 import type { ReadNeeds, ReadWait } from '../../ports/reads.ts';
 import type { Begin, CommitCalls, StateCalls, ToWorker } from '../calls.ts';
 import { toOwnTime } from '../machine-clock.ts';
@@ -16,6 +16,7 @@ export class ServedCommits {
   readonly #transactions = new Map<Gid, ServedTransaction>();
   readonly #revealed = new Set<Gid>();
   readonly #tickets = new Map<Gid, LeaseTicket>();
+  readonly #claims = new Map<Gid, ClaimHandle>();
   readonly #turns = new Map<number, (how: TurnEnd) => void>();
   readonly #reads = new Map<number, ReadWait>();
   /** COMMIT PREPARED and ROLLBACK PREPARED of clients. */
@@ -38,6 +39,12 @@ export class ServedCommits {
       admitSerializable: (after) => commits.lease.admit(toOwnTime(after)),
       requestLease: (request) => this.#requestLease(request),
       useTicket: (gid, action) => this.#useTicket(gid, action),
+      lockSchema: (database) => commits.lease.claims!.schema(database),
+      stepClaim: (transaction, step) => (this.#claims.get(transaction.gid) ?? this.#openClaim(transaction)).step(step),
+      endClaim: (gid) => {
+        this.#claims.get(gid)?.end();
+        this.#claims.delete(gid);
+      },
       awaitTables: (migration) => commits.lease.migrations!.wait(migration),
       awaitContest: (gid) => commits.lease.migrations!.contested(gid),
       stopMigration: (gid) => commits.lease.migrations!.stop(gid),
@@ -79,6 +86,7 @@ export class ServedCommits {
   async settle(): Promise<void> {
     for (const gid of this.#revealed) this.#commits.withdraw(gid);
     for (const ticket of this.#tickets.values()) ticket.end();
+    for (const claim of this.#claims.values()) claim.end();
     for (const end of this.#turns.values()) end('other');
     for (const read of this.#reads.values()) read.cancel();
     const transactions = [...this.#transactions.values()];
@@ -89,6 +97,15 @@ export class ServedCommits {
   #begin(begin: Begin): void {
     const over = (): void => void this.#transactions.delete(begin.gid);
     this.#transactions.set(begin.gid, new ServedTransaction(this.#worker, this.#commits, begin, over));
+  }
+
+  #openClaim(transaction: LeaseRequest): ClaimHandle {
+    const { gid } = transaction;
+    const claim = this.#commits.lease.claims!.open(transaction, (notice) =>
+      this.#worker.tell('claimNotice', gid, notice),
+    );
+    this.#claims.set(gid, claim);
+    return claim;
   }
 
   #requestLease(request: LeaseRequest): void {

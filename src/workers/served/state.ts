@@ -44,6 +44,7 @@ export class ServedState {
       epoch: commits.epoch,
       canHold: commits.canHold(),
       hasLease: commits.lease.isAvailable,
+      hasScopes: commits.lease.claims !== undefined,
       migrating: commits.lease.migrations?.databases,
       inBlocks: ddl.sequences.inBlocks(),
       frontsEdition: ddl.fronts.edition,
@@ -71,5 +72,6 @@ const isSame = (a: Standing, b: Standing): boolean =>
   a.epoch === b.epoch &&
   a.canHold === b.canHold &&
   a.hasLease === b.hasLease &&
+  a.hasScopes === b.hasScopes &&
   a.migrating === b.migrating &&
   a.inBlocks === b.inBlocks;

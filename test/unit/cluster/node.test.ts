@@ -31,6 +31,7 @@ function setUp({ isBulkUp = true } = {}) {
     overruleBackend: unused,
     lockWaits: unused,
     openLocks: unused,
+    lockSchema: unused,
     resolveLocks: unused,
     tableUsers: unused,
     standIns: { hold: unused, drop: unused, gidOf: unused },

@@ -71,6 +71,7 @@ it('gives a stand-in every list of locks that has waited for a commit', () => {
       isCommitting: () => false,
       committed: () => committed,
       handedOut: () => committed,
+      shared: () => undefined,
       emit: (effect) => effects.push(effect),
     },
   );

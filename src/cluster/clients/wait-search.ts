@@ -1,0 +1,108 @@
+import { performance } from 'node:perf_hooks';
+import { SCOPES_SINCE } from '../../commit/core/protocol-version.ts';
+import type { LeaseRequest } from '../../ports/lease.ts';
+import type { Gid } from '../../runtime/ids.ts';
+import type { Wait } from '../core/long-transactions.ts';
+import type { LocalNode, Replica } from '../ports.ts';
+
+/** Milliseconds between two searches, while the core needs them. */
+const PAUSE = 150;
+
+/** A backend, or a request for an advisory lock. */
+type Party = number | string;
+
+export interface WaitSearchOptions {
+  readonly node: () => LocalNode;
+  readonly replica: Pick<Replica, 'standIns' | 'lockWaits'>;
+  readonly waitsForAdvisoryLock: (backend: number) => boolean;
+  readonly advisoryWaits: () => Iterable<readonly [waiter: Party, holder: Party]>;
+}
+
+type Transactions = ReadonlyMap<Gid, { readonly request: LeaseRequest }>;
+
+/** Tells the core who waits for whom on this node, so that it finds the cycles that pass through other nodes. */
+export class WaitSearch {
+  readonly #options: WaitSearchOptions;
+  readonly #transactions: Transactions;
+  #found: readonly Wait[] = [];
+  #beganAt: number | undefined;
+  #endedAt = 0;
+  #wasNeeded = false;
+
+  constructor(options: WaitSearchOptions, transactions: Transactions) {
+    this.#options = options;
+    this.#transactions = transactions;
+  }
+
+  standInsAwaitedBy(gid: Gid): Gid[] {
+    const { long } = this.#options.node().core.leases;
+    const holders = this.#found.filter(([waiter]) => waiter === gid).map(([, holder]) => holder as Gid);
+    return holders.filter((holder) => long.backendOf(holder) !== undefined);
+  }
+
+  /** To be called often. */
+  tick(now: number): void {
+    const node = this.#options.node();
+    if (this.#beganAt !== undefined) return node.step({ type: 'lease-silence', duration: now - this.#beganAt });
+    if (now - this.#endedAt < PAUSE) return;
+    const wasNeeded = this.#wasNeeded;
+    this.#wasNeeded = node.core.leases.needsWaits(now);
+    if (this.#wasNeeded) void this.#search(now);
+    else if (wasNeeded) this.#report([]);
+  }
+
+  async #search(now: number): Promise<void> {
+    this.#beganAt = now;
+    // A backend that has begun another transaction meanwhile must not inherit the waits of its previous one.
+    const before = [...this.#transactions.values()].map(({ request }) => request);
+    const graph = new Map<Party, readonly Party[]>(await this.#options.replica.lockWaits());
+    const open = before.filter(({ gid }) => this.#transactions.has(gid));
+    this.#beganAt = undefined;
+    this.#endedAt = performance.now();
+    if (this.#options.node().core.logState.version < SCOPES_SINCE) this.#releaseAdvisoryWaiters(open);
+    else this.#addAdvisoryWaits(graph, open);
+    this.#report(this.#betweenNamed(graph, new Map(open.map(({ backend, gid }) => [backend, gid]))));
+  }
+
+  #report(waits: readonly Wait[]): void {
+    this.#found = waits;
+    this.#options.node().step({ type: 'lease-waits', waits });
+  }
+
+  /** A lock whose holder does not wait is in no cycle. */
+  #addAdvisoryWaits(graph: Map<Party, readonly Party[]>, open: readonly LeaseRequest[]): void {
+    const { claims } = this.#options.node().core.leases;
+    const waits = [...this.#options.advisoryWaits()];
+    const forScopes = open.filter(({ gid }) => claims.get(gid)?.claim.wanted !== undefined);
+    const waiting = new Set([...graph.keys(), ...waits.map(([one]) => one), ...forScopes.map((one) => one.backend)]);
+    for (const [waiter, holder] of waits)
+      if (typeof holder === 'string' || waiting.has(holder)) graph.set(waiter, [...(graph.get(waiter) ?? []), holder]);
+  }
+
+  /** Leaves out the backends for which other nodes have no name. */
+  #betweenNamed(graph: ReadonlyMap<Party, readonly Party[]>, own: ReadonlyMap<number, Gid>): Wait[] {
+    const { standIns } = this.#options.replica;
+    const nameOf = (party: Party): string | undefined => (typeof party === 'string' ? party : own.get(party));
+    const waits: Wait[] = [];
+    for (const [start, next] of graph) {
+      const waiter = nameOf(start);
+      if (waiter === undefined) continue;
+      const reached = new Set(next);
+      for (const party of reached) {
+        const holder = nameOf(party) ?? standIns.gidOf(Number(party));
+        if (holder !== undefined) waits.push([waiter, holder]);
+        else for (const further of graph.get(party) ?? []) reached.add(further);
+      }
+    }
+    return waits;
+  }
+
+  /** Older proxies report no advisory locks, so a waiter for one loses the stand-ins that block somebody. */
+  #releaseAdvisoryWaiters(open: readonly LeaseRequest[]): void {
+    const node = this.#options.node();
+    for (const { gid, backend } of open) {
+      if (node.core.leases.long.isAwaited(gid) && this.#options.waitsForAdvisoryLock(backend))
+        node.step({ type: 'lease-leave', gid });
+    }
+  }
+}

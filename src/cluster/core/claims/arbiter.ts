@@ -1,0 +1,135 @@
+import type { Members } from '../../../commit/core/types.ts';
+import type { Epoch, LogIndex, NodeId } from '../../../runtime/ids.ts';
+import type { Wait } from '../long-transactions.ts';
+import { ClaimTable, type ClaimSettings } from './claim-table.ts';
+import { before, type ClaimsMessage, type Ruling, type RulingsMessage } from './claim.ts';
+
+/** Milliseconds after which pressing requests are considered again, although no claim has changed. */
+export const RECONSIDER_AFTER = 10;
+
+export interface ArbiterView {
+  readonly members: () => Members;
+  readonly waits: () => readonly Wait[];
+  readonly send: (to: NodeId, message: RulingsMessage) => void;
+}
+
+/** What the arbiter has heard from one member. */
+interface Reporter {
+  readonly epoch: Epoch | undefined;
+  serial: number;
+  /** False until it has reported all its claims, or has taken too long. */
+  isKnown: boolean;
+  /** When the table last had all its claims. */
+  completeAt: number;
+  askedAt: number;
+  /** The time of the first question that it has not answered. */
+  silentSince: number | undefined;
+}
+
+/**
+ * Grants scopes during one term of the lease. It keeps them only in memory: every node knows its own claims, and
+ * reports them to a new arbiter, and again after a message was lost.
+ */
+export class Arbiter {
+  readonly term: LogIndex;
+  readonly #settings: ClaimSettings;
+  readonly #view: ArbiterView;
+  readonly #table: ClaimTable;
+  readonly #reporters = new Map<NodeId, Reporter>();
+  readonly #outbox = new Map<NodeId, { readonly rulings: Ruling[]; wantsAll: boolean }>();
+  #decidedAt = -Infinity;
+  #lastWriter: { readonly node: NodeId; readonly since: number } | undefined;
+
+  constructor(term: LogIndex, settings: ClaimSettings, view: ArbiterView) {
+    this.term = term;
+    this.#settings = settings;
+    this.#view = view;
+    this.#table = new ClaimTable(settings, (node, ruling) => this.#messageFor(node).rulings.push(ruling));
+  }
+
+  get isPressing(): boolean {
+    return this.#table.isPressing;
+  }
+
+  /** Another node that has been the only one to ask for a while. As the arbiter, it would save its round trips. */
+  loneWriter(now: number): NodeId | undefined {
+    const { self, lease } = this.#settings;
+    const { node = self, since = now } = this.#lastWriter ?? {};
+    if (node === self || now - since < lease.patience || this.#table.hasRequests) return undefined;
+    return this.#table.gidsOf(node).length > 0 ? node : undefined;
+  }
+
+  onClaims(from: NodeId, { serial, isComplete, claims, ended }: ClaimsMessage, now: number): void {
+    const reporter = this.#reporter(from, now);
+    if (serial <= reporter.serial) return;
+    if (isComplete) {
+      const open = new Set(claims.map(([{ gid }]) => gid));
+      for (const gid of this.#table.gidsOf(from)) if (!open.has(gid)) this.#table.end(gid, now);
+      reporter.isKnown = true;
+      // A node whose requests get no answer at all goes on without the lease.
+      this.#messageFor(from);
+    }
+    const hasAll = isComplete || (serial === reporter.serial + 1 && reporter.completeAt > -Infinity);
+    reporter.completeAt = hasAll ? now : -Infinity;
+    reporter.serial = serial;
+    reporter.silentSince = undefined;
+    for (const gid of ended) this.#table.end(gid, now);
+    for (const [claim, ages] of claims) {
+      this.#table.update(from, claim, before(now, ages), now);
+      if (claim.wanted !== undefined && this.#lastWriter?.node !== from) this.#lastWriter = { node: from, since: now };
+    }
+    this.#decidedAt = -Infinity;
+  }
+
+  /** To be called after every event, while the log names this node for this term. */
+  advance(now: number): void {
+    const { hasRequests, isPressing } = this.#table;
+    if (hasRequests && now - this.#decidedAt >= RECONSIDER_AFTER * (isPressing ? 0.5 : 4)) {
+      this.#decidedAt = now;
+      const members = this.#view.members();
+      for (const node of this.#reporters.keys()) if (!members.has(node)) this.#forget(node, now);
+      const reporters = [...members.keys()].map((node) => this.#reporter(node, now));
+      if (reporters.every(({ isKnown }) => isKnown)) this.#table.decide(this.#view.waits(), now);
+      if (this.#table.hasRequests) for (const node of members.keys()) this.#refresh(node, now);
+    }
+    for (const [to, { rulings, wantsAll }] of this.#outbox) {
+      this.#outbox.delete(to);
+      this.#view.send(to, { t: 'rulings', term: this.term, rulings, wantsAll });
+    }
+  }
+
+  /** The message that ended a claim may have been lost, and its node may be out of reach. */
+  #refresh(node: NodeId, now: number): void {
+    const { resendAfter, heartbeatTimeout } = this.#settings;
+    const reporter = this.#reporter(node, now);
+    if (now - reporter.completeAt < resendAfter || now - reporter.askedAt < resendAfter / 5) return;
+    reporter.askedAt = now;
+    reporter.silentSince ??= now;
+    this.#messageFor(node).wantsAll = true;
+    if (now - reporter.silentSince < 2 * heartbeatTimeout) return;
+    this.#forget(node, now);
+    this.#reporter(node, now).isKnown = true;
+  }
+
+  #reporter(node: NodeId, now: number): Reporter {
+    const epoch = this.#view.members().get(node);
+    const known = this.#reporters.get(node);
+    if (known !== undefined && known.epoch === epoch) return known;
+    this.#forget(node, now);
+    const never = -Infinity;
+    const reporter = { epoch, serial: 0, isKnown: false, completeAt: never, askedAt: never, silentSince: undefined };
+    this.#reporters.set(node, reporter);
+    return reporter;
+  }
+
+  #forget(node: NodeId, now: number): void {
+    this.#reporters.delete(node);
+    for (const gid of this.#table.gidsOf(node)) this.#table.end(gid, now);
+  }
+
+  #messageFor(node: NodeId): { readonly rulings: Ruling[]; wantsAll: boolean } {
+    const message = this.#outbox.get(node) ?? { rulings: [], wantsAll: false };
+    this.#outbox.set(node, message);
+    return message;
+  }
+}

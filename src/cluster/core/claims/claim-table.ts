@@ -1,0 +1,249 @@
+import type { Gid, NodeId } from '../../../runtime/ids.ts';
+import { Overlap, overlapOfAll, type Scope } from '../../../sql/core/scopes.ts';
+import type { LongSettings, Wait } from '../long-transactions.ts';
+import { grant, HASTE, type Blocker, type Claim, type ClaimTimes, type LeaseSettings, type Ruling } from './claim.ts';
+import {
+  conflictOf,
+  ENDURANCE,
+  isOfQueue,
+  judge,
+  neverWaits,
+  type Conflict,
+  type Holder,
+  type Verdict,
+} from './passing.ts';
+import { WaitGraph } from './wait-graph.ts';
+
+export interface ClaimSettings extends LongSettings {
+  readonly lease: LeaseSettings;
+}
+
+const MOST_BLOCKERS = 8;
+
+interface Entry extends Holder {
+  readonly node: NodeId;
+  claim: Claim;
+  changedAt: number;
+  /** The last request that this arbiter has granted. */
+  granted: number | undefined;
+  /** When its node was told to recall or share it, unless the node has answered. */
+  orderedAt: number;
+}
+
+interface Request {
+  readonly entry: Entry;
+  readonly wanted: readonly Scope[];
+  readonly conflicts: Map<Entry, Conflict>;
+  /** An earlier request of another node, whose turn comes first. */
+  rival: Request | undefined;
+  /** The scopes for which it may have to wait for any time. Only requests for the same rows then queue behind it. */
+  stuckAt: readonly Scope[];
+  explainedAt: number;
+}
+
+/** One pass over the requests. */
+interface Round {
+  readonly now: number;
+  readonly requests: readonly Request[];
+  /** The requests that have begun a turn of their node. */
+  readonly turns: Request[];
+  readonly blocked: ReadonlySet<string>;
+  readonly waits: WaitGraph;
+  /** Includes the waits for rivals. */
+  readonly queues: WaitGraph;
+}
+
+/** The claims of all nodes, and the rulings on them. Scopes conflict only between nodes. */
+export class ClaimTable {
+  readonly #settings: ClaimSettings;
+  readonly #rule: (node: NodeId, ruling: Ruling) => void;
+  readonly #entries = new Map<Gid, Entry>();
+  readonly #requests = new Map<Entry, Request>();
+  #isPressing = false;
+
+  constructor(settings: ClaimSettings, rule: (node: NodeId, ruling: Ruling) => void) {
+    this.#settings = settings;
+    this.#rule = rule;
+  }
+
+  get hasRequests(): boolean {
+    return this.#requests.size > 0;
+  }
+
+  /** True if the last round has left a request that may be granted within milliseconds, without any message. */
+  get isPressing(): boolean {
+    return this.#isPressing && this.hasRequests;
+  }
+
+  gidsOf(node: NodeId): Gid[] {
+    return [...this.#entries].filter(([, entry]) => entry.node === node).map(([gid]) => gid);
+  }
+
+  update(node: NodeId, reported: Claim, times: ClaimTimes, now: number): void {
+    const claim = { ...reported };
+    const known = this.#entries.get(claim.gid);
+    const entry = known ?? { node, claim, times, changedAt: now, granted: undefined, orderedAt: -Infinity };
+    if (entry.claim.request !== claim.request || claim.wanted === undefined) this.#requests.delete(entry);
+    this.#entries.set(claim.gid, entry);
+    entry.claim = claim;
+    entry.changedAt = now;
+    entry.orderedAt = -Infinity;
+    entry.times.active = Math.max(entry.times.active, times.active);
+    // The grant is still on its way, or was lost.
+    if (claim.wanted !== undefined && entry.granted === claim.request) return this.#grant(entry, now);
+    if (claim.wanted !== undefined && !this.#requests.has(entry)) {
+      entry.times.asked = times.asked;
+      this.#enqueue(entry, claim.wanted, now);
+    }
+    for (const request of this.#requests.values()) compare(request, entry, now);
+  }
+
+  #enqueue(entry: Entry, wanted: readonly Scope[], now: number): void {
+    const explainedAt = entry.times.asked;
+    const request: Request = { entry, wanted, conflicts: new Map(), rival: undefined, stuckAt: [], explainedAt };
+    this.#requests.set(entry, request);
+    for (const holder of this.#entries.values()) compare(request, holder, now);
+  }
+
+  end(gid: Gid, now: number): void {
+    const entry = this.#entries.get(gid);
+    if (entry === undefined) return;
+    this.#entries.delete(gid);
+    this.#requests.delete(entry);
+    for (const { conflicts } of this.#requests.values()) {
+      if (!conflicts.delete(entry)) continue;
+      // They may have been waiting for it on their server.
+      for (const { node, claim, times } of conflicts.keys())
+        if (node === entry.node && claim.standIns === 'none') times.active = now;
+    }
+  }
+
+  /** `onServers`: the waits that the nodes have reported. */
+  decide(onServers: readonly Wait[], now: number): void {
+    const requests = [...this.#requests.values()].sort((a, b) => a.entry.times.asked - b.entry.times.asked);
+    const round: Round = {
+      now,
+      requests,
+      turns: [],
+      blocked: new Set(onServers.map(([waiter]) => waiter)),
+      waits: new WaitGraph(this.#waits(onServers, false)),
+      queues: new WaitGraph(this.#waits(onServers, true)),
+    };
+    this.#isPressing = false;
+    for (const request of requests) this.#consider(request, round);
+  }
+
+  *#waits(onServers: readonly Wait[], withRivals: boolean): Iterable<Wait> {
+    yield* onServers;
+    for (const { entry, conflicts, rival } of this.#requests.values()) {
+      for (const holder of conflicts.keys()) yield [entry.claim.gid, holder.claim.gid];
+      if (withRivals && rival !== undefined) yield [entry.claim.gid, rival.entry.claim.gid];
+    }
+  }
+
+  #consider(request: Request, round: Round): void {
+    const { entry, conflicts } = request;
+    const { now } = round;
+    const { slice, patience } = this.#settings.lease;
+    const { gid, isUrgent } = entry.claim;
+    const open = new Map<Entry, Verdict>();
+    for (const [holder, conflict] of conflicts) {
+      const isBlocked = round.blocked.has(holder.claim.gid);
+      const isCycle = (isBlocked || this.#requests.has(holder)) && round.waits.leads(holder.claim.gid, gid);
+      const verdict = judge(conflict, holder, { now, slice, patience, isUrgent, isCycle, isBlocked });
+      if (verdict !== 'pass') open.set(holder, verdict);
+      if (verdict === 'early') this.#isPressing ||= conflict.locks === Overlap.possible || isOfQueue(conflict);
+      else if (verdict === 'wait') this.#isPressing ||= now - holder.changedAt < slice;
+    }
+    request.rival = open.size === 0 ? this.#rivalOf(request, round) : undefined;
+    if (open.size === 0 && request.rival === undefined) return this.#grant(entry, now);
+    request.stuckAt = [...open].flatMap(([holder, verdict]) =>
+      verdict === 'locked' || now - holder.times.active > ENDURANCE * patience ? conflicts.get(holder)!.wanted : [],
+    );
+    this.#order(open, now);
+    this.#explain(request, open, round);
+  }
+
+  /** Stand-ins are costly, so none is made while the request has to wait for some holder anyway. */
+  #order(open: ReadonlyMap<Entry, Verdict>, now: number): void {
+    const verdicts = new Set(open.values());
+    if (verdicts.has('early')) return;
+    const type = verdicts.has('recall') || verdicts.has('wait') ? 'recall' : 'share';
+    for (const [holder, verdict] of open) {
+      if (verdict !== type || now - holder.orderedAt < this.#settings.resendAfter) continue;
+      holder.orderedAt = now;
+      this.#tell(holder, type);
+    }
+  }
+
+  #explain(request: Request, open: ReadonlyMap<Entry, Verdict>, { now, waits }: Round): void {
+    const { entry, wanted, conflicts, rival } = request;
+    const locked = [...open.keys()].filter((holder) => open.get(holder) === 'locked');
+    const refuser = locked.find((holder) => conflicts.get(holder)!.wanted.some(({ policy }) => policy === 'nowait'));
+    if (refuser === undefined && now - request.explainedAt < this.#settings.resendAfter / 2) return;
+    request.explainedAt = now;
+    const holders = new Set([refuser ?? [], locked, [...open.keys()], rival?.entry ?? []].flat());
+    const blockers = [...holders].slice(0, MOST_BLOCKERS).map((holder): Blocker => {
+      const { gid, backend } = holder.claim;
+      const table = (conflicts.get(holder)?.wanted ?? wanted).at(0)?.table ?? '';
+      return { gid, backend, table, mayDeadlock: locked.includes(holder) && waits.leads(gid, entry.claim.gid) };
+    });
+    if (refuser !== undefined) this.#requests.delete(entry);
+    this.#tell(entry, refuser === undefined ? 'wait' : 'refuse', blockers);
+  }
+
+  /** Nodes take turns at a scope. A turn admits all of a node's requests that are waiting when it begins. */
+  #rivalOf(request: Request, { now, requests, turns, queues }: Round): Request | undefined {
+    const { node, claim } = request.entry;
+    if (turns.some((turn) => turn.entry.node === node && meeting(turn, request) !== Overlap.none)) return undefined;
+    let isFirst = true;
+    for (const earlier of requests) {
+      if (earlier === request) break;
+      if (!this.#requests.has(earlier.entry) || !this.#precedes(earlier, request, now)) continue;
+      if (!queues.leads(earlier.entry.claim.gid, claim.gid)) return earlier;
+      isFirst = false;
+    }
+    if (isFirst) turns.push(request);
+    return undefined;
+  }
+
+  #precedes(earlier: Request, request: Request, now: number): boolean {
+    const { slice, patience } = this.#settings.lease;
+    const { node, claim, times } = request.entry;
+    if (earlier.entry.node === node || now - earlier.entry.times.asked < slice) return false;
+    const overlap = meeting(earlier, request);
+    if (overlap === Overlap.none || (overlap === Overlap.weak && now - times.asked > ENDURANCE * patience))
+      return false;
+    if (earlier.stuckAt.length > 0 && overlapOfAll(earlier.stuckAt, request.wanted) !== Overlap.certain) return false;
+    const isImpatient =
+      overlap !== Overlap.weak && request.wanted.some(neverWaits)
+        ? !earlier.wanted.some(neverWaits)
+        : claim.isUrgent && overlap !== Overlap.certain;
+    return !isImpatient || now - times.asked < patience / HASTE;
+  }
+
+  #grant(entry: Entry, now: number): void {
+    grant(entry.claim);
+    entry.granted = entry.claim.request;
+    entry.times.active = now;
+    entry.orderedAt = -Infinity;
+    this.#requests.delete(entry);
+    for (const request of this.#requests.values()) compare(request, entry, now);
+    this.#tell(entry, 'grant');
+  }
+
+  #tell({ node, claim: { gid, request } }: Entry, type: Ruling['type'], blockers?: readonly Blocker[]): void {
+    this.#rule(node, { type, gid, request, blockers });
+  }
+}
+
+/** Records whether the request conflicts with what the holder has now. */
+function compare({ entry, wanted, conflicts }: Request, holder: Entry, now: number): void {
+  if (holder.node === entry.node || holder.claim.database !== entry.claim.database) return;
+  const conflict = conflictOf(wanted, holder.claim, conflicts.get(holder)?.since ?? now);
+  if (conflict === undefined) conflicts.delete(holder);
+  else conflicts.set(holder, conflict);
+}
+
+const meeting = (a: Request, b: Request): Overlap =>
+  a.entry.claim.database === b.entry.claim.database ? overlapOfAll(a.wanted, b.wanted) : Overlap.none;

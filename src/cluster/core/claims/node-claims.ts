@@ -1,0 +1,178 @@
+import type { Home } from '../../../commit/core/home.ts';
+import type { LogState } from '../../../commit/core/log-state.ts';
+import type { ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
+import type { Epoch, Gid, NodeId } from '../../../runtime/ids.ts';
+import type { Wait } from '../long-transactions.ts';
+import { Arbiter } from './arbiter.ts';
+import type { ClaimSettings } from './claim-table.ts';
+import { before, HASTE, type ClaimsMessage, type RulingsMessage } from './claim.ts';
+import { OwnClaim, type ClaimEffect, type OwnClaimView } from './own-claim.ts';
+
+type Message = ClaimsMessage | RulingsMessage;
+
+/** A statement runs without its scopes when the arbiter has been silent for so many times `heartbeat.timeout`. */
+const LONGEST_SILENCE = 6;
+
+export interface NodeClaimsView extends Pick<OwnClaimView, 'shareLocks'> {
+  /** 0 while this node is no member. */
+  readonly epoch: () => Epoch;
+  readonly acceptsWrites: () => boolean;
+  readonly logState: () => Pick<LogState, 'home' | 'members'>;
+  /** The waits on the servers of all members. */
+  readonly waits: () => readonly Wait[];
+  readonly emit: (effect: ClaimEffect | { type: 'send'; to: NodeId; message: Message }) => void;
+}
+
+/** Reports the claims of this node's transactions to the arbiter, which runs here while this node holds the lease. */
+export class NodeClaims {
+  readonly #settings: ClaimSettings;
+  readonly #view: NodeClaimsView;
+  readonly #claimView: OwnClaimView;
+  readonly #own = new Map<Gid, OwnClaim>();
+  readonly #changed = new Set<Gid>();
+  #arbiter: Arbiter | undefined;
+  #home: Home | undefined;
+  #epoch = 0 as Epoch;
+  #serial = 0;
+  /** When this term's arbiter was last sent all claims. */
+  #completeAt: number | undefined;
+  #isAsked = false;
+  #heardAt = 0;
+  #now = 0;
+
+  constructor(settings: ClaimSettings, view: NodeClaimsView) {
+    this.#settings = settings;
+    this.#view = view;
+    this.#claimView = { shareLocks: view.shareLocks, emit: view.emit, changed: (gid) => this.#changed.add(gid) };
+  }
+
+  get arbiter(): Pick<Arbiter, 'isPressing' | 'loneWriter'> | undefined {
+    return this.#active;
+  }
+
+  get #active(): Arbiter | undefined {
+    return this.#home?.node === this.#settings.self && this.#arbiter?.term === this.#home.term
+      ? this.#arbiter
+      : undefined;
+  }
+
+  get(gid: Gid): OwnClaim | undefined {
+    return this.#own.get(gid);
+  }
+
+  get gids(): Iterable<Gid> {
+    return this.#own.keys();
+  }
+
+  onStep(transaction: LeaseRequest, step: ClaimStep, now: number): void {
+    const { gid } = transaction;
+    if (step.type === 'ask' && !this.#own.has(gid)) this.#own.set(gid, new OwnClaim(transaction, this.#claimView, now));
+    this.#own.get(gid)?.onStep(step, now);
+  }
+
+  end(gid: Gid, now: number): void {
+    this.#own.get(gid)?.admit(false, now);
+    if (this.#own.delete(gid)) this.#changed.add(gid);
+  }
+
+  get #waiting(): OwnClaim[] {
+    return [...this.#own.values()].filter(({ claim }) => claim.wanted !== undefined);
+  }
+
+  /** The waits for scopes that a search for deadlocks must follow. */
+  get waits(): Wait[] {
+    return this.#waiting.flatMap(({ claim, blockers }) =>
+      blockers.filter(({ mayDeadlock }) => mayDeadlock).map(({ gid }): Wait => [claim.gid, gid]),
+    );
+  }
+
+  /** True if the arbiter may need to know who waits for whom on this node's server. */
+  isStalled(now: number): boolean {
+    const { patience } = this.#settings.lease;
+    return [...this.#own.values()].some(({ claim, times, isRecalled }) =>
+      claim.wanted === undefined
+        ? isRecalled && now - times.active > patience / HASTE
+        : now - times.asked > patience / 2,
+    );
+  }
+
+  onMessage(from: NodeId, message: Message, now: number): void {
+    if (message.t === 'claims') return this.#arbiterFor(message)?.onClaims(from, message, now);
+    if (from !== this.#home?.node || message.term !== this.#home.term) return;
+    this.#heardAt = now;
+    this.#isAsked ||= message.wantsAll;
+    for (const ruling of message.rulings) this.#own.get(ruling.gid)?.onRuling(ruling, now);
+  }
+
+  /** The sender may have read more of the log than this node. */
+  #arbiterFor({ term }: ClaimsMessage): Arbiter | undefined {
+    if (this.#arbiter?.term === term) return this.#arbiter;
+    if (term < (this.#arbiter?.term ?? this.#home?.term ?? 0)) return undefined;
+    return (this.#arbiter = new Arbiter(term, this.#settings, {
+      members: () => this.#view.logState().members,
+      waits: this.#view.waits,
+      send: (to, message) => this.#send(to, message),
+    }));
+  }
+
+  tick(now: number): void {
+    const { resendAfter, heartbeatTimeout } = this.#settings;
+    for (const own of this.#own.values()) own.tick(now, heartbeatTimeout);
+    const longest = this.#view.acceptsWrites() ? LONGEST_SILENCE * heartbeatTimeout : heartbeatTimeout;
+    for (const own of this.#waiting) {
+      if (now - Math.max(own.times.asked, this.#heardAt) > longest) own.admit(false, now);
+      // The request or its grant may have been lost.
+      else if (now - Math.max(own.times.asked, this.#completeAt ?? 0) >= resendAfter) this.#isAsked = true;
+    }
+  }
+
+  /** To be called after every event. */
+  advance(now: number): void {
+    this.#now = now;
+    this.#followLog(now);
+    do {
+      if (this.#hasNews) this.#report(now);
+      this.#active?.advance(now);
+    } while (this.#hasNews);
+  }
+
+  get #hasNews(): boolean {
+    return this.#isAsked || this.#changed.size > 0;
+  }
+
+  #followLog(now: number): void {
+    const { home } = this.#view.logState();
+    const epoch = this.#view.epoch();
+    // The transactions of an earlier epoch cannot commit.
+    if (epoch !== this.#epoch || epoch === 0) for (const gid of this.gids) this.end(gid, now);
+    if (epoch === this.#epoch && home?.term === this.#home?.term && home?.node === this.#home?.node) return;
+    if (home?.term !== this.#arbiter?.term) this.#arbiter = undefined;
+    this.#epoch = epoch;
+    this.#home = home;
+    this.#completeAt = undefined;
+    this.#isAsked = this.#own.size > 0;
+  }
+
+  #report(now: number): void {
+    const isComplete = this.#isAsked || this.#completeAt === undefined;
+    const gids = [...(isComplete ? this.#own : this.#changed).keys()];
+    this.#changed.clear();
+    this.#isAsked = false;
+    if (this.#home === undefined) return;
+    if (isComplete) this.#completeAt = now;
+    const open = gids.flatMap((gid) => this.#own.get(gid) ?? []);
+    this.#send(this.#home.node, {
+      t: 'claims',
+      term: this.#home.term,
+      serial: ++this.#serial,
+      isComplete,
+      claims: open.map(({ claim, times }) => [{ ...claim }, before(now, times)]),
+      ended: gids.filter((gid) => !this.#own.has(gid)),
+    });
+  }
+
+  #send(to: NodeId, message: Message): void {
+    if (to === this.#settings.self) this.onMessage(to, message, this.#now);
+    else this.#view.emit({ type: 'send', to, message });
+  }
+}

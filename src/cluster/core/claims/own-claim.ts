@@ -1,0 +1,191 @@
+import type { ClaimNotice, ClaimStep, LeaseRequest } from '../../../ports/lease.ts';
+import type { Gid } from '../../../runtime/ids.ts';
+import { withScopes, type Scope } from '../../../sql/core/scopes.ts';
+import type { UnlistedLocks } from '../long-transactions.ts';
+import { grant, type Blocker, type Claim, type ClaimTimes, type Ruling } from './claim.ts';
+
+export type ClaimEffect =
+  | { readonly type: 'claim-notice'; readonly gid: Gid; readonly notice: ClaimNotice }
+  | { readonly type: 'lease-contested'; readonly gid: Gid };
+
+export interface OwnClaimView {
+  /** Starts to lock the transaction's rows and tables on the other members. The answer is `onShared`. */
+  readonly shareLocks: (gid: Gid) => void;
+  /** The arbiter must be told. */
+  readonly changed: (gid: Gid) => void;
+  readonly emit: (effect: ClaimEffect) => void;
+}
+
+/** The claim of one of this node's transactions, between its session and the arbiter. */
+export class OwnClaim {
+  readonly claim: Claim;
+  readonly times: ClaimTimes;
+  blockers: readonly Blocker[] = [];
+  readonly #view: OwnClaimView;
+  #granted = 0;
+  #isRecalled = false;
+  #isCommitting = false;
+  /** `queued`: it waits in a lock queue of its server. */
+  #migration: 'polling' | 'queued' | undefined;
+  /** While stand-ins are made. `kept`: the scopes in which it may take locks that the list lacks. */
+  #sharing: { kept: readonly Scope[]; isCurrent: boolean } | undefined;
+  #sharedAt = -Infinity;
+
+  constructor({ gid, database, backend }: LeaseRequest, view: OwnClaimView, now: number) {
+    this.claim = {
+      gid,
+      database,
+      backend,
+      held: [],
+      request: 0,
+      wanted: undefined,
+      running: undefined,
+      standIns: 'none',
+      isLong: false,
+      isUrgent: false,
+    };
+    this.times = { began: now, asked: now, active: now };
+    this.#view = view;
+  }
+
+  get isRecalled(): boolean {
+    return this.#isRecalled;
+  }
+
+  /** True if it is no migration that has its scope or waits for it. */
+  get isAway(): boolean {
+    return this.#migration === undefined && this.claim.wanted === undefined;
+  }
+
+  #change(change: Partial<Claim>): void {
+    Object.assign(this.claim, change);
+    this.#view.changed(this.claim.gid);
+  }
+
+  #notify(notice: ClaimNotice): void {
+    this.#view.emit({ type: 'claim-notice', gid: this.claim.gid, notice });
+  }
+
+  onStep(step: ClaimStep, now: number): void {
+    switch (step.type) {
+      case 'ask':
+        this.times.asked = now;
+        this.blockers = [];
+        return this.#change({ request: step.request, wanted: step.scopes, isUrgent: false });
+      case 'hurry':
+        return this.#change({ isUrgent: true });
+      case 'withdraw':
+        return this.#change({ wanted: undefined });
+      case 'running':
+        // A report that has crossed a grant lacks its statement.
+        if (step.granted !== this.#granted || this.#isCommitting) return;
+        if (this.#sharing !== undefined) this.#sharing.isCurrent = false;
+        return this.#change({ running: step.scopes, standIns: 'none' });
+    }
+  }
+
+  onRuling({ type, request, blockers = [] }: Ruling, now: number): void {
+    if (type === 'recall' || type === 'share') return this.#giveWay(type, now);
+    if (request !== this.claim.request || this.claim.wanted === undefined) return;
+    this.blockers = blockers;
+    if (type === 'grant') this.admit(true, now);
+    if (type !== 'refuse') return;
+    this.#change({ wanted: undefined });
+    this.#notify({ type: 'refused', request, table: blockers.at(0)?.table ?? '' });
+  }
+
+  /** Lets the waiting statement run. `isHeld` is false if no arbiter has agreed. */
+  admit(isHeld: boolean, now: number): void {
+    const { wanted, request, gid } = this.claim;
+    if (wanted === undefined) return;
+    if (this.#sharing !== undefined) this.#sharing = { kept: withScopes(this.#sharing.kept, wanted), isCurrent: false };
+    grant(this.claim);
+    this.#granted = request;
+    this.#isRecalled = false;
+    this.times.active = now;
+    if (!isHeld) this.#view.changed(gid);
+    this.#notify({ type: 'granted', request, isHeld });
+  }
+
+  #giveWay(order: 'recall' | 'share', now: number): void {
+    const { gid, held, running, standIns } = this.claim;
+    // Its replays take the locks.
+    if (this.#isCommitting) return this.#change({ running: held, standIns: 'current' });
+    if (this.#migration === 'queued') {
+      this.migrate(now);
+      this.#view.emit({ type: 'lease-contested', gid });
+    } else if (order === 'recall' && !this.#isRecalled) {
+      this.#isRecalled = true;
+      this.#notify({ type: 'recalled' });
+    } else if (order === 'share' && running !== undefined && standIns === 'none' && this.#sharing === undefined) {
+      this.#sharing = { kept: running, isCurrent: true };
+      this.#sharedAt = now;
+      this.#migration = undefined;
+      this.#view.shareLocks(gid);
+    }
+  }
+
+  /** The stand-ins replace its scopes, as far as they can. `unlisted` is undefined if some member has none. */
+  onShared(unlisted: UnlistedLocks | undefined, now: number): void {
+    const sharing = this.#sharing;
+    this.#sharing = undefined;
+    this.#sharedAt = now;
+    if (sharing === undefined) return;
+    if (this.#isCommitting) return this.#giveWay('share', now);
+    if (unlisted === undefined) return this.#change({ standIns: sharing.isCurrent ? 'failed' : 'none' });
+    const lasts = ({ table, mode }: Scope): boolean =>
+      (mode === 'key' ? unlisted.written : unlisted.whole).includes(table);
+    const held = withScopes(this.claim.held.filter(lasts), sharing.kept);
+    this.#change({ held, standIns: sharing.isCurrent ? 'current' : 'none', isLong: true });
+  }
+
+  /** A list of locks that takes `timeout` milliseconds counts as failed for now. A failure is forgotten as late. */
+  tick(now: number, timeout: number): void {
+    if (now - this.#sharedAt < timeout) return;
+    const { standIns, running } = this.claim;
+    if (this.#sharing === undefined) {
+      if (standIns === 'failed') this.#change({ standIns: 'none' });
+    } else if (standIns === 'none' && running !== undefined) this.#change({ standIns: 'failed' });
+  }
+
+  /** A replay has met one of its locks, which a statement must have taken after the last list. */
+  blocksReplay(): void {
+    if (this.claim.standIns === 'current' && !this.#isCommitting) this.#change({ standIns: 'none' });
+  }
+
+  committing(now: number): void {
+    this.#isCommitting = true;
+    this.times.active = now;
+    if (this.#isRecalled) this.#giveWay('recall', now);
+  }
+
+  /** Its replay waits for a session, which no search for deadlocks sees. So nobody may wait for it without a limit. */
+  replayWaits(): void {
+    const held = this.claim.held.map((scope) => ({ ...scope, isExact: false }));
+    this.#change({ held, running: held, standIns: 'current' });
+  }
+
+  // ---- migrations (docs/internals/migrations.md)
+
+  migrate(now: number): void {
+    if (this.#migration === 'polling') return;
+    this.#migration = 'polling';
+    this.times.active = now;
+    this.#change({ isLong: false });
+  }
+
+  setQueued(isQueued: boolean, now: number): void {
+    if (!isQueued) {
+      if (this.#migration === 'queued') this.migrate(now);
+    } else if (this.#isRecalled) this.#view.emit({ type: 'lease-contested', gid: this.claim.gid });
+    else {
+      this.#migration = 'queued';
+      this.#change({ isLong: true });
+    }
+  }
+
+  suspend(): void {
+    this.#migration = undefined;
+    this.#change({ isLong: true });
+  }
+}

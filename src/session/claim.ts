@@ -1,0 +1,126 @@
+import type { ClaimHandle, ClaimNotice, Claims, LeaseRequest } from '../ports/lease.ts';
+import { missingScopes, withScopes, type Equality, type Scope } from '../sql/core/scopes.ts';
+
+const joined = (scopes: readonly Scope[], added: readonly Scope[]): readonly Scope[] =>
+  withScopes(scopes, missingScopes(scopes, added));
+
+const rowOf = ({ table, equalities }: Scope): string => JSON.stringify([table, equalities]);
+
+/** A session's end of its transaction's claim to scopes of the write lease (docs/internals/lease.md). */
+export class SessionClaim {
+  /** The scopes in which FETCH or COMMIT may take locks. */
+  deferred: readonly Scope[] = [];
+  /** The table for which the waiting statement's NOWAIT has failed. */
+  refusedIn: string | undefined;
+  readonly #handle: ClaimHandle;
+  readonly #wake: () => void;
+  /** What its statements may lock without asking. */
+  #held: readonly Scope[] = [];
+  #wanted: readonly Scope[] | undefined;
+  #running: readonly Scope[] = [];
+  /** The result of the last lookup. The next statements often name the same rows. */
+  #otherKeys: ReadonlyMap<string, readonly Equality[]> | undefined;
+  #requests = 0;
+  #granted = 0;
+  #isRecalled = false;
+  #isAsking = false;
+
+  constructor(claims: Pick<Claims, 'open'>, transaction: LeaseRequest, wake: () => void) {
+    this.#handle = claims.open(transaction, (notice) => this.#onNotice(notice));
+    this.#wake = wake;
+  }
+
+  get isWaiting(): boolean {
+    return this.#wanted !== undefined;
+  }
+
+  /** True if none of its requests has been granted yet. */
+  get isNew(): boolean {
+    return this.#granted === 0;
+  }
+
+  get isRecalled(): boolean {
+    return this.#isRecalled;
+  }
+
+  /** Returns true if a statement with these scopes may run now. Otherwise the session is woken to try again. */
+  take(scopes: readonly Scope[]): boolean {
+    while (!this.isWaiting && this.refusedIn === undefined) {
+      const missing = missingScopes(this.#held, scopes);
+      if (missing.length === 0) {
+        const deferred = scopes.filter(({ isDeferred }) => isDeferred === true);
+        this.deferred = joined(this.deferred, deferred);
+        this.#running = joined(this.#running, scopes);
+        return true;
+      }
+      this.#ask(missing);
+    }
+    return false;
+  }
+
+  #ask(missing: readonly Scope[]): void {
+    const scopes = missing.map((scope) => {
+      const otherKeys = scope.mode === 'key' ? undefined : this.#otherKeys?.get(rowOf(scope));
+      return otherKeys === undefined ? scope : { ...scope, otherKeys };
+    });
+    this.#wanted = scopes;
+    this.#isAsking = true;
+    this.#handle.step({ type: 'ask', request: ++this.#requests, scopes });
+    this.#isAsking = false;
+  }
+
+  /** The scopes that it waits for, and whose other keys it does not know. */
+  get unexplored(): readonly Scope[] {
+    return this.#wanted?.filter(({ otherKeys }) => otherKeys === undefined) ?? [];
+  }
+
+  /** Replaces the waiting request by one with the other keys of these scopes. */
+  refine(found: readonly (readonly [Scope, readonly Equality[]])[]): void {
+    if (found.length === 0) return;
+    this.#otherKeys = new Map(found.map(([scope, keys]) => [rowOf(scope), keys]));
+    if (this.#wanted !== undefined) this.#ask(this.#wanted);
+  }
+
+  /** The statements that it has let run are over. */
+  settle(): void {
+    if (this.#running.length === 0) return;
+    this.#running = [];
+    if (this.#isRecalled) this.#report();
+  }
+
+  hurry(): void {
+    this.#handle.step({ type: 'hurry' });
+  }
+
+  /** The statement that has waited will not run. */
+  withdraw(): void {
+    const { isWaiting } = this;
+    this.#wanted = this.refusedIn = undefined;
+    if (isWaiting) this.#handle.step({ type: 'withdraw' });
+  }
+
+  end(): void {
+    // A later step would open the claim again.
+    this.#isRecalled = false;
+    this.#wanted = undefined;
+    this.#handle.end();
+  }
+
+  #report(): void {
+    this.#handle.step({ type: 'running', granted: this.#granted, scopes: this.#running });
+  }
+
+  #onNotice(notice: ClaimNotice): void {
+    if (notice.type === 'recalled') {
+      this.#held = [];
+      this.#isRecalled = true;
+      return this.#report();
+    }
+    if (notice.type === 'granted') [this.#granted, this.#isRecalled] = [notice.request, false];
+    if (notice.request !== this.#requests || this.#wanted === undefined) return;
+    if (notice.type === 'granted') this.#held = withScopes(this.#held, this.#wanted);
+    else this.refusedIn = notice.table;
+    this.#wanted = undefined;
+    if (!this.#isAsking) this.#wake();
+  }
+}

@@ -1,0 +1,33 @@
+import type { PgError } from '../../runtime/errors.ts';
+import type { Style } from '../backend/injected.ts';
+import { answered } from '../context.ts';
+import type { Context, Procedure } from '../context.ts';
+import { endsWait } from './timeouts.ts';
+
+const SAVEPOINT = 'SAVEPOINT "multimaster keys"';
+
+/**
+ * Looks up the other unique keys of the rows that a statement waits for, because an application may lock a row by name
+ * and write it by ID. The client's own session does that, so its waits tell it nothing about rows that it may not read.
+ * Returns the error that ends the wait, if any.
+ */
+export function* findOtherKeys(context: Context, style: Style): Procedure<PgError | undefined> {
+  const { claim, analysis } = context.transaction;
+  if (claim === undefined || context.isSerializable || context.link.encoding !== 'UTF8') return undefined;
+  const lookups = claim.unexplored.flatMap((scope) => {
+    const lookup = analysis?.analyzer?.lookupOf(scope);
+    return lookup === undefined ? [] : { scope, ...lookup };
+  });
+  if (lookups.length === 0) return undefined;
+  context.willRun(false, false, []);
+  const saved = context.injectFixed(style, SAVEPOINT);
+  const queries = lookups.map(({ sql }) => context.inject(style, sql));
+  // The rollback releases the table locks, for which a migration might wait.
+  const ended = ['ROLLBACK TO', 'RELEASE'].map((command) => context.injectFixed(style, `${command} ${SAVEPOINT}`));
+  yield* answered(...ended);
+  const error = [saved, ...queries, ...ended].find(({ failed }) => failed !== undefined)?.error;
+  if (context.link.status !== 'T' || (error !== undefined && endsWait(error))) return error;
+  // After any other error, such as a missing privilege, the statement waits for its wider scope.
+  claim.refine(lookups.flatMap(({ scope, read }, at) => queries[at].rows.map((row) => [scope, read(row)] as const)));
+  return undefined;
+}

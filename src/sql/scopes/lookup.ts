@@ -1,0 +1,38 @@
+import { plainLiteral, quote } from '../../runtime/sql-text.ts';
+import type { Equality, Scope } from '../core/scopes.ts';
+import type { Tables } from './tables.ts';
+import { Values } from './values.ts';
+
+/** A query for the other unique keys of the row that a scope names. It is for a session whose encoding is UTF8. */
+export interface Lookup {
+  readonly sql: string;
+  readonly read: (row: readonly (string | null)[]) => Equality[];
+}
+
+const CONSTANTS = new Values([], [], { encoding: 'UTF8', standardStrings: true }, new Map());
+
+/** Undefined unless the scope names one row of a table that has other keys, and no policy for the query to run. */
+export function lookupOf(tables: Tables, scope: Scope): Lookup | undefined {
+  const named = tables.named('', scope.table);
+  if (scope.mode === 'key' || named.length !== 1 || named[0].relation.hasRowSecurity) return undefined;
+  const [{ relation, columns, keys }] = named;
+  const given = new Map(scope.equalities.filter(([, values]) => values.length === 1));
+  const key = keys.find((one) => one.isExact && one.columns.every((name) => given.has(name)));
+  const others = [...new Set(keys.flatMap((one) => one.columns))].filter(
+    (name) => !given.has(name) && columns.get(name)?.kind !== undefined,
+  );
+  if (key === undefined || others.length === 0) return undefined;
+  const conditions = key.columns.map((name) => `${quote(name)} = ${plainLiteral(given.get(name)![0])}`);
+  const table = `${quote(relation.schema)}.${quote(relation.name)}`;
+  return {
+    sql: `SELECT ${others.map(quote).join(', ')} FROM ${table} WHERE ${conditions.join(' AND ')}`,
+    read: (row) =>
+      others.flatMap((name, at): Equality[] => {
+        const field = row[at];
+        if (field === null) return [[name, []]];
+        const text = Buffer.from(field).toString('latin1');
+        const [value] = CONSTANTS.of({ type: 'constant', text, kind: columns.get(name)?.kind });
+        return typeof value === 'string' ? [[name, [value]]] : [];
+      }),
+  };
+}

@@ -1,0 +1,72 @@
+import type { SimNode } from './node.ts';
+import { Violation } from './trace.ts';
+import type { World } from './world.ts';
+
+/** The simulation runs until each condition holds. lease-clients.ts checks that no two transactions have one row. */
+type Steps = Iterable<readonly [what: string, isSo: () => boolean]>;
+type Scenario = (world: World, one: SimNode, other: SimNode) => Steps;
+
+function* holding(node: SimNode, key: string, isVague = false): Steps {
+  node.leases.runLong([key], Infinity, isVague);
+  yield [`a transaction has row ${key}`, () => node.leases.holds(key)];
+}
+
+function* outlastingThePatience({ loop, settings }: World): Steps {
+  const end = loop.now + 4 * settings.lease.patience;
+  yield ['time passes', () => loop.now >= end];
+}
+
+function* unrelatedRows({ counts }: World, one: SimNode, other: SimNode): Steps {
+  const lists = counts.get('list-locks');
+  yield* holding(one, 'a');
+  yield* holding(other, 'b');
+  if (counts.get('list-locks') !== lists) throw new Violation('scopes', 'a transaction has waited for another row');
+  for (const node of [one, other]) node.leases.endAll();
+}
+
+function* manyWaiters(world: World, one: SimNode): Steps {
+  yield* holding(one, 'a');
+  for (const node of world.nodes) if (node !== one) node.leases.runLong(['a'], 30);
+  yield* outlastingThePatience(world);
+  one.leases.endAll();
+}
+
+function* newKeys(_world: World, one: SimNode, other: SimNode): Steps {
+  one.leases.runLong(['new a', 'new b']);
+  other.leases.runLong(['new b', 'new a']);
+  yield ['a deadlock over new keys ends', () => !one.leases.busy || !other.leases.busy];
+}
+
+function* failedStandIn(world: World, one: SimNode, other: SimNode): Steps {
+  other.leases.canStandIn = false;
+  yield* manyWaiters(world, one);
+  other.leases.canStandIn = true;
+}
+
+/** Each has the whole table in turn, and the first comes back for the row that the second has taken. */
+function* wideScopes(world: World, one: SimNode, other: SimNode): Steps {
+  one.leases.runLong(['a', 'b'], undefined, true);
+  yield ['the first has its row', () => one.leases.holds('a')];
+  yield* holding(other, 'b', true);
+  yield* outlastingThePatience(world);
+  other.leases.endAll();
+}
+
+function* newArbiter(world: World, one: SimNode): Steps {
+  yield* holding(one, 'new a');
+  for (const node of world.nodes) if (node !== one) node.leases.runLong(['new a'], 5);
+  for (let moves = 0; moves < 2; moves++) {
+    const term = one.core.logState.home?.term;
+    for (const node of world.nodes) node.feed({ type: 'lease-yield' });
+    yield ['the lease moves', () => world.nodes.every(({ core }) => core.logState.home?.term !== term)];
+  }
+  one.leases.endAll();
+}
+
+const SCENARIOS: readonly Scenario[] = [unrelatedRows, manyWaiters, newKeys, failedStandIn, wideScopes, newArbiter];
+
+/** Each seed plays one of them after the faults have ended. */
+export function* scopeScenario(world: World, one: SimNode, other: SimNode): Steps {
+  yield* SCENARIOS[world.seed % SCENARIOS.length](world, one, other);
+  yield ['the transactions with scopes end', () => world.nodes.every((node) => !node.leases.busy)];
+}
