@@ -7,6 +7,7 @@ import { GID_PREFIX, SEQUENCES_PREFIX } from '../postgres/message-prefixes.ts';
 import { prepareAndCommit } from '../postgres/own-commit.ts';
 import type { Gid } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
+import { inTurn } from './allocation-turn.ts';
 
 /** Milliseconds for which `keep` keeps a connection open. */
 const KEPT_FOR = 60_000;
@@ -19,7 +20,7 @@ const PASSES = /^(?:40|55P03|42P01|57|08|25006)/;
 const NO_CLAIMS: SequenceClaims = { told: undefined, lost: undefined, due: [], apart: [] };
 
 export interface ClaimWriterOptions {
-  readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin'>;
+  readonly commits: Pick<Commits, 'refusal' | 'allocate' | 'begin' | 'lease'>;
   readonly objects: Pick<ServerObjects, 'ownWrite'>;
   readonly carry: (gid: Gid, claims: string) => string;
   readonly connect: (database: string) => Promise<ControlClient>;
@@ -97,7 +98,11 @@ export class ClaimWriter {
   }
 
   /** One attempt of `write`, inside a task. Rejects if it fails. */
-  async commit(client: ControlClient, database: string, { sql, values }: ClaimCall): Promise<SequenceClaims> {
+  commit(client: ControlClient, database: string, call: ClaimCall): Promise<SequenceClaims> {
+    return inTurn(this.#options.commits, database, () => this.#commit(client, database, call));
+  }
+
+  async #commit(client: ControlClient, database: string, { sql, values }: ClaimCall): Promise<SequenceClaims> {
     const { commits, carry } = this.#options;
     try {
       await client.ask('BEGIN');

@@ -23,7 +23,7 @@ function keeperOf(objects: Databases): [SequenceKeeper, string[]] {
     nodes: () => [],
     isDue: () => true,
     carry: unused,
-    commits: { refusal: () => undefined, allocate: unused, begin: unused },
+    commits: { lease: {} as never, refusal: () => undefined, allocate: unused, begin: unused },
     connect: (database) => {
       tried.push(database);
       return Promise.reject(new Error('no server'));
