@@ -119,7 +119,14 @@ describe('a node whose memory is not its own', () => {
       await back(2);
       await refusedWith(3, 'other-node');
       await cluster.dev('kill', '3', 'proxy');
+      // As if node 2 had been extending a block of a sequence when it was copied.
+      await direct(
+        3,
+        `BEGIN; SET LOCAL session_replication_role = replica; UPDATE multimaster.sequence_run SET first = first;
+         PREPARE TRANSACTION 'pgmm:dev:2:1:zz:1'`,
+      );
       expect(await adopt(cluster, 3)).toContain('a copy of node 2');
+      expect((await direct(3, `SELECT FROM pg_prepared_xacts WHERE gid LIKE '%:zz:1'`)).rowCount).toBe(0);
       await cluster.dev('start', '3', 'proxy');
       await back(3);
       await write(3);

@@ -14,11 +14,13 @@ import { OwnSequences } from '../../sequences/own-sequences.ts';
 
 const APPLICATION_NAME = 'pgmm adopt';
 
+/** These transactions are in no group. They would block the start of this node, which alone can end them. */
 const MOVING_SEQUENCES = `
 SELECT p.gid FROM pg_catalog.pg_prepared_xacts p
 JOIN pg_catalog.pg_locks x ON x.transactionid = p.transaction AND x.pid IS NULL
-JOIN pg_catalog.pg_locks l ON l.virtualtransaction = x.virtualtransaction AND l.mode = 'ShareRowExclusiveLock'
-JOIN pg_catalog.pg_sequence s ON s.seqrelid = l.relation`;
+JOIN pg_catalog.pg_locks l ON l.virtualtransaction = x.virtualtransaction
+WHERE l.mode = 'ShareRowExclusiveLock' AND l.relation IN (SELECT seqrelid FROM pg_catalog.pg_sequence)
+  OR l.mode = 'RowExclusiveLock' AND l.relation = pg_catalog.to_regclass('multimaster.sequence_run')`;
 
 /**
  * An operator's word that this PostgreSQL, or an empty decision log, is from now on this node's; with the proxy
@@ -79,7 +81,7 @@ export async function takeIn(config: Config, lostLog: boolean, dryRun = false): 
  * none: what the log commits of them is fetched as a whole, and until then they would only stand in the way, of new
  * replication slots above all. The other node's own stay: the copy may have been made between two commits of a group,
  * of which the rest is to follow (docs/internals/groups.md). What its clients have prepared themselves is in no group,
- * and may stay for days: that goes too. So does a transaction that moves a sequence to the other node's block.
+ * and may stay for days: that goes too. So does a transaction that changes the other node's place in a sequence.
  */
 async function dropPrepared(config: Config, copied: number): Promise<void> {
   for (const { name: database } of await readDatabases(config)) {
