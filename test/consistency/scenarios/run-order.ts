@@ -90,11 +90,11 @@ class Runner {
     return this.#running === undefined;
   }
 
-  /** Whether its statement waits for a lock, in PostgreSQL or as a migration in the proxy. */
+  /** Whether its statement waits for a lock, in PostgreSQL or in the proxy. */
   async waits(): Promise<boolean> {
     if (this.isIdle) return false;
     const { rows } = await this.#seat.observer.query<{ waits: boolean }>(
-      `SELECT wait_event_type = 'Lock' OR query LIKE '%: waiting for a table lock */%' AS waits
+      `SELECT wait_event_type = 'Lock' OR query LIKE '/*% waiting for a %*/%' AS waits
        FROM pg_stat_activity WHERE pid = $1`,
       [this.#seat.pid],
     );
