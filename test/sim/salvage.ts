@@ -11,13 +11,19 @@ const decoder = new TextDecoder();
 /** Older entries were checked before. */
 const RECENT = 30;
 
+/** Every check reads the whole log. */
+const commands = new WeakMap<Uint8Array, LogCommand>();
+
+function commandOf(payload: Uint8Array): LogCommand | undefined {
+  if (payload.length === 0) return undefined;
+  if (!commands.has(payload)) commands.set(payload, JSON.parse(decoder.decode(payload)) as LogCommand);
+  return commands.get(payload);
+}
+
 export function checkSalvage(node: SimNode, oracle: Oracle): void {
   const { id, postgres, storage, core } = node;
   if (postgres.prepared.size === 0) return;
-  const entries = storage.durable.entries.map(({ index, payload }) => ({
-    index,
-    command: payload.length === 0 ? undefined : (JSON.parse(decoder.decode(payload)) as LogCommand),
-  }));
+  const entries = storage.durable.entries.map(({ index, payload }) => ({ index, command: commandOf(payload) }));
   const plan = planSalvage({
     entries,
     parked: [],
