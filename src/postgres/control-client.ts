@@ -6,14 +6,14 @@ import { asPgError } from './errors.ts';
 import { beginOwnSession, startupOptions } from './own-session.ts';
 
 /**
- * A node-postgres client that several callers may use at once: `ask` runs their queries in turn. Rows are objects, as
+ * A node-postgres client that several callers may use at once: their queries run in turn. Rows are objects, as
  * node-postgres parses them. `connect`, `query` and `ask` reject with a PgError, as ServerConnection does.
  */
 export class ControlClient extends pg.Client {
-  #last: Promise<unknown> = Promise.resolve();
+  #connected: Promise<unknown> | undefined;
   #isDeferred = false;
   override connect = withPgErrors(super.connect.bind(this));
-  override query = withPgErrors(super.query.bind(this));
+  override query = withPgErrors(inTurn(super.query.bind(this)));
 
   constructor({ host, port, user, password, ssl, database, applicationName, keepalive }: ConnectionOptions) {
     super({
@@ -44,18 +44,25 @@ export class ControlClient extends pg.Client {
 
   #connectNow(): void {
     this.#isDeferred = false;
-    const connected = this.connect();
-    this.#last = connected;
-    connected.catch((error: unknown) => this.emit('error', error));
+    this.#connected = this.connect();
+    this.#connected.catch((error: unknown) => this.emit('error', error));
   }
 
-  /** Like `query`, after all that was asked before. */
+  /** Like `query`, but it opens a deferred connection first. */
   ask<Row extends pg.QueryResultRow>(query: string | pg.QueryConfig, values?: unknown[]): Promise<pg.QueryResult<Row>> {
     if (this.#isDeferred) this.#connectNow();
-    const answer = this.#last.then(() => this.query<Row>(query, values));
-    this.#last = answer.catch(() => undefined);
-    return answer;
+    return Promise.resolve(this.#connected).then(() => this.query<Row>(query, values));
   }
+}
+
+/** Makes each call wait for the earlier ones. The queue of node-postgres is deprecated, and warns in the log. */
+function inTurn<Method extends (...parameters: never[]) => unknown>(method: Method): Method {
+  let last: Promise<unknown> = Promise.resolve();
+  return ((...parameters) => {
+    const result = last.then(() => method(...parameters));
+    last = Promise.allSettled([result]).then(() => undefined);
+    return result;
+  }) as Method;
 }
 
 /** Converts the rejections of a method of node-postgres, and keeps its overloads. */

@@ -1,4 +1,4 @@
-import { expect, it } from 'vitest';
+import { expect, it, onTestFinished, vi } from 'vitest';
 import { ControlClient } from '../../src/postgres/control-client.ts';
 import { ServerConnection } from '../../src/postgres/connection.ts';
 import { errorCode } from '../../src/postgres/errors.ts';
@@ -68,4 +68,22 @@ it('both kinds of connection reject with a PgError', async () => {
   const refused = await connectFailures('postgres');
   expect(refused).toMatchObject([{ sqlstate: '08006' }, { sqlstate: '08001' }]);
   expect(refused.map(errorCode)).toEqual(['ECONNREFUSED', 'ECONNREFUSED']);
+});
+
+it('simultaneous queries of a control connection run in turn, without a warning in the log', async () => {
+  const server = await startPostgres();
+  onTestFinished(() => server.stop());
+  const { host, port } = server;
+  const control = new ControlClient({ host, port, user: 'postgres', database: 'postgres', applicationName: 'test' });
+  const warn = vi.spyOn(process, 'emitWarning');
+  control.defer();
+  expect((await control.ask('SHOW search_path')).rows).toEqual([{ search_path: 'pg_catalog, pg_temp' }]);
+  const queries = ['SET app.step = 1', 'SELECT 1 / 0', 'SHOW app.step'].map((sql) => control.query(sql));
+  expect(await Promise.allSettled(queries)).toMatchObject([
+    { status: 'fulfilled' },
+    { reason: { sqlstate: '22012' } },
+    { value: { rows: [{ 'app.step': '1' }] } },
+  ]);
+  await control.end();
+  expect(warn).not.toHaveBeenCalled();
 });
