@@ -1602,9 +1602,10 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS
   ) b, LATERAL (
     SELECT CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END AS high,
       abs(s.seqincrement::numeric) * multimaster.block_length(k.sequence, 0) AS length
+    -- Most sequences end here, before the call above.
+    WHERE (b.held @> k.first) IS NOT TRUE OR b.front > upper(b.held)
   ) p
   WHERE CASE
-      WHEN b.held @> k.first AND (b.front > upper(b.held)) IS NOT TRUE THEN false
       WHEN (p.high - b.top > 64 * p.length) IS NOT TRUE THEN false
       WHEN (b.held @> k.first) IS NOT TRUE OR b.front - upper(b.held) > 32 * b.nodes * p.length THEN true
       -- A node that has not entered its newest block gets no further one.
@@ -2355,7 +2356,8 @@ BEGIN
     RETURN;
   END IF;
   FOR relation IN
-    SELECT i.indrelid FROM pg_event_trigger_ddl_commands() c JOIN pg_index i ON i.indexrelid = c.objid
+    SELECT i.indrelid FROM pg_event_trigger_ddl_commands() c,
+      LATERAL (SELECT * FROM pg_index WHERE indexrelid = c.objid OFFSET 0) i
     WHERE c.classid = 'pg_class'::regclass AND CASE
       WHEN multimaster.is_user_expression(concat(i.indexprs, i.indpred)) THEN EXISTS (
         SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = c.objid AND l.mode = 'AccessExclusiveLock')
@@ -5902,30 +5904,31 @@ BEGIN
 END
 $function$;
 
+-- Planning would take longer than running. OFFSET 0 keeps the plans from reading whole catalogs.
 CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off AS $function$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   -- An older snapshot may not show all parts of a relation.
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
-  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE ((pg_catalog.pg_stat_get_xact_tuples_inserted('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_class'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(c.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_class'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(c.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
     FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END);
-  redefined oid[] := ARRAY(SELECT l.relation FROM pg_locks l
+  redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
   swapped regclass;
 BEGIN
   -- No statement leaves a relation with the file of another one.
-  SELECT c.oid INTO swapped FROM pg_class c
-  WHERE c.oid = ANY (classes) AND c.relfilenode <> c.oid AND c.relfilenode IN (SELECT unnest(classes));
+  SELECT c.oid INTO swapped FROM unnest(classes) u (oid), LATERAL (SELECT x.tableoid, x.xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c
+  WHERE CASE WHEN c.relfilenode <> c.oid THEN c.relfilenode IN (SELECT unnest(classes)) END;
   IF FOUND THEN
     RAISE feature_not_supported USING
       MESSAGE = format('this change of the files of relation %s cannot be repeated on the other nodes', swapped),
       HINT = 'Use VACUUM FULL, CLUSTER or REINDEX CONCURRENTLY.';
   END IF;
   IF redefined <> '{}' THEN
-    redefined := ARRAY(SELECT c.oid FROM pg_class c WHERE c.oid = ANY (redefined) AND CASE
+    redefined := ARRAY(SELECT c.oid FROM unnest(redefined) u (oid), LATERAL (SELECT x.tableoid, x.xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c WHERE CASE
       WHEN c.relkind = 'S' THEN false
       WHEN NOT sees_all THEN EXISTS (
         SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = -1 AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
@@ -5938,42 +5941,41 @@ BEGIN
     FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OR EXISTS (SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
       OR EXISTS (SELECT FROM pg_attrdef x WHERE x.adrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
       OR EXISTS (SELECT FROM pg_constraint x WHERE x.conrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
       OR EXISTS (SELECT FROM pg_policy x WHERE x.polrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
       OR EXISTS (SELECT FROM pg_rewrite x WHERE x.ev_class = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
       OR EXISTS (SELECT FROM pg_trigger x WHERE x.tgrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
       OR EXISTS (SELECT FROM pg_inherits x WHERE x.inhrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END) END);
+    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0) END);
   END IF;
   RETURN QUERY SELECT o.kind, o.name FROM (
     SELECT 'privileges on', c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
-    FROM pg_class c WHERE c.oid = ANY (classes) AND c.relkind NOT IN ('i', 'I')
+    FROM unnest(classes) u (oid), LATERAL (SELECT x.tableoid, x.xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c WHERE c.relkind NOT IN ('i', 'I')
     UNION ALL
     SELECT unnest('{relation,dependencies of}'::text[]), c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
-      FROM pg_class c
-    WHERE c.oid = ANY (redefined)
+    FROM unnest(redefined) u (oid), LATERAL (SELECT x.tableoid, x.xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c
     UNION ALL
     SELECT 'function', p.oid::regprocedure::text, p.tableoid, p.oid, p.pronamespace FROM pg_proc p
-    WHERE ((pg_catalog.pg_stat_get_xact_tuples_inserted('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_proc'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(p.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_proc'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(p.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
     FROM (SELECT (p.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END AND p.oid NOT IN (SELECT t.function
@@ -5982,19 +5984,20 @@ BEGIN
       AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = ANY (p.proargtypes) AND NOT t.typisdefined)
     UNION ALL
     SELECT 'type', t.oid::regtype::text, t.tableoid, t.oid, t.typnamespace FROM pg_type t
-    WHERE ((pg_catalog.pg_stat_get_xact_tuples_inserted('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_type'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND CASE WHEN age(t.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_type'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND CASE WHEN age(t.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
     FROM (SELECT (t.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END
     UNION ALL
     SELECT 'schema', quote_ident(n.nspname), n.tableoid, n.oid, n.oid FROM pg_namespace n
-    WHERE ((pg_catalog.pg_stat_get_xact_tuples_inserted('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(n.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
+    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(n.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
       ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
     FROM (SELECT (n.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END
   ) o (kind, name, catalog, object, schema)
   WHERE o.object >= 16384 AND (SELECT n.nspname !~ '^(pg_|multimaster$)' FROM pg_namespace n WHERE n.oid = o.schema)
-    AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e');
+    AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e'
+      OFFSET 0);
 END
 $function$;
 
@@ -7693,7 +7696,7 @@ BEGIN
   IF EXISTS (
     SELECT FROM pg_event_trigger_ddl_commands() c
     WHERE c.object_identity ~ '(^| on )multimaster\.'
-      OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.classid AND d.objid = c.objid AND d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = (SELECT x.oid FROM pg_catalog.pg_extension x WHERE x.extname = 'plpgsql') AND d.deptype = 'e')
+      OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.classid AND d.objid = c.objid AND d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = (SELECT x.oid FROM pg_catalog.pg_extension x WHERE x.extname = 'plpgsql') AND d.deptype = 'e' OFFSET 0)
   ) THEN
     PERFORM multimaster.refuse_own(tg_tag);
   END IF;

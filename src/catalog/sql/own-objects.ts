@@ -72,7 +72,7 @@ BEGIN
   IF EXISTS (
     SELECT FROM pg_event_trigger_ddl_commands() c
     WHERE c.object_identity ~ '(^| on )multimaster\\.'
-      OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.classid AND d.objid = c.objid AND ${IS_MEMBER})
+      OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.classid AND d.objid = c.objid AND ${IS_MEMBER} OFFSET 0)
   ) THEN
     PERFORM multimaster.refuse_own(tg_tag);
   END IF;

@@ -8,9 +8,9 @@ import { MARK_MESSAGE } from './session-marks.ts';
 const isOwn = (row: string): string =>
   `CASE WHEN age(${row}.xmin) <= 0 THEN ${madeByOwn(`${row}.xmin`)} ELSE false END`;
 
-/** A catalog is scanned only if its count of changed rows says so. */
+/** A catalog is scanned only if its count of changed rows says so. The subquery makes that a one-time filter. */
 const mayHaveChanged = (catalog: string): string =>
-  `(${changedRows(`'${catalog}'::regclass`)} > 0 OR current_setting('track_counts') <> 'on')`;
+  `(SELECT ${changedRows(`'${catalog}'::regclass`)} > 0 OR current_setting('track_counts') <> 'on')`;
 
 /** The catalogs with the parts of a relation, and their columns that name it. */
 const PARTS = Object.entries({
@@ -23,8 +23,12 @@ const PARTS = Object.entries({
   pg_inherits: 'inhrelid',
 });
 const HAS_CHANGED_PART = PARTS.map(
-  ([catalog, column]) => `EXISTS (SELECT FROM ${catalog} x WHERE x.${column} = c.oid AND ${isOwn('x')})`,
+  ([catalog, column]) => `EXISTS (SELECT FROM ${catalog} x WHERE x.${column} = c.oid AND ${isOwn('x')} OFFSET 0)`,
 ).join('\n      OR ');
+
+/** The rows `c` of pg_class for an array of OIDs. */
+const relationsOf = (oids: string): string =>
+  `unnest(${oids}) u (oid), LATERAL (SELECT x.tableoid, x.xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c`;
 
 /** Each of these conflicts with itself, so no other transaction changes the relation's parts meanwhile. */
 const SCHEMA_LOCKS = `'{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'`;
@@ -116,27 +120,28 @@ BEGIN
 END
 $function$;
 
+-- Planning would take longer than running. OFFSET 0 keeps the plans from reading whole catalogs.
 CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
-LANGUAGE plpgsql ${PINNED} SET jit = off AS $function$
+LANGUAGE plpgsql ${PINNED} SET jit = off SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
   own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   -- An older snapshot may not show all parts of a relation.
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
   classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE ${mayHaveChanged('pg_class')} AND ${isOwn('c')});
-  redefined oid[] := ARRAY(SELECT l.relation FROM pg_locks l
+  redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY (${SCHEMA_LOCKS}));
   swapped regclass;
 BEGIN
   -- No statement leaves a relation with the file of another one.
-  SELECT c.oid INTO swapped FROM pg_class c
-  WHERE c.oid = ANY (classes) AND c.relfilenode <> c.oid AND c.relfilenode IN (SELECT unnest(classes));
+  SELECT c.oid INTO swapped FROM ${relationsOf('classes')}
+  WHERE CASE WHEN c.relfilenode <> c.oid THEN c.relfilenode IN (SELECT unnest(classes)) END;
   IF FOUND THEN
     RAISE feature_not_supported USING
       MESSAGE = format('this change of the files of relation %s cannot be repeated on the other nodes', swapped),
       HINT = 'Use VACUUM FULL, CLUSTER or REINDEX CONCURRENTLY.';
   END IF;
   IF redefined <> '{}' THEN
-    redefined := ARRAY(SELECT c.oid FROM pg_class c WHERE c.oid = ANY (redefined) AND CASE
+    redefined := ARRAY(SELECT c.oid FROM ${relationsOf('redefined')} WHERE CASE
       WHEN c.relkind = 'S' THEN false
       WHEN NOT sees_all THEN EXISTS (
         SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = -1 AND ${isOwn('x')})
@@ -144,11 +149,10 @@ BEGIN
   END IF;
   RETURN QUERY SELECT o.kind, o.name FROM (
     SELECT 'privileges on', c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
-    FROM pg_class c WHERE c.oid = ANY (classes) AND c.relkind NOT IN ('i', 'I')
+    FROM ${relationsOf('classes')} WHERE c.relkind NOT IN ('i', 'I')
     UNION ALL
     SELECT unnest('{relation,dependencies of}'::text[]), c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
-      FROM pg_class c
-    WHERE c.oid = ANY (redefined)
+    FROM ${relationsOf('redefined')}
     UNION ALL
     SELECT 'function', p.oid::regprocedure::text, p.tableoid, p.oid, p.pronamespace FROM pg_proc p
     WHERE ${mayHaveChanged('pg_proc')} AND ${isOwn('p')} AND p.oid NOT IN (SELECT t.function
@@ -163,7 +167,8 @@ BEGIN
     WHERE ${mayHaveChanged('pg_namespace')} AND ${isOwn('n')}
   ) o (kind, name, catalog, object, schema)
   WHERE o.object >= 16384 AND (SELECT n.nspname !~ '^(pg_|multimaster$)' FROM pg_namespace n WHERE n.oid = o.schema)
-    AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e');
+    AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e'
+      OFFSET 0);
 END
 $function$;
 

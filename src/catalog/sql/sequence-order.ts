@@ -167,9 +167,10 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS
   ) b, LATERAL (
     SELECT CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END AS high,
       abs(s.seqincrement::numeric) * multimaster.block_length(k.sequence, 0) AS length
+    -- Most sequences end here, before the call above.
+    WHERE (b.held @> k.first) IS NOT TRUE OR b.front > upper(b.held)
   ) p
   WHERE CASE
-      WHEN b.held @> k.first AND (b.front > upper(b.held)) IS NOT TRUE THEN false
       WHEN (p.high - b.top > 64 * p.length) IS NOT TRUE THEN false
       WHEN (b.held @> k.first) IS NOT TRUE OR b.front - upper(b.held) > ${LONGEST_LAG} * b.nodes * p.length THEN true
       -- A node that has not entered its newest block gets no further one.

@@ -186,7 +186,8 @@ BEGIN
     RETURN;
   END IF;
   FOR relation IN
-    SELECT i.indrelid FROM pg_event_trigger_ddl_commands() c JOIN pg_index i ON i.indexrelid = c.objid
+    SELECT i.indrelid FROM pg_event_trigger_ddl_commands() c,
+      LATERAL (SELECT * FROM pg_index WHERE indexrelid = c.objid OFFSET 0) i
     WHERE c.classid = 'pg_class'::regclass AND CASE
       WHEN multimaster.is_user_expression(concat(i.indexprs, i.indpred)) THEN EXISTS (
         SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = c.objid AND l.mode = 'AccessExclusiveLock')
