@@ -41,6 +41,11 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
   const commitAll = (clients: readonly pg.Client[]): Promise<unknown> =>
     Promise.all(clients.map((client) => client.query('COMMIT')));
 
+  async function grantsOn(node: number): Promise<number> {
+    const metrics = await (await fetch(c.cluster.node(node).metrics)).text();
+    return Number(/^\w+_lease_wait_seconds_count\S* (\d+)/m.exec(metrics)?.[1] ?? 0);
+  }
+
   beforeAll(async () => {
     c = await ReplayCluster.start({ settings: { ...PATIENT, session: { workers } } });
     await c.on(1, SCHEMA);
@@ -61,6 +66,10 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
       await begun(1, increment(4)),
     ];
     for (const node of NODES) expect((await c.on(node, LONG)).rowCount).toBe(0);
+    for (const id of [1, 2, 3, 4]) {
+      const other = await begun((id % 3) + 1);
+      expect(await endOf(other.query(`SELECT FROM account WHERE id = ${id} FOR NO KEY UPDATE NOWAIT`))).toBe('55P03');
+    }
     await commitAll(clients);
     expect(await c.rows('SELECT sum(n) FROM account')).toEqual([['4']]);
   });
@@ -95,7 +104,8 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     const first = await begun(1, insert('a'));
     const second = await begun(2, `SET idle_in_transaction_session_timeout = '1800ms'`);
     const waiting = second.query(`${insert('a')} ON CONFLICT DO NOTHING`);
-    await waitsLong(2, second);
+    // The wait lasts twice as long as the timeout.
+    await finds(2, `SELECT FROM pg_stat_activity WHERE pid = ${pidOf(second)} AND now() - xact_start > '3600ms'`);
     await first.query('COMMIT');
     expect((await waiting).rowCount).toBe(0);
   });
@@ -143,9 +153,11 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     const admin = await asRole('postgres');
     await admin.query('CREATE ROLE guest LOGIN');
     const guest = await asRole('guest');
+    const before = await grantsOn(1);
     const sleeping = endOf(guest.query(`BEGIN; SELECT pg_sleep(3600); ${increment(1)}`));
     const sleeps = `SELECT FROM pg_stat_activity WHERE pid = ${pidOf(guest)} AND wait_event = 'PgSleep'`;
     await waitFor('the guest sleeps', async () => (await admin.query(sleeps)).rowCount === 1);
+    expect(await grantsOn(1)).toBeGreaterThan(before);
     await begun(2, increment(1), 'COMMIT');
     await admin.query(`SELECT pg_cancel_backend(${pidOf(guest)})`);
     expect(await sleeping).toBe('57014');
@@ -167,6 +179,30 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     const commit = endOf(first.query('COMMIT'));
     await finds(1, `SELECT FROM pg_stat_activity WHERE pid = ${pidOf(first)} AND wait_event_type = 'Lock'`);
     expect([await endOf(second.query('COMMIT')), await commit]).toEqual(['ok', 'ok']);
+  });
+
+  it('asks again for the rows of a deferred constraint at PREPARE TRANSACTION', async () => {
+    const first = await begun(1, 'INSERT INTO payment VALUES (9)');
+    const second = await begun(2, 'SELECT FROM account WHERE id = 9 FOR UPDATE');
+    const prepare = endOf(first.query(`PREPARE TRANSACTION 'payment'`));
+    const waits = `SELECT FROM pg_stat_activity WHERE pid = ${pidOf(first)} AND wait_event_type = 'Lock'`;
+    await waitFor('PREPARE TRANSACTION waits or ends', () =>
+      Promise.race([prepare, c.on(1, waits).then(({ rowCount }) => rowCount === 1)]),
+    );
+    expect([await endOf(second.query('COMMIT')), await prepare]).toEqual(['ok', 'ok']);
+    await c.on(3, `COMMIT PREPARED 'payment'`);
+  });
+
+  it('asks before a single statement once the session has had a result too large for a retry', async () => {
+    const client = await begun(2, 'COMMIT');
+    const large = `UPDATE token SET id = 1 WHERE name = 'a' RETURNING repeat('x', 300000)`;
+    await c.on(1, insert('a'));
+    await client.query(large);
+    const holder = await begun(1, `DELETE FROM token WHERE name = 'a'`);
+    const update = client.query(large);
+    await finds(1, LONG);
+    await holder.query('COMMIT');
+    expect((await update).rowCount).toBe(0);
   });
 
   it('hands out each job once by single statements whose results are too large for a retry', async () => {

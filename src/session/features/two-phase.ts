@@ -12,6 +12,7 @@ import { sendProbe } from '../commit/probe.ts';
 import { failureOf, abortWith } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
 import { fromHex, inUtf8 } from './ddl.ts';
+import { leaseForDeferred } from './lease.ts';
 import { reportToken } from './reads.ts';
 
 const NO_CLUSTER = refused('two-phase commit is not supported here', 'Run it in a cluster.');
@@ -25,7 +26,7 @@ export function* prepareTransaction(context: Context, style: Style, name: string
   const { commits, transaction } = context;
   const { twoPhase } = commits;
   if (twoPhase === undefined) return yield* abortWith(context, style, errorResponse(NO_CLUSTER));
-  const refusal = commits.refusal() ?? twoPhase.refusal();
+  const refusal = commits.refusal() ?? twoPhase.refusal() ?? (yield* leaseForDeferred(context, style));
   if (refusal !== undefined) return yield* abortWith(context, style, errorResponse(refusal));
   const ready = `multimaster.ready_to_park(${plainLiteral(name)}, ${twoPhase.known().length})`;
   const refusing = context.injectFixed(style, `SELECT multimaster.refuse_parking(${transaction.listens})`);
