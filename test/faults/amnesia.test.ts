@@ -21,7 +21,7 @@ describe('a node whose memory is not its own', () => {
 
   beforeAll(async () => {
     cluster = await (await startCluster({ relays: false })).ready();
-    await query(1, 'CREATE TABLE t (id int PRIMARY KEY)');
+    await query(1, 'CREATE TABLE t (id int PRIMARY KEY, n serial)');
   });
   afterAll(() => cluster.stop());
 
@@ -112,6 +112,7 @@ describe('a node whose memory is not its own', () => {
     "is refused with another node's data, and taken in once an operator says that it is a copy",
     { timeout: 180_000 },
     async () => {
+      await write(2);
       await stop(3);
       await cluster.dev('kill', '2', 'both');
       await replaceData(cluster, 3, 2);
@@ -119,6 +120,7 @@ describe('a node whose memory is not its own', () => {
       await back(2);
       await refusedWith(3, 'other-node');
       await cluster.dev('kill', '3', 'proxy');
+      expect((await direct(3, 'TABLE multimaster.sequence_run')).rowCount).toBe(1);
       // As if node 2 had been extending a block of a sequence when it was copied.
       await direct(
         3,

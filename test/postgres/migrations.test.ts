@@ -5,6 +5,7 @@ import { endOf } from '../support/lease-cases.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
+const VOTE_SECONDS = 15;
 const READ = 'SELECT FROM orders LIMIT 1';
 const ADD = 'ALTER TABLE orders ADD note text';
 /** No text shows which table this locks. */
@@ -33,7 +34,8 @@ describe.each([0, 2])('a migration, with %i workers', (workers) => {
     (await c.rows(`SELECT FROM pg_attribute WHERE attrelid = 'orders'::regclass AND attname = 'note'`)).length > 0;
 
   beforeAll(async () => {
-    c = await ReplayCluster.start({ settings: { ...PATIENT, session: { workers }, apply: { sessions: 2 } } });
+    const member = { vote_timeout: `${VOTE_SECONDS}s` };
+    c = await ReplayCluster.start({ settings: { ...PATIENT, member, session: { workers }, apply: { sessions: 2 } } });
     await c.on(1, `CREATE FUNCTION run(sql text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE sql; END'`);
     await c.on(1, `CREATE FUNCTION add_note() RETURNS void LANGUAGE plpgsql AS 'BEGIN ${ADD}; END'`);
   });
@@ -180,6 +182,7 @@ describe.each([0, 2])('a migration, with %i workers', (workers) => {
     const writers = await Promise.all([1, 2, 3, 4, 5].map((id) => session(1, 'BEGIN', increment(id))));
     const commits = writers.map((writer) => endOf(writer.query('COMMIT')));
     await queues(2, 3);
+    await finds(2, `SELECT FROM pg_locks WHERE pid = ${pidOf(client)} AND now() - waitstart > '${VOTE_SECONDS + 5}s'`);
     await c.on(3, 'INSERT INTO other VALUES (1)');
     expect((await c.on(1, `SELECT FROM multimaster.events WHERE kind = 'excluded'`)).rowCount).toBe(0);
     await c.on(2, `SELECT pg_cancel_backend(${pidOf(client)})`);
