@@ -99,7 +99,7 @@ export class ClaimWriter {
 
   /** One attempt of `write`, inside a task. Rejects if it fails. */
   commit(client: ControlClient, database: string, call: ClaimCall): Promise<SequenceClaims> {
-    return inTurn(this.#options.commits, database, () => this.#commit(client, database, call));
+    return inTurn(this.#options, database, () => this.#commit(client, database, call));
   }
 
   async #commit(client: ControlClient, database: string, { sql, values }: ClaimCall): Promise<SequenceClaims> {

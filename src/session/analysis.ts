@@ -1,4 +1,5 @@
 import type { Claims } from '../ports/lease.ts';
+import type { Logger } from '../runtime/log.ts';
 import type { Classifier } from '../sql/classifier.ts';
 import { ScopeAnalyzer } from '../sql/scopes/analyzer.ts';
 
@@ -23,7 +24,7 @@ export class Analysis {
     this.analyzer = analyzer;
   }
 
-  static of(classifier: Classifier, claims: Claims, database: string): Analysis {
+  static of(classifier: Classifier, claims: Claims, database: string, log: Logger): Analysis {
     const latest = LATEST.get(classifier);
     const { edition, changingSince } = classifier;
     // While a schema change commits, the edition does not tell whether the catalog shows it.
@@ -32,7 +33,10 @@ export class Analysis {
     if (latest !== undefined && isUsable(latest)) return latest;
     const analysis = new Analysis(edition, latest?.analyzer);
     LATEST.set(classifier, analysis);
-    const timer = setTimeout(() => analysis.#endWait(), LONGEST_LOAD).unref();
+    const timer = setTimeout(() => {
+      log.info({ database }, 'the keys of tables are still being read, so writes use those that were known before');
+      analysis.#endWait();
+    }, LONGEST_LOAD).unref();
     void claims.schema(database).then((schema) => {
       clearTimeout(timer);
       if (schema === undefined) LATEST.delete(classifier);

@@ -58,7 +58,11 @@ export class TableUsers {
 
   async #ask(node: NodeId, database: string, locks: readonly RelationLock[]): Promise<readonly TableUser[]> {
     const id = ++this.#lastId;
-    if (!this.#options.links.send(node, { t: 'want-table-users', id, database, locks })) return [];
+    if (!this.#options.links.send(node, { t: 'want-table-users', id, database, locks })) {
+      // A migration repeats its question, and the loss of the link has been logged.
+      this.#options.log.debug({ database }, `could not ask node ${node} for the users of tables`);
+      return [];
+    }
     const limit = deadline(ANSWER_TIMEOUT, 'the node did not answer');
     try {
       return await Promise.race([new Promise<readonly TableUser[]>((got) => this.#answers.set(id, got)), limit.passed]);

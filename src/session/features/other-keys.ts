@@ -27,7 +27,8 @@ export function* findOtherKeys(context: Context, style: Style): Procedure<PgErro
   yield* answered(...ended);
   const error = [saved, ...queries, ...ended].find(({ failed }) => failed !== undefined)?.error;
   if (context.link.status !== 'T' || (error !== undefined && endsWait(error))) return error;
-  // After any other error, such as a missing privilege, the statement waits for its wider scope.
+  // A client can cause such an error at will, as by a missing privilege.
+  if (error !== undefined) context.log.debug({ err: error }, 'could not look up the other keys of a row');
   claim.refine(lookups.flatMap(({ scope, read }, at) => queries[at].rows.map((row) => [scope, read(row)] as const)));
   return undefined;
 }

@@ -17,7 +17,7 @@ import { readTimeout } from './timeouts.ts';
 const BRIEF = 20;
 /** After so long the session asks its server for the timeouts. */
 const ASK_AFTER = 80;
-/** A shorter timeout makes the holders give way sooner. */
+/** With a shorter timeout, the arbiter recalls the holders sooner. */
 const SHORT_TIMEOUT = 2000;
 /** An active backend notices a grant late, which only a long wait can afford. */
 const ACTIVE_AFTER = 2000;
@@ -36,7 +36,7 @@ function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Dem
   if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.claim?.deferred ?? [];
   // The catalog does not show the transaction's own schema changes.
   if (source === undefined || transaction.ordinal > 0) return [WHOLE_DATABASE];
-  const analysis = (transaction.analysis ??= Analysis.of(classifier, claims, database));
+  const analysis = (transaction.analysis ??= Analysis.of(classifier, claims, database, context.log));
   if (!analysis.isReady(context.wake)) return undefined;
   const { analyzer } = analysis;
   const scopes = analyzer?.privileges.limit(analyzer.scopesOf(source, link), link.user) ?? [WHOLE_DATABASE];
