@@ -207,6 +207,7 @@ export class ClusterNode implements LocalNode {
       case 'confirm-locks':
         return commits?.perform(effect);
       case 'claim-notice':
+      case 'claim-expired':
       case 'lease-granted':
       case 'lease-revoked':
       case 'lease-contested':

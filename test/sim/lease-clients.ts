@@ -220,6 +220,8 @@ export class LeaseClients {
     const locker = this.#lockers.get(gid);
     this.#node.world.count(effect.type);
     switch (effect.type) {
+      case 'claim-expired':
+        return;
       case 'claim-notice':
         if (locker !== undefined && effect.notice.type === 'granted') locker.hasLease = effect.notice.isHeld;
         if (locker?.isQueued === true) throw new Violation('migration', `${gid} is recalled in a lock queue`);

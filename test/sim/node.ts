@@ -386,6 +386,7 @@ export class SimNode implements Endpoint {
       case 'confirm-locks':
         return this.locks.perform(effect);
       case 'claim-notice':
+      case 'claim-expired':
       case 'lease-granted':
       case 'lease-revoked':
       case 'lease-contested':

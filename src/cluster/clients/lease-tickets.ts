@@ -191,8 +191,10 @@ export class LeaseTickets implements Lease, Claims {
   }
 
   perform(effect: LeaseAgentEffect): void {
-    const { replica, observer } = this.#options;
+    const { replica, observer, log } = this.#options;
     const { gid } = effect;
+    if (effect.type === 'claim-expired')
+      return log.warn({ gid }, `other nodes no longer wait for a transaction whose ${effect.silent} does not answer`);
     if (effect.type === 'drop-locks') return replica.standIns.drop(gid);
     if (effect.type === 'hold-locks') {
       const held = replica.standIns.hold(gid, effect.database, effect.locks, effect.isComplete);
@@ -212,7 +214,7 @@ export class LeaseTickets implements Lease, Claims {
         observer.event('revoked');
         return this.#change(entrant, 'revoked');
       case 'lease-contested':
-        return this.waits.stop(gid);
+        return this.waits.contest(gid);
       case 'list-locks':
         if (entrant.listener !== undefined) observer.event('revoked');
         return void this.#listLocks(entrant, effect.isComplete);

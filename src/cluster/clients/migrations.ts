@@ -90,9 +90,14 @@ export class MigrationWaits implements Migrations {
     });
   }
 
+  /** Tells a session to leave its lock queue. It calls `stop` when it has done so. */
+  contest(gid: Gid): void {
+    this.#queued.get(gid)?.();
+  }
+
   stop(gid: Gid): void {
     this.#waiting.delete(gid);
-    this.#queued.get(gid)?.();
+    this.contest(gid);
     if (this.#queued.delete(gid)) this.#options.node().step({ type: 'lease-queue', gid, isQueued: false });
   }
 

@@ -114,9 +114,7 @@ export class LeaseAgent {
       case 'lease-time':
         return;
       case 'lease-silence':
-        // The others then commit, and exclude this node for its missing vote.
-        if (event.duration > 2 * this.#settings.heartbeatTimeout) for (const gid of this.#claims.gids) this.leave(gid);
-        return;
+        return this.#onSilence(event.duration);
       case 'lease-enter':
         if (event.hasScopes === true) this.#scoped.add(event.gid);
         return this.#lease.enter(event.gid, this.#now);
@@ -146,6 +144,15 @@ export class LeaseAgent {
       case 'lease-waits':
         this.#lease.onWaits(event.waits, this.#now);
         return this.#long.onWaits([...event.waits, ...this.#claims.waits], this.#now);
+    }
+  }
+
+  /** Without its claims the other nodes commit, and exclude this node for its missing vote. */
+  #onSilence(duration: number): void {
+    if (duration <= 2 * this.#settings.heartbeatTimeout) return;
+    for (const gid of this.#claims.gids) {
+      this.#claims.expire(gid, this.#now);
+      this.#release(gid);
     }
   }
 

@@ -119,10 +119,10 @@ class TableWait {
       context.wake();
     });
     while (!context.isSettled && !state.isContested) yield;
-    this.#migrations.stop(gid);
     const leaves = !context.isSettled && context.aborted === undefined;
     if (leaves) context.backend.interrupt(() => !context.isSettled && !context.backend.isLost, context.wake);
     yield* answered(...sent);
+    this.#migrations.stop(gid);
     yield* uncancelled(context);
     const error = sent.find(({ failed }) => failed !== undefined)?.error;
     const endings = error === undefined ? ['RELEASE'] : ['ROLLBACK TO', 'RELEASE'];

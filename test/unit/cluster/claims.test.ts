@@ -30,7 +30,10 @@ describe('scopes', () => {
 });
 
 /** Node 2 takes a row and ends, and then node 3 wants the row. Node 1 is the arbiter. Returns the grants. */
-function grantsWhenLosing(isLost: (number: number) => boolean): string[] {
+function grantsWhenLosing(
+  isLost: (number: number, from: NodeId, grants: number) => boolean,
+  expired: Gid[] = [],
+): string[] {
   const epoch = 1 as Epoch;
   const ids = [1, 2, 3] as NodeId[];
   const logState = {
@@ -51,6 +54,7 @@ function grantsWhenLosing(isLost: (number: number) => boolean): string[] {
           shareLocks: () => undefined,
           emit: (effect) => {
             if (effect.type === 'send') sent.push([self, effect.to, effect.message]);
+            if (effect.type === 'claim-expired') expired.push(effect.gid);
             if (effect.type === 'claim-notice' && effect.notice.type === 'granted')
               grants.push(`${effect.gid} ${effect.notice.isHeld}`);
           },
@@ -61,7 +65,7 @@ function grantsWhenLosing(isLost: (number: number) => boolean): string[] {
   const step = (): void => {
     now += 10;
     for (const [from, to, message] of sent.splice(0))
-      if (!isLost(delivered++)) nodes[to - 1].onMessage(from, message, now);
+      if (!isLost(delivered++, from, grants.length)) nodes[to - 1].onMessage(from, message, now);
     for (const node of nodes) node.tick(now);
     for (const node of nodes) node.advance(now);
   };
@@ -81,6 +85,12 @@ describe('claims', () => {
         grantsWhenLosing((number) => number === lost),
         `message ${lost}`,
       ).toEqual(['first true', 'second true']);
+  });
+
+  it('expire when their node stops answering', () => {
+    const expired: Gid[] = [];
+    const grants = grantsWhenLosing((_number, from, granted) => from === 2 && granted > 0, expired);
+    expect({ grants, expired }).toEqual({ grants: ['first true', 'second true'], expired: ['first'] });
   });
 
   it('let a statement run when the arbiter is out of reach', () => {

@@ -1,5 +1,5 @@
 import type { Members } from '../../../commit/core/types.ts';
-import type { Epoch, LogIndex, NodeId } from '../../../runtime/ids.ts';
+import type { Epoch, Gid, LogIndex, NodeId } from '../../../runtime/ids.ts';
 import type { Wait } from '../long-transactions.ts';
 import { ClaimTable, type ClaimSettings } from './claim-table.ts';
 import { before, type ClaimsMessage, type Ruling, type RulingsMessage } from './claim.ts';
@@ -11,6 +11,8 @@ export interface ArbiterView {
   readonly members: () => Members;
   readonly waits: () => readonly Wait[];
   readonly send: (to: NodeId, message: RulingsMessage) => void;
+  /** The claim has ended because its node does not answer. */
+  readonly expired: (gid: Gid) => void;
 }
 
 /** What the arbiter has heard from one member. */
@@ -107,6 +109,7 @@ export class Arbiter {
     reporter.silentSince ??= now;
     this.#messageFor(node).wantsAll = true;
     if (now - reporter.silentSince < 2 * heartbeatTimeout) return;
+    for (const gid of this.#table.gidsOf(node)) this.#view.expired(gid);
     this.#forget(node, now);
     this.#reporter(node, now).isKnown = true;
   }

@@ -75,6 +75,12 @@ export class NodeClaims {
     if (this.#own.delete(gid)) this.#changed.add(gid);
   }
 
+  /** Ends a claim because this node's server does not answer. */
+  expire(gid: Gid, now: number): void {
+    this.end(gid, now);
+    this.#view.emit({ type: 'claim-expired', gid, silent: 'server' });
+  }
+
   get #waiting(): OwnClaim[] {
     return [...this.#own.values()].filter(({ claim }) => claim.wanted !== undefined);
   }
@@ -89,9 +95,9 @@ export class NodeClaims {
   /** True if the arbiter may need to know who waits for whom on this node's server. */
   isStalled(now: number): boolean {
     const { patience } = this.#settings.lease;
-    return [...this.#own.values()].some(({ claim, times, isRecalled }) =>
+    return [...this.#own.values()].some(({ claim, times, isContested }) =>
       claim.wanted === undefined
-        ? isRecalled && now - times.active > patience / HASTE
+        ? isContested && now - times.active > patience / HASTE
         : now - times.asked > patience / 2,
     );
   }
@@ -112,6 +118,7 @@ export class NodeClaims {
       members: () => this.#view.logState().members,
       waits: this.#view.waits,
       send: (to, message) => this.#send(to, message),
+      expired: (gid) => this.#view.emit({ type: 'claim-expired', gid, silent: 'proxy' }),
     }));
   }
 

@@ -6,6 +6,7 @@ import { grant, type Blocker, type Claim, type ClaimTimes, type Ruling } from '.
 
 export type ClaimEffect =
   | { readonly type: 'claim-notice'; readonly gid: Gid; readonly notice: ClaimNotice }
+  | { readonly type: 'claim-expired'; readonly gid: Gid; readonly silent: 'proxy' | 'server' }
   | { readonly type: 'lease-contested'; readonly gid: Gid };
 
 export interface OwnClaimView {
@@ -25,8 +26,8 @@ export class OwnClaim {
   #granted = 0;
   #isRecalled = false;
   #isCommitting = false;
-  /** `queued`: it waits in a lock queue of its server. */
-  #migration: 'polling' | 'queued' | undefined;
+  /** `queued`: it waits in a lock queue of its server. `leaving`: it has been told to leave that queue. */
+  #migration: 'polling' | 'queued' | 'leaving' | undefined;
   /** While stand-ins are made. `kept`: the scopes in which it may take locks that the list lacks. */
   #sharing: { kept: readonly Scope[]; isCurrent: boolean } | undefined;
   #sharedAt = -Infinity;
@@ -48,8 +49,9 @@ export class OwnClaim {
     this.#view = view;
   }
 
-  get isRecalled(): boolean {
-    return this.#isRecalled;
+  /** True if the arbiter has asked for it since its last grant. */
+  get isContested(): boolean {
+    return this.#isRecalled || this.#migration === 'leaving';
   }
 
   /** True if it is no migration that has its scope or waits for it. */
@@ -85,7 +87,7 @@ export class OwnClaim {
   }
 
   onRuling({ type, request, blockers = [] }: Ruling, now: number): void {
-    if (type === 'recall' || type === 'share') return this.#giveWay(type, now);
+    if (type === 'recall' || type === 'share') return this.#onOrder(type, now);
     if (request !== this.claim.request || this.claim.wanted === undefined) return;
     this.blockers = blockers;
     if (type === 'grant') this.admit(true, now);
@@ -107,12 +109,14 @@ export class OwnClaim {
     this.#notify({ type: 'granted', request, isHeld });
   }
 
-  #giveWay(order: 'recall' | 'share', now: number): void {
+  #onOrder(order: 'recall' | 'share', now: number): void {
     const { gid, held, running, standIns } = this.claim;
     // Its replays take the locks.
     if (this.#isCommitting) return this.#change({ running: held, standIns: 'current' });
+    // The arbiter repeats its order when the migration has left the queue.
+    if (this.#migration === 'leaving') return;
     if (this.#migration === 'queued') {
-      this.migrate(now);
+      this.#migration = 'leaving';
       this.#view.emit({ type: 'lease-contested', gid });
     } else if (order === 'recall' && !this.#isRecalled) {
       this.#isRecalled = true;
@@ -131,7 +135,7 @@ export class OwnClaim {
     this.#sharing = undefined;
     this.#sharedAt = now;
     if (sharing === undefined) return;
-    if (this.#isCommitting) return this.#giveWay('share', now);
+    if (this.#isCommitting) return this.#onOrder('share', now);
     if (unlisted === undefined) return this.#change({ standIns: sharing.isCurrent ? 'failed' : 'none' });
     const lasts = ({ table, mode }: Scope): boolean =>
       (mode === 'key' ? unlisted.written : unlisted.whole).includes(table);
@@ -156,7 +160,7 @@ export class OwnClaim {
   committing(now: number): void {
     this.#isCommitting = true;
     this.times.active = now;
-    if (this.#isRecalled) this.#giveWay('recall', now);
+    if (this.#isRecalled) this.#onOrder('recall', now);
   }
 
   /** Its replay waits for a session, which no search for deadlocks sees. So nobody may wait for it without a limit. */
@@ -176,7 +180,7 @@ export class OwnClaim {
 
   setQueued(isQueued: boolean, now: number): void {
     if (!isQueued) {
-      if (this.#migration === 'queued') this.migrate(now);
+      if (this.#migration !== undefined) this.migrate(now);
     } else if (this.#isRecalled) this.#view.emit({ type: 'lease-contested', gid: this.claim.gid });
     else {
       this.#migration = 'queued';
