@@ -408,7 +408,7 @@ DECLARE
   owner record;
   furthest numeric;
 BEGIN
-  SELECT d.refobjid::regclass AS relation, a.attname INTO owner
+  SELECT d.refobjid::regclass AS relation, a.attname, jsonb_build_object(a.attname, a.atttypid) AS types INTO owner
   FROM pg_depend d JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
   WHERE d.classid = 'pg_class'::regclass AND d.objid = sequence AND d.refclassid = 'pg_class'::regclass
     AND d.refobjsubid > 0 AND d.deptype IN ('a', 'i')
@@ -419,7 +419,7 @@ BEGIN
   SELECT CASE WHEN ascending THEN max(v.value) ELSE min(v.value) END INTO furthest FROM (
     WITH RECURSIVE family (member) AS (
       SELECT owner.relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
-    SELECT multimaster.ask_owner(multimaster.role_to_read(c.oid), c.oid, format('t.%I AS value', owner.attname),
+    SELECT multimaster.ask_table(c.oid, owner.types, format('t.%I AS value', owner.attname),
       format('SELECT %s(value) FROM source', CASE WHEN ascending THEN 'max' ELSE 'min' END))::numeric
     FROM family JOIN pg_class c ON c.oid = member WHERE c.relkind <> 'p' AND c.relpersistence <> 't' OFFSET 0
   ) v (value);
@@ -1498,7 +1498,7 @@ BEGIN
     CONTINUE WHEN node IS NULL;
     -- A deferred trigger's values are claimed after the commit, when the reserve could be another node's.
     IF EXISTS (SELECT FROM pg_catalog.pg_trigger t
-  WHERE t.tgdeferrable AND NOT t.tgisinternal AND t.tgname <> 'multimaster_last_look') THEN RETURN; END IF;
+  WHERE t.tgdeferrable AND NOT t.tgisinternal AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_last_look'))) THEN RETURN; END IF;
     sequence := relation::text;
     RETURN NEXT;
   END LOOP;
@@ -1750,12 +1750,12 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   SELECT c.oid::regclass FROM pg_class c WHERE c.oid = only_this AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
     AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
     AND EXISTS (SELECT FROM multimaster.guard)
-      <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_guard')
+      <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_bypass')))
   UNION ALL
   SELECT c.oid::regclass FROM pg_class c WHERE only_this IS NULL AND c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
     AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
     AND EXISTS (SELECT FROM multimaster.guard)
-      <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_guard')
+      <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_bypass')))
 $function$;
 
 -- Puts the trigger on a table, or takes it off. False when somebody uses the table: it must not be waited for for long, as
@@ -1767,7 +1767,8 @@ BEGIN
   -- Only here, as the end of such a block takes the longer the more locks the transaction holds.
   BEGIN
     IF NOT EXISTS (SELECT FROM multimaster.guard) THEN
-      PERFORM multimaster.execute_quietly(format('DROP TRIGGER multimaster_guard ON %s', relation));
+      PERFORM multimaster.execute_quietly(format('DROP TRIGGER %I ON %s', t.tgname, relation))
+    FROM pg_trigger t WHERE t.tgrelid = relation AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_bypass'));
       RETURN true;
     END IF;
     -- The rows of an unlogged table are each node's own.
@@ -1776,10 +1777,11 @@ BEGIN
       RETURN true;
     END IF;
     PERFORM multimaster.execute_keeping_plans(format(
-      'CREATE TRIGGER multimaster_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
+      'CREATE TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
       'WHEN (pg_catalog.current_setting(''multimaster.proxy'', true) IS DISTINCT FROM ''on'') '
-      'EXECUTE FUNCTION multimaster.on_bypass()', relation));
-    UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = 'multimaster_guard';
+      'EXECUTE FUNCTION multimaster.on_bypass()', concat('multimaster_guard', (
+      SELECT '_' || gen_random_uuid() FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'multimaster_guard')), relation));
+    UPDATE pg_trigger t SET tgisinternal = true WHERE t.tgrelid = relation AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_bypass'));
     PERFORM multimaster.explain_locks('{pg_trigger}');
     RETURN true;
   EXCEPTION WHEN lock_not_available THEN
@@ -2401,20 +2403,41 @@ BEGIN
 END
 $function$;
 
--- Locks a table, and returns the role that must plan a query of it. The query must not cast a value of a user's type.
+-- Locks a relation and its name, and returns the role that must plan a query of it. The query must not cast a value of
+-- a user's type. Whoever waits for a stronger lock may be waiting for the transaction that needs this answer, so the
+-- function prefers the owner to a wait.
 CREATE OR REPLACE FUNCTION multimaster.role_to_read(relation regclass) RETURNS name
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  is_current boolean := current_setting('transaction_isolation') = 'read committed';
+  may_be_proxy boolean := is_current AND EXISTS (SELECT FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r');
+  locked text;
 BEGIN
-  IF (SELECT c.relkind <> 'r' FROM pg_class c WHERE c.oid = relation) THEN RETURN multimaster.owner_of(relation); END IF;
-  IF current_setting('transaction_isolation') = 'read committed' THEN
-    -- Whoever waits for a stronger lock may be waiting for the transaction that needs this answer.
+  BEGIN
+    LOCK TABLE multimaster.schema_names IN ROW SHARE MODE NOWAIT;
+  EXCEPTION WHEN lock_not_available THEN
+    may_be_proxy := false;
+    -- The owner of the schema could give the name to its own view, which must not gain it any privilege.
+    IF NOT is_current OR NOT EXISTS (
+      SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+      WHERE c.oid = relation AND pg_has_role(multimaster.true_owner(n.nspowner), c.relowner, 'USAGE'))
+    THEN
+      LOCK TABLE multimaster.schema_names IN ROW SHARE MODE;
+    END IF;
+  END;
+  locked := relation;
+  IF may_be_proxy THEN
     BEGIN
-      EXECUTE format('LOCK TABLE ONLY %s IN ROW SHARE MODE NOWAIT', relation);
-      RETURN multimaster.role_for(relation);
+      EXECUTE format('LOCK TABLE ONLY %s IN ROW SHARE MODE NOWAIT', locked);
     EXCEPTION WHEN lock_not_available THEN
+      may_be_proxy := false;
     END;
   END IF;
-  EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
+  -- LOCK refuses a materialized view. PostgreSQL locks what an unused query names, but does not plan it.
+  IF NOT may_be_proxy THEN EXECUTE format('WITH unused AS (SELECT FROM ONLY %s) SELECT', locked); END IF;
+  IF to_regclass(locked) IS DISTINCT FROM relation THEN RAISE EXCEPTION 'could not serialize access due to a concurrent change of relation %', relation
+    USING ERRCODE = 'serialization_failure'; END IF;
+  IF may_be_proxy THEN RETURN multimaster.role_for(relation); END IF;
   RETURN multimaster.owner_of(relation);
 END
 $function$;
@@ -2466,6 +2489,32 @@ BEGIN
     answer := multimaster.ask_as(owner, query, slot);
   END IF;
   IF source.view IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP VIEW %s', source.view)); END IF;
+  RETURN answer;
+END
+$function$;
+
+-- The same for a client's transaction, which keeps no lock. "types" maps the columns that the caller has seen to the
+-- OIDs of their types. If they have changed before the lock, the question may call a user's cast.
+CREATE OR REPLACE FUNCTION multimaster.ask_table(relation regclass, types jsonb, columns text, question text)
+RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner name;
+  answer text;
+BEGIN
+  DECLARE
+    is_done boolean := false;
+  BEGIN
+    owner := multimaster.role_to_read(relation);
+    IF NOT (SELECT jsonb_object_agg(a.attname, a.atttypid) @> types FROM pg_attribute a WHERE a.attrelid = relation)
+    THEN
+      owner := multimaster.owner_of(relation);
+    END IF;
+    answer := multimaster.ask_owner(owner, relation, columns, question);
+    is_done := true;
+    RAISE SQLSTATE 'PGMM5';
+  EXCEPTION WHEN SQLSTATE 'PGMM5' THEN
+    IF NOT is_done THEN RAISE; END IF;
+  END;
   RETURN answer;
 END
 $function$;
@@ -2587,16 +2636,18 @@ BEGIN
   WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ('{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out}')
   ORDER BY f.form COLLATE "C" LIMIT 1) END IS NOT NULL);
   END IF;
-  IF is_needed = EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'multimaster_exact') THEN
+  IF is_needed = EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_inexact'))) THEN
     RETURN; END IF;
   IF NOT is_needed THEN
-    PERFORM multimaster.execute_quietly(format('DROP TRIGGER multimaster_exact ON %s', relation));
+    PERFORM multimaster.execute_quietly(format('DROP TRIGGER %I ON %s', t.tgname, relation))
+    FROM pg_trigger t WHERE t.tgrelid = relation AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_inexact'));
     RETURN;
   END IF;
   PERFORM multimaster.execute_quietly(format(
-    'CREATE TRIGGER multimaster_exact AFTER INSERT OR UPDATE ON %s FOR EACH ROW '
-    'EXECUTE FUNCTION multimaster.on_inexact()', relation));
-  UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = 'multimaster_exact';
+    'CREATE TRIGGER %I AFTER INSERT OR UPDATE ON %s FOR EACH ROW '
+    'EXECUTE FUNCTION multimaster.on_inexact()', concat('multimaster_exact', (
+      SELECT '_' || gen_random_uuid() FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'multimaster_exact')), relation));
+  UPDATE pg_trigger t SET tgisinternal = true WHERE t.tgrelid = relation AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_inexact'));
   PERFORM multimaster.explain_locks('{pg_trigger}');
 END
 $function$;
@@ -2674,24 +2725,24 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.fix_generated(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  firing "char" := (SELECT t.tgenabled FROM pg_trigger t
-    WHERE t.tgrelid = relation AND t.tgname = 'multimaster_generated');
+  firing "char" := (SELECT t.tgenabled FROM pg_trigger t WHERE t.tgrelid = relation AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated')) LIMIT 1);
 BEGIN
   PERFORM multimaster.fix_generated(i.inhrelid) FROM pg_inherits i WHERE i.inhparent = relation
     AND (SELECT c.relkind = 'r' AND c.relpersistence = 'p' FROM pg_class c WHERE c.oid = i.inhrelid);
   IF NOT multimaster.has_doubtful_column(relation) THEN
-    IF firing IS NOT NULL THEN
-      PERFORM multimaster.execute_quietly(format('DROP TRIGGER multimaster_generated ON %s', relation));
-    END IF;
+    PERFORM multimaster.execute_quietly(format('DROP TRIGGER %I ON %s', t.tgname, relation))
+    FROM pg_trigger t WHERE t.tgrelid = relation AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated'));
     RETURN;
   END IF;
   IF firing = 'A' THEN RETURN; END IF;
   IF firing IS NULL THEN
-    PERFORM multimaster.execute_quietly(format('CREATE TRIGGER multimaster_generated AFTER INSERT OR UPDATE ON %s '
-      'FOR EACH ROW EXECUTE FUNCTION multimaster.on_generated()', relation));
+    PERFORM multimaster.execute_quietly(format('CREATE TRIGGER %I AFTER INSERT OR UPDATE ON %s '
+      'FOR EACH ROW EXECUTE FUNCTION multimaster.on_generated()', concat('multimaster_generated', (
+      SELECT '_' || gen_random_uuid() FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'multimaster_generated')), relation));
   END IF;
-  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE ALWAYS TRIGGER multimaster_generated', relation));
-  UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = 'multimaster_generated';
+  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', relation, t.tgname))
+  FROM pg_trigger t WHERE t.tgrelid = relation AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated'));
+  UPDATE pg_trigger t SET tgisinternal = true WHERE t.tgrelid = relation AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated'));
   PERFORM multimaster.explain_locks('{pg_trigger}');
 END
 $function$;
@@ -2733,11 +2784,11 @@ BEGIN
     -- Past the proxy the guard stays out of reach.
     OR multimaster.is_origin() AND current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on'
     OR NOT EXISTS (SELECT FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid
-      WHERE c.oid = relation AND t.tgname IN ('multimaster_generated', 'multimaster_exact', 'multimaster_guard') AND t.tgisinternal AND pg_has_role(session_user, c.relowner, 'MEMBER'))
+      WHERE c.oid = relation AND ((t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated')) OR (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_inexact')) OR (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_bypass'))) AND t.tgisinternal AND pg_has_role(session_user, c.relowner, 'MEMBER'))
   THEN RETURN; END IF;
   -- As the statement will: nobody else changes these rows then.
   EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
-  UPDATE pg_trigger t SET tgisinternal = false WHERE t.tgrelid = relation AND t.tgname IN ('multimaster_generated', 'multimaster_exact', 'multimaster_guard');
+  UPDATE pg_trigger t SET tgisinternal = false WHERE t.tgrelid = relation AND ((t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated')) OR (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_inexact')) OR (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_bypass')));
   PERFORM multimaster.explain_locks('{pg_trigger}'),
     set_config('multimaster.shown_triggers', concat_ws(',', nullif(current_setting('multimaster.shown_triggers', true), ''), relation::oid), true);
 END
@@ -2747,8 +2798,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.hide_own_triggers() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  UPDATE pg_trigger t SET tgisinternal = true, tgenabled = CASE t.tgname WHEN 'multimaster_generated' THEN t.tgenabled ELSE 'O' END
-  WHERE t.tgrelid = ANY (string_to_array(current_setting('multimaster.shown_triggers'), ',')::oid[]) AND t.tgname IN ('multimaster_generated', 'multimaster_exact', 'multimaster_guard') AND NOT t.tgisinternal;
+  UPDATE pg_trigger t SET tgisinternal = true, tgenabled = CASE WHEN (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated')) THEN t.tgenabled ELSE 'O' END
+  WHERE t.tgrelid = ANY (string_to_array(current_setting('multimaster.shown_triggers'), ',')::oid[]) AND ((t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated')) OR (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_inexact')) OR (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_bypass'))) AND NOT t.tgisinternal;
   PERFORM multimaster.explain_locks('{pg_trigger}'), set_config('multimaster.shown_triggers', '', true);
 END
 $function$;
@@ -2846,18 +2897,15 @@ DECLARE
   one record;
 BEGIN
   -- Not pg_partition_tree(), which locks what the statement has left alone.
-  PERFORM multimaster.keep_from_replay(t.oid, t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated'
-  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows')) FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
+  PERFORM multimaster.keep_from_replay(t.oid, t.tgenabled IN ('A', 'R') AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated')) AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows'))) FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
   AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't'
-  WHERE (t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated'
-  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows') OR coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false)) AND t.tgrelid = ANY (ARRAY(
+  WHERE (t.tgenabled IN ('A', 'R') AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated')) AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows')) OR coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false)) AND t.tgrelid = ANY (ARRAY(
     WITH RECURSIVE family (member) AS (
       SELECT relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
     SELECT member FROM family));
   FOR one IN
     SELECT 'TRIGGER' AS kind, t.tgname AS name, t.tgenabled AS mode FROM pg_trigger t
-    WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated'
-  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows') AND t.tgisinternal AND NOT EXISTS (
+    WHERE t.tgrelid = relation AND t.tgenabled IN ('A', 'R') AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated')) AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows')) AND t.tgisinternal AND NOT EXISTS (
   SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))
     UNION ALL
     SELECT 'RULE', r.rulename, r.ev_enabled FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R')
@@ -2880,8 +2928,7 @@ BEGIN
 SELECT pg_catalog.format('trigger %I of table %s', t.tgname, c.oid::pg_catalog.regclass) AS what,
   pg_catalog.format('ALTER TABLE %s ENABLE TRIGGER %I', c.oid::pg_catalog.regclass, t.tgname) AS cure
 FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
-WHERE t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated'
-  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows') AND t.tgisinternal AND c.relpersistence <> 't' AND NOT EXISTS (
+WHERE t.tgenabled IN ('A', 'R') AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated')) AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows')) AND t.tgisinternal AND c.relpersistence <> 't' AND NOT EXISTS (
   SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))
 UNION ALL
 SELECT pg_catalog.format('rule %I of table %s', r.rulename, c.oid::pg_catalog.regclass),
@@ -2903,8 +2950,7 @@ CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.keep_from_replay(t.oid, true) FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
-  AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' WHERE t.tgenabled IN ('A', 'R') AND t.tgname <> 'multimaster_generated'
-  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows') AND NOT coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false);
+  AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' WHERE t.tgenabled IN ('A', 'R') AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated')) AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows')) AND NOT coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false);
 END
 $function$;
 
@@ -4032,6 +4078,8 @@ CREATE OR REPLACE FUNCTION multimaster.run_for_origin(statement text) RETURNS vo
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.execute_quietly_as(NULL, statement), multimaster.run_on_others(statement);
+  -- An owner's code may have taken some.
+  PERFORM pg_advisory_unlock_all();
 END
 $function$;
 
@@ -4149,6 +4197,8 @@ BEGIN
   IF NOT FOUND THEN RETURN; END IF;
   PERFORM multimaster.send_rows(relation);
   PERFORM set_config('multimaster.checksums', checksums, true);
+  -- The owner's code may have taken some.
+  PERFORM pg_advisory_unlock_all();
 END
 $function$;
 
@@ -4281,9 +4331,19 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_
 DECLARE
   found_any boolean;
 BEGIN
-  IF multimaster.role_to_read(relation) IS NOT NULL THEN RETURN pg_relation_size(relation) > 0; END IF;
-  EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s)', relation) INTO found_any;
-  RETURN found_any;
+  -- The rollback releases the locks.
+  DECLARE
+    is_done boolean := false;
+  BEGIN
+    IF multimaster.role_to_read(relation) IS NULL THEN
+      EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s)', relation) INTO found_any;
+    END IF;
+    is_done := true;
+    RAISE SQLSTATE 'PGMM5';
+  EXCEPTION WHEN SQLSTATE 'PGMM5' THEN
+    IF NOT is_done THEN RAISE; END IF;
+  END;
+  RETURN coalesce(found_any, pg_relation_size(relation) > 0);
 EXCEPTION WHEN data_corrupted THEN
   -- In the middle of a rewrite the new indexes are empty files, which the planner can't read. So perhaps there are rows.
   RETURN pg_relation_size(relation) > 0;
@@ -5444,7 +5504,7 @@ BEGIN
   IF current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
   IF NOT is_known THEN
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t
-  WHERE t.tgdeferrable AND NOT t.tgisinternal AND t.tgname <> 'multimaster_last_look') THEN RETURN NULL; END IF;
+  WHERE t.tgdeferrable AND NOT t.tgisinternal AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_last_look'))) THEN RETURN NULL; END IF;
   END IF;
   SET CONSTRAINTS multimaster.multimaster_last_look DEFERRED;
   PERFORM multimaster.write_last_look((multimaster.write_last_look(look), false, concat_ws(' ', (SELECT sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c), (pg_catalog.pg_stat_get_xact_tuples_inserted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2613)) + (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466))),
@@ -5651,7 +5711,8 @@ BEGIN
   IF own IS NULL THEN RETURN; END IF;
   FOR kept IN
     SELECT c.oid::regclass AS relation, c.schema, c.relname, c.times, string_agg(format('t.%I', a.attname), ', ') AS columns,
-      string_agg(format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname), ' + ') AS length, string_agg(format('(%L, %s)', a.attname, format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)), ', ') AS lengths
+      string_agg(format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname), ' + ') AS length, string_agg(format('(%L, %s)', a.attname, format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)), ', ') AS lengths,
+      jsonb_object_agg(a.attname, a.atttypid) AS types
     FROM (
       SELECT c.oid, c.relname, c.relnamespace::regnamespace AS schema,
         CASE WHEN c.relreplident = 'f' AND pg_stat_get_xact_tuples_updated(c.oid) > 0 THEN 2 ELSE 1 END AS times
@@ -5662,7 +5723,7 @@ BEGIN
     WHERE a.attnum > 0 AND NOT a.attisdropped AND a.atttypid IN ('bytea'::regtype, 'text'::regtype, 'varchar'::regtype, 'bpchar'::regtype)
     GROUP BY c.oid, c.schema, c.relname, c.times
   LOOP
-    longest := multimaster.ask_owner(multimaster.role_to_read(kept.relation), kept.relation, 't.xmin, ' || kept.columns,
+    longest := multimaster.ask_table(kept.relation, kept.types, 't.xmin, ' || kept.columns,
       format($sql$SELECT (SELECT l.name FROM (VALUES %s) l (name, length) ORDER BY l.length DESC LIMIT 1)
         FROM source r WHERE (%s) * %s > %L::bigint AND (SELECT (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
@@ -5699,13 +5760,14 @@ BEGIN
         LEFT JOIN pg_class c ON d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.oid = d.objid AND c.reltype <> 0
       WHERE d.classid = 'pg_type'::regclass OR c.oid IS NOT NULL
     )
-    SELECT c.oid::regclass AS relation, c.relnamespace::regnamespace AS schema, c.relname, a.attname, t.locked::regclass::text AS type
+    SELECT c.oid::regclass AS relation, c.relnamespace::regnamespace AS schema, c.relname, a.attname,
+      t.locked::regclass::text AS type, jsonb_build_object(a.attname, a.atttypid) AS types
     FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid AND d.classid = 'pg_class'::regclass AND d.objsubid > 0
       JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'r' AND c.relpersistence = 'p'
       JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = d.objsubid
     WHERE pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
   LOOP
-    is_used := multimaster.ask_owner(multimaster.role_to_read(kept.relation), kept.relation, format('t.xmin, t.%I AS value', kept.attname),
+    is_used := multimaster.ask_table(kept.relation, kept.types, format('t.xmin, t.%I AS value', kept.attname),
       format($sql$SELECT EXISTS (SELECT FROM source r, (SELECT %s::bigint) o (own)
         WHERE r.value IS DISTINCT FROM NULL AND (SELECT d.later < 2147483648 AND CASE
       WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
@@ -5733,13 +5795,6 @@ DECLARE
   moved tid[];
   answer json;
 BEGIN
-  -- Without this lock the table's name could come to mean a user's view, so the owner or an alias has to read.
-  BEGIN
-    LOCK TABLE multimaster.schema_names IN ROW SHARE MODE NOWAIT;
-  EXCEPTION WHEN lock_not_available THEN
-    owner := multimaster.owner_of(relation);
-    IF owner IS NULL THEN RAISE; END IF;
-  END;
   IF owner IS NULL THEN
     OPEN locked NO SCROLL FOR EXECUTE format(
       'SELECT %s FROM ONLY %s WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', list, relation)
@@ -7502,7 +7557,7 @@ BEGIN
     SELECT FROM pg_trigger t
     WHERE t.tgrelid = ANY (ARRAY(SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid()
       AND l.mode = 'RowExclusiveLock'))
-      AND t.tgdeferrable AND t.tgname <> 'multimaster_last_look'
+      AND t.tgdeferrable AND NOT (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_last_look'))
       AND (NOT t.tgisinternal OR (SELECT c.relnamespace FROM pg_class c
         WHERE c.oid = t.tgrelid) = pg_my_temp_schema()));
 END

@@ -224,6 +224,11 @@ describe.each(BOTH_VERSIONS)("a user's function does not run as a superuser, on 
       expect(await compared(`SET ROLE app; ${INDEX}; RESET ROLE`)).toMatchObject({ differences: DIFFERENCE });
     });
 
+    it('whose table has given its name to a view', async () => {
+      const replace = `SET ROLE app; ALTER TABLE t RENAME TO u; CREATE VIEW t AS SELECT witness(a) AS a, b FROM u`;
+      await expect(compared(`${replace}; RESET ROLE`)).rejects.toThrow('concurrent change of relation');
+    });
+
     it('which skips the table on a node with an older proxy', async () => {
       await ddl(INDEX);
       const report = await compared('ALTER FUNCTION multimaster.ask_owner RENAME TO absent');

@@ -1,6 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-
-export const EXACT_TRIGGER = 'multimaster_exact';
+import { CHECKS_EXACTNESS, dropTriggers, freeTriggerName } from './trigger-functions.ts';
 
 /** The output functions of extensions whose text is known to be exact, by their names in C. */
 const EXACT_OUTPUT = [
@@ -84,16 +83,16 @@ BEGIN
   IF EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.atttypid >= 16384) THEN
     is_needed := ${hasInexactColumn('relation')};
   END IF;
-  IF is_needed = EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = '${EXACT_TRIGGER}') THEN
+  IF is_needed = EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND ${CHECKS_EXACTNESS}) THEN
     RETURN; END IF;
   IF NOT is_needed THEN
-    PERFORM multimaster.execute_quietly(format('DROP TRIGGER ${EXACT_TRIGGER} ON %s', relation));
+    ${dropTriggers(CHECKS_EXACTNESS)}
     RETURN;
   END IF;
   PERFORM multimaster.execute_quietly(format(
-    'CREATE TRIGGER ${EXACT_TRIGGER} AFTER INSERT OR UPDATE ON %s FOR EACH ROW '
-    'EXECUTE FUNCTION multimaster.on_inexact()', relation));
-  UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = '${EXACT_TRIGGER}';
+    'CREATE TRIGGER %I AFTER INSERT OR UPDATE ON %s FOR EACH ROW '
+    'EXECUTE FUNCTION multimaster.on_inexact()', ${freeTriggerName('multimaster_exact')}, relation));
+  UPDATE pg_trigger t SET tgisinternal = true WHERE t.tgrelid = relation AND ${CHECKS_EXACTNESS};
   PERFORM multimaster.explain_locks('{pg_trigger}');
 END
 $function$;

@@ -1,12 +1,11 @@
 import { plainLiteral } from '../../runtime/sql-text.ts';
 import type { CatalogModule } from '../module.ts';
-import { GENERATED_TRIGGER } from './generated-columns.ts';
 import { undone } from './table-owner.ts';
+import { ADDS_CHECKSUMS, callsOwn } from './trigger-functions.ts';
 import { TRIGGER_NAMES } from './triggers.ts';
 
 /** A trigger `t` that fires under session_replication_role = replica, and is not one of the proxy's checks. */
-const FIRES_AS_REPLICA = `t.tgenabled IN ('A', 'R') AND t.tgname <> '${GENERATED_TRIGGER}'
-  AND t.tgfoid IS DISTINCT FROM pg_catalog.to_regproc('multimaster.on_own_rows')`;
+const FIRES_AS_REPLICA = `t.tgenabled IN ('A', 'R') AND NOT ${ADDS_CHECKSUMS} AND NOT ${callsOwn('on_own_rows')}`;
 /** Such a trigger checks a deferrable key. */
 const CHECKS_KEY = `EXISTS (
   SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))`;

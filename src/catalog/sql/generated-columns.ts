@@ -1,5 +1,6 @@
 import { GENERATED_PREFIX } from '../../postgres/message-prefixes.ts';
 import type { CatalogModule } from '../module.ts';
+import { ADDS_CHECKSUMS, dropTriggers, freeTriggerName } from './trigger-functions.ts';
 
 export const GENERATED_TRIGGER = 'multimaster_generated';
 /** Of the error by which replay says that it has computed something else: invalid_object_definition. */
@@ -96,24 +97,22 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.fix_generated(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  firing "char" := (SELECT t.tgenabled FROM pg_trigger t
-    WHERE t.tgrelid = relation AND t.tgname = '${GENERATED_TRIGGER}');
+  firing "char" := (SELECT t.tgenabled FROM pg_trigger t WHERE t.tgrelid = relation AND ${ADDS_CHECKSUMS} LIMIT 1);
 BEGIN
   PERFORM multimaster.fix_generated(i.inhrelid) FROM pg_inherits i WHERE i.inhparent = relation
     AND (SELECT c.relkind = 'r' AND c.relpersistence = 'p' FROM pg_class c WHERE c.oid = i.inhrelid);
   IF NOT multimaster.has_doubtful_column(relation) THEN
-    IF firing IS NOT NULL THEN
-      PERFORM multimaster.execute_quietly(format('DROP TRIGGER ${GENERATED_TRIGGER} ON %s', relation));
-    END IF;
+    ${dropTriggers(ADDS_CHECKSUMS)}
     RETURN;
   END IF;
   IF firing = 'A' THEN RETURN; END IF;
   IF firing IS NULL THEN
-    PERFORM multimaster.execute_quietly(format('CREATE TRIGGER ${GENERATED_TRIGGER} AFTER INSERT OR UPDATE ON %s '
-      'FOR EACH ROW EXECUTE FUNCTION multimaster.on_generated()', relation));
+    PERFORM multimaster.execute_quietly(format('CREATE TRIGGER %I AFTER INSERT OR UPDATE ON %s '
+      'FOR EACH ROW EXECUTE FUNCTION multimaster.on_generated()', ${freeTriggerName(GENERATED_TRIGGER)}, relation));
   END IF;
-  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE ALWAYS TRIGGER ${GENERATED_TRIGGER}', relation));
-  UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = '${GENERATED_TRIGGER}';
+  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', relation, t.tgname))
+  FROM pg_trigger t WHERE t.tgrelid = relation AND ${ADDS_CHECKSUMS};
+  UPDATE pg_trigger t SET tgisinternal = true WHERE t.tgrelid = relation AND ${ADDS_CHECKSUMS};
   PERFORM multimaster.explain_locks('{pg_trigger}');
 END
 $function$;

@@ -1,12 +1,13 @@
 import type { CatalogModule } from '../module.ts';
 import { CRON_HISTORY } from './extensions.ts';
 import { IS_SUPERUSER_SESSION } from './superuser.ts';
+import { dropTriggers, freeTriggerName, IS_GUARD } from './trigger-functions.ts';
 
 /** SQL: whether a table `c` has no trigger while the guard is on, or has one while it is off. */
 const IS_UNGUARDED = `c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND c.oid >= 16384
     AND c.relnamespace NOT IN ('multimaster'::regnamespace, 'pg_catalog'::regnamespace, 'information_schema'::regnamespace)
     AND EXISTS (SELECT FROM multimaster.guard)
-      <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_guard')`;
+      <> EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND ${IS_GUARD})`;
 
 /**
  * `guard: on`: ordinary roles and background workers can't write straight on this server.
@@ -76,7 +77,7 @@ BEGIN
   -- Only here, as the end of such a block takes the longer the more locks the transaction holds.
   BEGIN
     IF NOT EXISTS (SELECT FROM multimaster.guard) THEN
-      PERFORM multimaster.execute_quietly(format('DROP TRIGGER multimaster_guard ON %s', relation));
+      ${dropTriggers(IS_GUARD)}
       RETURN true;
     END IF;
     -- The rows of an unlogged table are each node's own.
@@ -85,10 +86,10 @@ BEGIN
       RETURN true;
     END IF;
     PERFORM multimaster.execute_keeping_plans(format(
-      'CREATE TRIGGER multimaster_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
+      'CREATE TRIGGER %I BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
       'WHEN (pg_catalog.current_setting(''multimaster.proxy'', true) IS DISTINCT FROM ''on'') '
-      'EXECUTE FUNCTION multimaster.on_bypass()', relation));
-    UPDATE pg_trigger SET tgisinternal = true WHERE tgrelid = relation AND tgname = 'multimaster_guard';
+      'EXECUTE FUNCTION multimaster.on_bypass()', ${freeTriggerName('multimaster_guard')}, relation));
+    UPDATE pg_trigger t SET tgisinternal = true WHERE t.tgrelid = relation AND ${IS_GUARD};
     PERFORM multimaster.explain_locks('{pg_trigger}');
     RETURN true;
   EXCEPTION WHEN lock_not_available THEN

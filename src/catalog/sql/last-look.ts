@@ -2,11 +2,12 @@ import type { CatalogModule } from '../module.ts';
 import { ALL_CHANGED_ROWS } from './catalog-writes.ts';
 import { REFUSE_LONG_ROWS } from './row-size.ts';
 import { SESSION_TOLD } from './session-state.ts';
+import { IS_LAST_LOOK } from './trigger-functions.ts';
 import { UNSEEN_ROWS } from './unseen-changes.ts';
 
 /** Whether the database has a trigger of a user's that can be put off until COMMIT. */
 export const DEFERS_TRIGGERS = `EXISTS (SELECT FROM pg_catalog.pg_trigger t
-  WHERE t.tgdeferrable AND NOT t.tgisinternal AND t.tgname <> 'multimaster_last_look')`;
+  WHERE t.tgdeferrable AND NOT t.tgisinternal AND NOT ${IS_LAST_LOOK})`;
 
 /** Of the session: the sequences that deferred triggers have used and that need attention, by their object ids. */
 export const LATE_SEQUENCES = 'multimaster.late_sequences';

@@ -1,6 +1,5 @@
 import type { CatalogModule } from '../module.ts';
 import { undone } from './table-owner.ts';
-import { SCHEMA_NAMES } from './user-code.ts';
 
 /** The cursor that `open_locked_rows` opens. */
 export const LOCKED_ROWS_CURSOR = 'pgmm_locked_rows';
@@ -66,13 +65,6 @@ DECLARE
   moved tid[];
   answer json;
 BEGIN
-  -- Without this lock the table's name could come to mean a user's view, so the owner or an alias has to read.
-  BEGIN
-    LOCK TABLE ${SCHEMA_NAMES} IN ROW SHARE MODE NOWAIT;
-  EXCEPTION WHEN lock_not_available THEN
-    owner := multimaster.owner_of(relation);
-    IF owner IS NULL THEN RAISE; END IF;
-  END;
   IF owner IS NULL THEN
     OPEN locked NO SCROLL FOR EXECUTE format(
       'SELECT %s FROM ONLY %s WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', list, relation)

@@ -31,13 +31,14 @@ BEGIN
         LEFT JOIN pg_class c ON d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.oid = d.objid AND c.reltype <> 0
       WHERE d.classid = 'pg_type'::regclass OR c.oid IS NOT NULL
     )
-    SELECT c.oid::regclass AS relation, c.relnamespace::regnamespace AS schema, c.relname, a.attname, t.locked::regclass::text AS type
+    SELECT c.oid::regclass AS relation, c.relnamespace::regnamespace AS schema, c.relname, a.attname,
+      t.locked::regclass::text AS type, jsonb_build_object(a.attname, a.atttypid) AS types
     FROM types t JOIN pg_depend d ON ${REACHES} AND d.classid = 'pg_class'::regclass AND d.objsubid > 0
       JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'r' AND c.relpersistence = 'p'
       JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = d.objsubid
     WHERE pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
   LOOP
-    is_used := multimaster.ask_owner(multimaster.role_to_read(kept.relation), kept.relation, format('t.xmin, t.%I AS value', kept.attname),
+    is_used := multimaster.ask_table(kept.relation, kept.types, format('t.xmin, t.%I AS value', kept.attname),
       format($sql$SELECT EXISTS (SELECT FROM source r, (SELECT %s::bigint) o (own)
         WHERE r.value IS DISTINCT FROM NULL AND ${madeByOwn('r.xmin')})$sql$, own));
     IF is_used THEN

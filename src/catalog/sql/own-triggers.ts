@@ -1,9 +1,8 @@
 import type { CatalogModule } from '../module.ts';
-import { EXACT_TRIGGER } from './exact-values.ts';
-import { GENERATED_TRIGGER } from './generated-columns.ts';
 import { IS_SUPERUSER_SESSION } from './superuser.ts';
+import { ADDS_CHECKSUMS, CHECKS_EXACTNESS, IS_GUARD } from './trigger-functions.ts';
 
-const IS_OWN = `t.tgname IN ('${GENERATED_TRIGGER}', '${EXACT_TRIGGER}', 'multimaster_guard')`;
+const IS_OWN = `(${ADDS_CHECKSUMS} OR ${CHECKS_EXACTNESS} OR ${IS_GUARD})`;
 
 const NAME = String.raw`(?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*)`;
 /** Gives the name of the table. */
@@ -54,7 +53,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.hide_own_triggers() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  UPDATE pg_trigger t SET tgisinternal = true, tgenabled = CASE t.tgname WHEN '${GENERATED_TRIGGER}' THEN t.tgenabled ELSE 'O' END
+  UPDATE pg_trigger t SET tgisinternal = true, tgenabled = CASE WHEN ${ADDS_CHECKSUMS} THEN t.tgenabled ELSE 'O' END
   WHERE t.tgrelid = ANY (string_to_array(current_setting('multimaster.shown_triggers'), ',')::oid[]) AND ${IS_OWN} AND NOT t.tgisinternal;
   PERFORM multimaster.explain_locks('{pg_trigger}'), set_config('multimaster.shown_triggers', '', true);
 END

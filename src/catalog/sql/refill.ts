@@ -46,6 +46,8 @@ BEGIN
   IF NOT FOUND THEN RETURN; END IF;
   PERFORM multimaster.send_rows(relation);
   PERFORM set_config('multimaster.checksums', checksums, true);
+  -- The owner's code may have taken some.
+  PERFORM pg_advisory_unlock_all();
 END
 $function$;
 `,

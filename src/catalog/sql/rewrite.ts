@@ -63,9 +63,11 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_
 DECLARE
   found_any boolean;
 BEGIN
-  IF multimaster.role_to_read(relation) IS NOT NULL THEN RETURN pg_relation_size(relation) > 0; END IF;
-  EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s)', relation) INTO found_any;
-  RETURN found_any;
+  -- The rollback releases the locks.
+  ${undone(`IF multimaster.role_to_read(relation) IS NULL THEN
+      EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s)', relation) INTO found_any;
+    END IF;`)}
+  RETURN coalesce(found_any, pg_relation_size(relation) > 0);
 EXCEPTION WHEN data_corrupted THEN
   -- In the middle of a rewrite the new indexes are empty files, which the planner can't read. So perhaps there are rows.
   RETURN pg_relation_size(relation) > 0;

@@ -34,7 +34,8 @@ BEGIN
   IF own IS NULL THEN RETURN; END IF;
   FOR kept IN
     SELECT c.oid::regclass AS relation, c.schema, c.relname, c.times, string_agg(format('t.%I', a.attname), ', ') AS columns,
-      string_agg(${LENGTH}, ' + ') AS length, string_agg(format('(%L, %s)', a.attname, ${LENGTH}), ', ') AS lengths
+      string_agg(${LENGTH}, ' + ') AS length, string_agg(format('(%L, %s)', a.attname, ${LENGTH}), ', ') AS lengths,
+      jsonb_object_agg(a.attname, a.atttypid) AS types
     FROM (
       SELECT c.oid, c.relname, c.relnamespace::regnamespace AS schema,
         CASE WHEN c.relreplident = 'f' AND pg_stat_get_xact_tuples_updated(c.oid) > 0 THEN 2 ELSE 1 END AS times
@@ -45,7 +46,7 @@ BEGIN
     WHERE a.attnum > 0 AND NOT a.attisdropped AND a.atttypid IN ('bytea'::regtype, 'text'::regtype, 'varchar'::regtype, 'bpchar'::regtype)
     GROUP BY c.oid, c.schema, c.relname, c.times
   LOOP
-    longest := multimaster.ask_owner(multimaster.role_to_read(kept.relation), kept.relation, 't.xmin, ' || kept.columns,
+    longest := multimaster.ask_table(kept.relation, kept.types, 't.xmin, ' || kept.columns,
       format($sql$SELECT (SELECT l.name FROM (VALUES %s) l (name, length) ORDER BY l.length DESC LIMIT 1)
         FROM source r WHERE (%s) * %s > %L::bigint AND (SELECT ${madeByOwn('r.xmin')} FROM (SELECT %s::bigint) o (own)) LIMIT 1$sql$,
         kept.lengths, kept.length, kept.times, most, own));

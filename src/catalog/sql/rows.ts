@@ -55,6 +55,8 @@ CREATE OR REPLACE FUNCTION multimaster.run_for_origin(statement text) RETURNS vo
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   PERFORM multimaster.execute_quietly_as(NULL, statement), multimaster.run_on_others(statement);
+  -- An owner's code may have taken some.
+  PERFORM pg_advisory_unlock_all();
 END
 $function$;
 

@@ -23,7 +23,7 @@ DECLARE
   owner record;
   furthest numeric;
 BEGIN
-  SELECT d.refobjid::regclass AS relation, a.attname INTO owner
+  SELECT d.refobjid::regclass AS relation, a.attname, jsonb_build_object(a.attname, a.atttypid) AS types INTO owner
   FROM pg_depend d JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
   WHERE d.classid = 'pg_class'::regclass AND d.objid = sequence AND d.refclassid = 'pg_class'::regclass
     AND d.refobjsubid > 0 AND d.deptype IN ('a', 'i')
@@ -34,7 +34,7 @@ BEGIN
   SELECT CASE WHEN ascending THEN max(v.value) ELSE min(v.value) END INTO furthest FROM (
     WITH RECURSIVE family (member) AS (
       SELECT owner.relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
-    SELECT multimaster.ask_owner(multimaster.role_to_read(c.oid), c.oid, format('t.%I AS value', owner.attname),
+    SELECT multimaster.ask_table(c.oid, owner.types, format('t.%I AS value', owner.attname),
       format('SELECT %s(value) FROM source', CASE WHEN ascending THEN 'max' ELSE 'min' END))::numeric
     FROM family JOIN pg_class c ON c.oid = member WHERE c.relkind <> 'p' AND c.relpersistence <> 't' OFFSET 0
   ) v (value);

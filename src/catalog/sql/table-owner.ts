@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { SCHEMA_NAMES } from './user-code.ts';
 
 const UNDONE = 'PGMM5';
 
@@ -12,6 +13,9 @@ export const undone = (statements: string): string => `DECLARE
   EXCEPTION WHEN SQLSTATE '${UNDONE}' THEN
     IF NOT is_done THEN RAISE; END IF;
   END;`;
+
+const RAISE_CHANGED = `RAISE EXCEPTION 'could not serialize access due to a concurrent change of relation %', relation
+    USING ERRCODE = 'serialization_failure';`;
 
 /** How many rows the backend has written in each user's table that it has locked for writing, and that still exists. */
 const WRITTEN_ROWS = `ARRAY(
@@ -39,8 +43,7 @@ BEGIN
     WHEN current_setting('transaction_isolation') = 'read committed' THEN true
     WHEN c.oid = relation THEN currtid2('pg_catalog.pg_class', c.ctid) = c.ctid END;
   IF FOUND THEN RETURN class; END IF;
-  RAISE EXCEPTION 'could not serialize access due to a concurrent change of relation %', relation
-    USING ERRCODE = 'serialization_failure';
+  ${RAISE_CHANGED}
 END
 $function$;
 
@@ -55,20 +58,40 @@ BEGIN
 END
 $function$;
 
--- Locks a table, and returns the role that must plan a query of it. The query must not cast a value of a user's type.
+-- Locks a relation and its name, and returns the role that must plan a query of it. The query must not cast a value of
+-- a user's type. Whoever waits for a stronger lock may be waiting for the transaction that needs this answer, so the
+-- function prefers the owner to a wait.
 CREATE OR REPLACE FUNCTION multimaster.role_to_read(relation regclass) RETURNS name
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  is_current boolean := current_setting('transaction_isolation') = 'read committed';
+  may_be_proxy boolean := is_current AND EXISTS (SELECT FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r');
+  locked text;
 BEGIN
-  IF (SELECT c.relkind <> 'r' FROM pg_class c WHERE c.oid = relation) THEN RETURN multimaster.owner_of(relation); END IF;
-  IF current_setting('transaction_isolation') = 'read committed' THEN
-    -- Whoever waits for a stronger lock may be waiting for the transaction that needs this answer.
+  BEGIN
+    LOCK TABLE ${SCHEMA_NAMES} IN ROW SHARE MODE NOWAIT;
+  EXCEPTION WHEN lock_not_available THEN
+    may_be_proxy := false;
+    -- The owner of the schema could give the name to its own view, which must not gain it any privilege.
+    IF NOT is_current OR NOT EXISTS (
+      SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+      WHERE c.oid = relation AND pg_has_role(multimaster.true_owner(n.nspowner), c.relowner, 'USAGE'))
+    THEN
+      LOCK TABLE ${SCHEMA_NAMES} IN ROW SHARE MODE;
+    END IF;
+  END;
+  locked := relation;
+  IF may_be_proxy THEN
     BEGIN
-      EXECUTE format('LOCK TABLE ONLY %s IN ROW SHARE MODE NOWAIT', relation);
-      RETURN multimaster.role_for(relation);
+      EXECUTE format('LOCK TABLE ONLY %s IN ROW SHARE MODE NOWAIT', locked);
     EXCEPTION WHEN lock_not_available THEN
+      may_be_proxy := false;
     END;
   END IF;
-  EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', relation);
+  -- LOCK refuses a materialized view. PostgreSQL locks what an unused query names, but does not plan it.
+  IF NOT may_be_proxy THEN EXECUTE format('WITH unused AS (SELECT FROM ONLY %s) SELECT', locked); END IF;
+  IF to_regclass(locked) IS DISTINCT FROM relation THEN ${RAISE_CHANGED} END IF;
+  IF may_be_proxy THEN RETURN multimaster.role_for(relation); END IF;
   RETURN multimaster.owner_of(relation);
 END
 $function$;
@@ -120,6 +143,24 @@ BEGIN
     answer := multimaster.ask_as(owner, query, slot);
   END IF;
   IF source.view IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP VIEW %s', source.view)); END IF;
+  RETURN answer;
+END
+$function$;
+
+-- The same for a client's transaction, which keeps no lock. "types" maps the columns that the caller has seen to the
+-- OIDs of their types. If they have changed before the lock, the question may call a user's cast.
+CREATE OR REPLACE FUNCTION multimaster.ask_table(relation regclass, types jsonb, columns text, question text)
+RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner name;
+  answer text;
+BEGIN
+  ${undone(`owner := multimaster.role_to_read(relation);
+    IF NOT (SELECT jsonb_object_agg(a.attname, a.atttypid) @> types FROM pg_attribute a WHERE a.attrelid = relation)
+    THEN
+      owner := multimaster.owner_of(relation);
+    END IF;
+    answer := multimaster.ask_owner(owner, relation, columns, question);`)}
   RETURN answer;
 END
 $function$;

@@ -4,6 +4,7 @@ import { LARGE_OBJECT_ROWS } from './large-objects.ts';
 import { madeByOwn } from './own-rows.ts';
 import { HAS_HAD_OWN_KIND, HAS_HAD_TEMPORARY, MESSAGE_MARK } from './session-marks.ts';
 import { NAME } from './temporary-use.ts';
+import { IS_LAST_LOOK } from './trigger-functions.ts';
 
 /**
  * A statement for the probe at COMMIT, under any search_path. Under another name, the temporary schema would outlive its
@@ -284,7 +285,7 @@ BEGIN
     SELECT FROM pg_trigger t
     WHERE t.tgrelid = ANY (ARRAY(SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid()
       AND l.mode = 'RowExclusiveLock'))
-      AND t.tgdeferrable AND t.tgname <> 'multimaster_last_look'
+      AND t.tgdeferrable AND NOT ${IS_LAST_LOOK}
       AND (NOT t.tgisinternal OR (SELECT c.relnamespace FROM pg_class c
         WHERE c.oid = t.tgrelid) = pg_my_temp_schema()));
 END

@@ -1,4 +1,5 @@
 import type pg from 'pg';
+import { SCHEMA_NAMES } from '../../catalog/sql/user-code.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { Snapshot } from './snapshot.ts';
 
@@ -25,11 +26,12 @@ interface Access {
 
 /**
  * The planner calls the functions in a table's indexes and statistics. Objects whose ids have fewer than five digits
- * are built in. This query needs nothing of schema `multimaster`, which the server may not have.
+ * are built in. This query needs nothing of schema `multimaster`, which the server may not have. Since the
+ * snapshot, a view may have got the table's name.
  */
 const ACCESS = `
 SELECT pg_get_userbyid(c.relowner) AS owner, pg_has_role(c.relowner, current_user, 'USAGE') AS is_trusted,
-  EXISTS (
+  c.relkind NOT IN ('r', 'm') OR EXISTS (
     SELECT FROM (
       SELECT concat(i.indexprs, i.indpred) FROM pg_index i WHERE i.indrelid = c.oid
       UNION ALL SELECT s.stxexprs::text FROM pg_statistic_ext s WHERE s.stxrelid = c.oid
@@ -41,9 +43,10 @@ SELECT pg_get_userbyid(c.relowner) AS owner, pg_has_role(c.relowner, current_use
   ) AS can_ask
 FROM pg_class c WHERE c.oid = $1::regclass`;
 
-const ANNOUNCEMENTS = `
+/** Has a row if this table of the proxy exists, and the role has this privilege on it. */
+const OWN_TABLE = `
 SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_roles r ON r.oid = c.relowner
-WHERE n.nspname = 'multimaster' AND c.relname = 'index_build' AND r.rolsuper AND has_table_privilege(c.oid, 'SELECT')`;
+WHERE n.nspname = 'multimaster' AND c.relname = $1 AND r.rolsuper AND has_table_privilege(c.oid, $2)`;
 
 type Rows<Column extends string> = Record<Column, string>[];
 
@@ -62,7 +65,9 @@ export async function queryRows<Column extends string>(
   const { client, second } = snapshot;
   const columns = `(${table.row})::text COLLATE "C" AS t`;
   const isTable = table.kind === 'r';
-  await client.query(`SAVEPOINT one; ${isTable ? `LOCK TABLE ONLY ${table.name} IN ROW SHARE MODE` : ''}`);
+  const canLockNames = (await second.query(OWN_TABLE, ['schema_names', 'UPDATE'])).rowCount === 1;
+  const locked = [...(canLockNames ? [SCHEMA_NAMES] : []), ...(isTable ? [table.name] : [])];
+  await client.query(['SAVEPOINT one', ...locked.map((name) => `LOCK TABLE ONLY ${name} IN ROW SHARE MODE`)].join(';'));
   const isAnnounced = await isIndexAnnounced(second, table.name);
   const [access] = (await second.query<Access>(ACCESS, [table.name])).rows;
   const needsOwner = !access.is_trusted && (access.has_code || (access.can_ask && (!isTable || isAnnounced)));
@@ -79,7 +84,7 @@ export async function queryRows<Column extends string>(
 
 /** A concurrent build does not wait for ROW SHARE once it has been announced (jobs/index-build.ts). */
 async function isIndexAnnounced(client: pg.Client, name: string): Promise<boolean> {
-  const isReadable = await client.query(ANNOUNCEMENTS);
+  const isReadable = await client.query(OWN_TABLE, ['index_build', 'SELECT']);
   if (isReadable.rowCount === 0) return false;
   const { rowCount } = await client.query('SELECT FROM multimaster.index_build WHERE relation = $1::regclass', [name]);
   return rowCount === 1;

@@ -1,5 +1,5 @@
 import { HAS_CONDITION } from '../../catalog/sql/firing.ts';
-import { GENERATED_TRIGGER } from '../../catalog/sql/generated-columns.ts';
+import { ADDS_CHECKSUMS } from '../../catalog/sql/trigger-functions.ts';
 import { SETS_IDENTITY } from '../../catalog/sql/identity-columns.ts';
 import { MAY_NOT_HOLD } from '../../catalog/sql/waived-checks.ts';
 import { checksOf, computedWith, writerAmong } from '../../catalog/sql/writing-functions.ts';
@@ -231,7 +231,7 @@ SELECT pg_catalog.json_build_object(
     SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R')
       AND NOT ${HAS_CONDITION}),
   'hasChecksums', EXISTS (
-    SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = '${GENERATED_TRIGGER}'),
+    SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = c.oid AND ${ADDS_CHECKSUMS}),
   'callsFunctions', ${CALLS_FUNCTIONS}
 )::pg_catalog.text
 FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
