@@ -17,6 +17,7 @@ import type { Words } from './reach.ts';
 import { UnsafeSince } from './unsafe-since.ts';
 import { charsetOf, lenient } from './reading.ts';
 import type { Reading } from './reading.ts';
+import { MOST_REPEATED_WORDS, repeatedWords } from './repeated-words.ts';
 
 /** Longer texts are rare and each different: they would only push the others out. */
 const MAX_CACHED_LENGTH = 8192;
@@ -152,6 +153,7 @@ export class Classifier {
   }
 
   #parse(text: Uint8Array, charset: Charset): Classified {
+    if (repeatedWords(text) > MOST_REPEATED_WORDS) return { type: 'later' };
     const hidden = this.#followLocks ? (this.#safety().hiddenAdvisory ?? NOTHING_HIDDEN) : undefined;
     try {
       const { migrating } = this.#safety();

@@ -24,6 +24,9 @@ export const SCHEMA = `
   CREATE TABLE part2 (n int UNIQUE, id int NOT NULL); ALTER TABLE parts ATTACH PARTITION part2 DEFAULT;
   CREATE SCHEMA one; CREATE SCHEMA two;
   CREATE TABLE one.own (id int PRIMARY KEY); CREATE TABLE two.own (id int PRIMARY KEY);
+  CREATE ROLE app; CREATE ROLE guest; GRANT ALL ON one.own, two.own TO app;
+  CREATE TABLE one.secret (id int PRIMARY KEY); CREATE TABLE two.secret (id int PRIMARY KEY);
+  GRANT ALL ON one.secret, two.secret TO app; GRANT ALL ON two.secret TO guest;
   CREATE VIEW v AS SELECT id AS n, n AS id FROM t; CREATE VIEW locking AS SELECT id FROM t FOR UPDATE;
   CREATE TABLE ruled (id int); CREATE RULE r AS ON INSERT TO ruled DO ALSO DELETE FROM t;
   CREATE FUNCTION reads(k int) RETURNS int LANGUAGE plpgsql AS $$
@@ -58,6 +61,16 @@ export const SCHEMA = `
 const many = (count: number, one: (at: number) => string, separator = ', '): string =>
   Array.from({ length: count }, (_none, at) => one(at)).join(separator);
 
+const nested = (depth: number, core: string, around: (inner: string, at: number) => string): string =>
+  depth === 0 ? core : around(nested(depth - 1, core, around), depth);
+
+/** Its parse tree has 10,000 copies of the innermost statement. */
+export const MULTIPLIED = nested(
+  4,
+  'TABLE t',
+  (inner) => `UPDATE t SET (${many(10, () => 'n')}) = (WITH w AS (${inner}) SELECT)`,
+);
+
 const BUMP = '~t no key update id=1';
 const QUEUE = ['~t update n=0 skip locked', '~t no key update skip locked'];
 const NEXT = 'SELECT id FROM t WHERE n = 0 LIMIT 1 FOR UPDATE SKIP LOCKED';
@@ -80,6 +93,7 @@ export const CASES: readonly (readonly [sql: string, ...scopes: string[]])[] = [
     'LOCK t',
     'TRUNCATE t',
     'EXECUTE p',
+    'EXPLAIN EXECUTE p (bump(1))',
     'SELECT 1 INTO x',
     'SELECT lo_unlink(1)',
     'INSERT INTO ruled VALUES (1)',
@@ -88,6 +102,11 @@ export const CASES: readonly (readonly [sql: string, ...scopes: string[]])[] = [
     'DO $$ BEGIN EXECUTE q; END $$',
     'DO $$ BEGIN OPEN c FOR EXECUTE q; END $$',
     `SELECT 1${'+n'.repeat(7000)}`,
+    `SELECT FROM ${many(1000, () => 't')} FOR SHARE FOR UPDATE`,
+    `SELECT FROM ${many(400, () => 't')} WHERE ${many(900, () => 'n=n', ' OR ')} FOR SHARE`,
+    nested(200, 'NULL', (inner, at) => `DO $a${at}$ BEGIN ${inner}; END $a${at}$`),
+    MULTIPLIED,
+    `DO $$ BEGIN ${MULTIPLIED}; END $$`,
   ].map((sql) => [sql, 'any'] as const),
 
   ['UPDATE t SET n = n + -5 WHERE id = 7;', 't no key update id=7'],

@@ -3,8 +3,10 @@ import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
 import { loadLockSchema } from '../../src/catalog/lock-schema.ts';
+import { Classifier } from '../../src/sql/classifier.ts';
 import { Overlap, overlapOfAll } from '../../src/sql/core/scopes.ts';
 import type { Scope } from '../../src/sql/core/scopes.ts';
+import { NOTHING_KNOWN } from '../../src/sql/names.ts';
 import { loadParser } from '../../src/sql/parser.ts';
 import type { Reading } from '../../src/sql/reading.ts';
 import { ScopeAnalyzer } from '../../src/sql/scopes/analyzer.ts';
@@ -12,7 +14,7 @@ import type { LockSchema } from '../../src/sql/scopes/schema.ts';
 import { BOTH_VERSIONS, startPostgres } from '../support/postgres.ts';
 import type { TestPostgres } from '../support/postgres.ts';
 import { RUN_SEED } from '../support/seed.ts';
-import { CASES, SCHEMA } from './scopes-cases.ts';
+import { CASES, MULTIPLIED, SCHEMA } from './scopes-cases.ts';
 
 const UTF8: Reading = { encoding: 'UTF8', standardStrings: true };
 const PAIRS = 800;
@@ -139,6 +141,51 @@ describe.each(BOTH_VERSIONS)('the scopes of statements, on $name', ({ postgresBi
     const [text, bind] = [Buffer.from('DELETE FROM t WHERE id = $1'), bindOf('12')];
     for (let end = 0; end < bind.length - 2; end++)
       expect(analyzer.scopesOf({ text, bind: bind.subarray(0, end) }, UTF8).map(shown)).toEqual(['any']);
+  });
+
+  it('takes the database if a long array is used many times', () => {
+    const text = Buffer.from(`DELETE FROM t WHERE id = 0${' OR id = ANY ($1)'.repeat(900)}`);
+    expect(analyzer.scopesOf({ text, bind: bindOf(`{0${',1'.repeat(199)}}`) }, UTF8).map(shown)).toEqual(['any']);
+  });
+
+  it('keeps to the tables if a long list goes through foreign keys', () => {
+    const scopes = scopesOf(`UPDATE users SET id = 0, email = '' WHERE id IN (0${',1'.repeat(3400)})`);
+    expect(new Set(scopes.map(({ table }) => table))).toEqual(new Set(['users', 'posts']));
+  });
+
+  it('leaves a short text with a huge parse tree to another thread', () => {
+    expect(new Classifier(() => NOTHING_KNOWN).classify(Buffer.from(MULTIPLIED)).type).toBe('later');
+  });
+
+  it('does not take a long text for the one that was in its memory before', () => {
+    const text = Buffer.from('SELECT FROM t'.padEnd(20_000));
+    expect(analyzer.scopesOf({ text }, UTF8)).toEqual([]);
+    text.write('DELETE');
+    expect(analyzer.scopesOf({ text }, UTF8).map(shown)).toEqual(['t update']);
+  });
+
+  describe('with tables of one name', () => {
+    const deleting = (user: string, table: string, id: number): readonly Scope[] =>
+      analyzer.privileges.limit(scopesOf(`DELETE FROM ${table} WHERE id = ${id}`), user);
+
+    it.each(['app', 'postgres'])('does not tell another role which key %s locks', (holder) => {
+      for (const held of ['secret', 'one.secret'].map((table) => deleting(holder, table, 1))) {
+        for (const table of ['secret', 'one.secret', 'two.secret']) {
+          const [hit, miss] = [1, 2].map((id) => overlapOfAll(deleting('guest', table, id), held));
+          expect(hit, table).toBe(miss);
+        }
+      }
+    });
+
+    it('keeps the values if the tables that a role may write have the same writers', () => {
+      expect(deleting('app', 'own', 1).map(shown)).toEqual(['~own update id=1']);
+      expect(deleting('guest', 'secret', 1).map(shown)).toEqual(['~secret update =two id=1']);
+    });
+
+    it('leaves out no table in a routine, which may run as another role', () => {
+      const scopes = analyzer.privileges.limit(scopesOf(`DO 'BEGIN DELETE FROM secret WHERE id = 1; END'`), 'guest');
+      expect(scopes).toMatchObject([{ table: 'secret', equalities: [], isWeak: true }]);
+    });
   });
 
   it('uses no string whose meaning depends on a setting', () => {

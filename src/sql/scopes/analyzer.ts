@@ -6,13 +6,14 @@ import { Lru } from '../lru.ts';
 import { parseBytes } from '../parser.ts';
 import { charsetOf } from '../reading.ts';
 import type { Reading } from '../reading.ts';
+import { MOST_REPEATED_WORDS, repeatedWords } from '../repeated-words.ts';
 import type { Database } from './effects.ts';
 import { lookupOf, type Lookup } from './lookup.ts';
-import type { Plan } from './plan.ts';
+import type { Plan, StatementScope } from './plan.ts';
 import { Privileges } from './privileges.ts';
 import { Routines } from './routines.ts';
 import type { LockSchema, ValueKind } from './schema.ts';
-import { shapeOf, type Shape } from './shape.ts';
+import { MAX_SCANNED, shapeOf, type Shape } from './shape.ts';
 import { planOf } from './statements.ts';
 import { Tables } from './tables.ts';
 import { parametersOf, Values } from './values.ts';
@@ -26,9 +27,9 @@ export interface StatementSource {
 }
 
 const MOST_SHAPES = 1000;
-/** The plan of a long shape can be large, so fewer are kept. */
-const LONG_SHAPE = 2048;
-const MOST_LONG_SHAPES = 64;
+/** Fewer plans are kept if they have more characters than this, together with their shape. */
+const LARGE_PLAN = 16 * 1024;
+const MOST_LARGE_PLANS = 64;
 const LONG_TEXT = 16 * 1024;
 
 /** Tells what statements may lock in one state of a database's schema (docs/internals/scopes.md). */
@@ -37,9 +38,9 @@ export class ScopeAnalyzer {
   readonly #database: Database;
   readonly #kinds: ReadonlyMap<number, ValueKind>;
   readonly #plans = new Lru<Plan>(MOST_SHAPES);
-  readonly #longPlans = new Lru<Plan>(MOST_LONG_SHAPES);
+  readonly #largePlans = new Lru<Plan>(MOST_LARGE_PLANS);
   /** By the memory that holds the text, so that an entry lasts no longer than its message. */
-  readonly #longShapes = new WeakMap<ArrayBufferLike, { text: Buffer; shape: Shape | undefined }>();
+  readonly #longShapes = new WeakMap<ArrayBufferLike, { text: Buffer; reading: string; shape: Shape | undefined }>();
 
   constructor(schema: LockSchema) {
     const named = new Map<string, ValueKind | undefined>();
@@ -56,7 +57,7 @@ export class ScopeAnalyzer {
   }
 
   /** Empty if the text neither writes nor locks. The parser must be loaded. */
-  scopesOf({ text, parameterTypes, bind }: StatementSource, reading: Reading): readonly Scope[] {
+  scopesOf({ text, parameterTypes, bind }: StatementSource, reading: Reading): readonly StatementScope[] {
     try {
       const shape = text.length > LONG_TEXT ? this.#longShape(text, reading) : shapeOf(text, reading);
       const plan = shape && this.#planOf(shape.text, charsetOf(reading));
@@ -64,7 +65,7 @@ export class ScopeAnalyzer {
       const parameters = bind === undefined ? [] : parametersOf(bind, parameterTypes);
       return plan.scopesWith(new Values(shape.literals, parameters, reading, this.#kinds));
     } catch (error) {
-      // A RangeError is a malformed message or an exhausted stack. PostgreSQL tells the client what is wrong.
+      // A RangeError is a malformed message, an exhausted stack or an exhausted budget.
       if (error instanceof GrammarFailure || error instanceof RangeError) return [WHOLE_DATABASE];
       throw error;
     }
@@ -76,22 +77,27 @@ export class ScopeAnalyzer {
 
   /** A session asks about one statement several times: at Parse, Bind and Execute, and after a wait. */
   #longShape(text: Buffer, reading: Reading): Shape | undefined {
+    if (text.length > MAX_SCANNED) return undefined;
     const known = this.#longShapes.get(text.buffer);
-    if (known?.text.byteOffset === text.byteOffset && known.text.length === text.length) return known.shape;
+    const settings = `${reading.encoding} ${reading.standardStrings}`;
+    // Sockets read into the same memory again.
+    if (known?.reading === settings && known.text.equals(text)) return known.shape;
     const shape = shapeOf(text, reading);
-    this.#longShapes.set(text.buffer, { text, shape });
+    this.#longShapes.set(text.buffer, { text: Buffer.from(text), reading: settings, shape });
     return shape;
   }
 
   #planOf(shape: string, charset: Charset): Plan | undefined {
-    const plans = shape.length > LONG_SHAPE ? this.#longPlans : this.#plans;
-    const known = plans.get(charset + shape);
+    const known = this.#plans.get(charset + shape) ?? this.#largePlans.get(charset + shape);
     if (known !== undefined) return known;
     const bytes = Buffer.from(shape, 'latin1');
+    if (repeatedWords(bytes) > MOST_REPEATED_WORDS) return undefined;
     const statements = parseBytes(bytes, charset);
     const plan = statements && planOf(statements, this.#database);
+    if (plan === undefined) return undefined;
+    const plans = shape.length + plan.size > LARGE_PLAN ? this.#largePlans : this.#plans;
     // The key is a copy, because a slice of a string keeps the whole string in memory.
-    if (plan !== undefined) plans.set(charset + bytes.toString('latin1'), plan);
+    plans.set(charset + bytes.toString('latin1'), plan);
     return plan;
   }
 }

@@ -12,6 +12,7 @@ export const targetsIn = (node: Node, key: string): Node[] => list(node, key).ma
 /** The values of a SET list. */
 export function changesOf(clause: Node, source: TermSource, excluded?: (column: string) => Term): Row {
   const valueOf = (value: Node): Term => {
+    source.budget.spend(1);
     const multiple = child(value, 'MultiAssignRef');
     if ('source' in multiple) {
       const values = list(child(child(multiple, 'source'), 'RowExpr'), 'args');
@@ -38,6 +39,7 @@ const isStar = (value: Node): boolean =>
 export function newRowOf(insert: Node, values: readonly Node[] | undefined, table: Table, source: TermSource): Row {
   const targets = targetsIn(insert, 'cols' in insert ? 'cols' : 'targetList');
   const names = targets.length > 0 ? targets.map((target) => text(target, 'name')) : [...table.columns.keys()];
+  source.budget.spend(names.length);
   const isUnknown = values === undefined || values.some(isStar) || insert['override'] === 'OVERRIDING_USER_VALUE';
   const termAt = (at: number): Term => {
     if (isUnknown || 'indirection' in (targets.at(at) ?? {})) return UNKNOWN;

@@ -3,6 +3,7 @@ import type { Node } from '../parser.ts';
 import type { Table } from './tables.ts';
 import { namesIn, oneOf, termOf } from './terms.ts';
 import type { Row, Term, TermSource } from './terms.ts';
+import { LONGEST_LIST } from './values.ts';
 
 /** The rows of a table that a statement selects. */
 export interface Selection {
@@ -37,18 +38,22 @@ export function selectionOf(condition: Node, range: Node, table: Table, source: 
   };
   const equal = (left: Node, right: Node): Selection => {
     const [lefts, rights] = [left, right].map((side) => list(child(side, 'RowExpr'), 'args'));
+    source.budget.spend(1 + lefts.length + rights.length);
     if (lefts.length > 0 && lefts.length === rights.length)
       return allOf(lefts.map((one, at) => equal(one, rights[at])));
     return 'ColumnRef' in left ? bound(left, termOf(right, source)) : bound(right, termOf(left, source));
   };
   const select = (expression: Node): Selection => {
+    source.budget.spend(1);
     const [type, node] = firstEntry(expression);
     if (type === '' || node['boolop'] === 'AND_EXPR') return allOf(list(node, 'args').map(select));
     if (node['boolop'] === 'OR_EXPR') return anyOf(list(node, 'args').map(select));
     if (type !== 'A_Expr' || !['=', 'pg_catalog.='].includes(namesIn(node, 'name').join('.'))) return SOME_ROWS;
     const [left, right] = [child(node, 'lexpr'), child(node, 'rexpr')];
     if (node['kind'] === 'AEXPR_OP') return equal(left, right);
-    if (node['kind'] === 'AEXPR_IN') return anyOf(list(child(right, 'List'), 'items').map((item) => equal(left, item)));
+    const items = list(child(right, 'List'), 'items');
+    if (items.length > LONGEST_LIST) return SOME_ROWS;
+    if (node['kind'] === 'AEXPR_IN') return anyOf(items.map((item) => equal(left, item)));
     return node['kind'] === 'AEXPR_OP_ANY' ? bound(left, termOf(right, source, true)) : SOME_ROWS;
   };
   return 'colnames' in child(range, 'alias') ? ANY_ROWS : select(condition);

@@ -1,4 +1,5 @@
 import type { Scope, ScopeMode } from '../core/scopes.ts';
+import { Budget } from './budget.ts';
 import { ANY_ROWS } from './conditions.ts';
 import type { Selection } from './conditions.ts';
 import { Plan } from './plan.ts';
@@ -25,6 +26,8 @@ export interface Manner {
   /** The table is one of several that a name may mean. */
   readonly isAmbiguous?: boolean;
   readonly isDeferred?: boolean;
+  /** If the client's own text has such a name: the object id of the table that it is taken for. */
+  readonly target?: number;
   /** Applies to the row scopes on one table. */
   readonly waiting?: { readonly table: string; readonly policy: Scope['policy'] };
 }
@@ -37,8 +40,6 @@ export interface Conflict {
 
 /** Tells apart the tables of one name. No real column has an empty name. */
 export const SCHEMA_COLUMN = '';
-/** Bounds the time for which one statement occupies the thread. */
-const MOST_STEPS = 10_000;
 
 export const uncertain = (manner: Manner): Manner => ({ ...manner, isUncertain: true });
 const deferredIf = (isDeferred: boolean, manner: Manner): Manner => (isDeferred ? { ...manner, isDeferred } : manner);
@@ -53,20 +54,16 @@ const across = (table: Table, row: Row, from: readonly string[], to: readonly st
 
 /** Collects what PostgreSQL locks for operations on tables, through keys, foreign keys, views and triggers. */
 export class Effects {
-  readonly plan = new Plan();
+  readonly budget = new Budget();
+  readonly plan = new Plan(this.budget);
   readonly #database: Database;
   readonly #run: (body: Body, manner: Manner) => void;
   readonly #seen = new Map<object, Set<string>>();
-  #steps = 0;
 
   /** `run` reports the operations of a routine's statements to this object. */
   constructor(database: Database, run: (body: Body, manner: Manner) => void) {
     this.#database = database;
     this.#run = run;
-  }
-
-  get isExhausted(): boolean {
-    return this.#steps > MOST_STEPS;
   }
 
   anything({ isDeferred = false }: Manner): void {
@@ -76,7 +73,7 @@ export class Effects {
 
   call(oid: number, manner: Manner): void {
     const { routines } = this.#database;
-    const body = routines.bodyOf(oid);
+    const body = routines.bodyOf(oid, this.budget);
     if (body === undefined) return this.anything(manner);
     const inner: Manner = { isUncertain: true, isDeferred: manner.isDeferred };
     this.evaluate(routines.get(oid)?.uses, inner);
@@ -193,6 +190,7 @@ export class Effects {
   /** Follows the code that a write runs, and returns the values after defaults, triggers and generated columns. */
   #write(table: Table, event: number, given: Row, manner: Manner): Row {
     this.plan.writes = true;
+    this.budget.spend(table.columns.size + table.triggers.length);
     this.evaluate(table.relation.readUses, manner);
     this.evaluate(this.#database.typeUses, manner);
     for (const { kind, writeUses } of table.lineage) {
@@ -210,7 +208,9 @@ export class Effects {
       if (event === TriggerType.update && columns.length > 0 && !columns.some((name) => row.has(name))) continue;
       if (onlyAssigns === undefined) this.call(oid, deferredIf(isDeferrable, manner));
       if ((type & TriggerType.beforeRow) !== TriggerType.beforeRow) continue;
-      for (const name of onlyAssigns ?? this.#database.routines.bodyOf(oid)?.assigns ?? table.columns.keys())
+      for (const name of onlyAssigns ??
+        this.#database.routines.bodyOf(oid, this.budget)?.assigns ??
+        table.columns.keys())
         row.set(name, UNKNOWN);
     }
     generate();
@@ -260,14 +260,21 @@ export class Effects {
   }
 
   #add(
-    { root, hasNamesake, columns }: Table,
+    { relation, root, hasNamesake, columns }: Table,
     fields: Pick<Scope, 'mode' | 'index' | 'policy' | 'isOptional'>,
     values: Row,
     { exactWith, nullsAreEqual }: Pick<Template, 'exactWith' | 'nullsAreEqual'>,
-    { isUncertain = false, isAmbiguous = false, isDeferred = false }: Manner,
+    { isUncertain = false, isAmbiguous = false, isDeferred = false, target }: Manner,
   ): void {
     const equalities = hasNamesake && !isAmbiguous ? [[SCHEMA_COLUMN, [root.schema]] as const] : [];
-    const scope = { table: root.name, ...fields, equalities, isExact: false, ...(isDeferred && { isDeferred }) };
+    const scope = {
+      table: root.name,
+      ...fields,
+      equalities,
+      isExact: false,
+      ...(isDeferred && { isDeferred }),
+      ...(relation === root && target === root.oid && { isDirect: true }),
+    };
     this.plan.writes = true;
     this.plan.isDeferred ||= isDeferred;
     this.plan.add(
@@ -287,15 +294,11 @@ export class Effects {
 
   /** Ends the cycles of cascades, views and routines. */
   #isNew(subject: object, manner: Manner, ...operation: unknown[]): boolean {
-    if (this.isExhausted) {
-      this.anything(manner);
-      return false;
-    }
     const seen = this.#seen.get(subject) ?? new Set();
     const name = JSON.stringify([manner, operation]);
+    this.budget.spendOn(name);
     if (seen.has(name)) return false;
     this.#seen.set(subject, seen.add(name));
-    this.#steps++;
     return true;
   }
 }

@@ -9,7 +9,7 @@ export interface Lookup {
   readonly read: (row: readonly (string | null)[]) => Equality[];
 }
 
-const CONSTANTS = new Values([], [], { encoding: 'UTF8', standardStrings: true }, new Map());
+const constants = (): Values => new Values([], [], { encoding: 'UTF8', standardStrings: true }, new Map());
 
 /** Undefined unless the scope names one row of a table that has other keys, and no policy for the query to run. */
 export function lookupOf(tables: Tables, scope: Scope): Lookup | undefined {
@@ -31,7 +31,7 @@ export function lookupOf(tables: Tables, scope: Scope): Lookup | undefined {
         const field = row[at];
         if (field === null) return [[name, []]];
         const text = Buffer.from(field).toString('latin1');
-        const [value] = CONSTANTS.of({ type: 'constant', text, kind: columns.get(name)?.kind });
+        const [value] = constants().of({ type: 'constant', text, kind: columns.get(name)?.kind });
         return typeof value === 'string' ? [[name, [value]]] : [];
       }),
   };

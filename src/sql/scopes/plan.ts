@@ -1,12 +1,18 @@
 import { TABLE_USE, WHOLE_DATABASE } from '../core/scopes.ts';
 import type { Equality, Scope } from '../core/scopes.ts';
+import type { Budget } from './budget.ts';
 import type { Term } from './terms.ts';
 import { MOST_VALUES } from './values.ts';
 import type { Values } from './values.ts';
 
+export interface StatementScope extends Scope {
+  /** True if the client's own text has the ambiguous name of the table, so that its role needs the privileges. */
+  readonly isDirect?: boolean;
+}
+
 /** A scope that still lacks its values. */
 export interface Template {
-  readonly scope: Scope;
+  readonly scope: StatementScope;
   readonly columns: readonly string[];
   /** The scope is exact if the values of all columns in one of these lists are known. */
   readonly exactWith: readonly (readonly string[])[];
@@ -18,6 +24,7 @@ type Tuple = readonly (readonly string[] | undefined)[];
 
 /** More rows of a composite key share one inexact scope. */
 const MOST_SEPARATE_ROWS = 16;
+const LARGEST_PLAN = 512 * 1024;
 /** Stands for NULL under NULLS NOT DISTINCT. No value of a text ends with a space. */
 const NULL_VALUE = 'NULL ';
 
@@ -27,15 +34,26 @@ export class Plan {
   isUnbounded = false;
   isDeferred = false;
   readonly #entries = new Map<string, { template: Template; rows: Map<string, readonly Term[]> }>();
+  readonly #budget: Budget;
+  /** A measure of its memory, in characters. */
+  size = 0;
 
+  constructor(budget: Budget) {
+    this.#budget = budget;
+  }
+
+  /** Throws RangeError if the plan becomes too large. */
   add(template: Template, terms: readonly Term[]): void {
-    const name = JSON.stringify(template);
+    const [name, row] = [JSON.stringify(template), JSON.stringify(terms)];
+    this.#budget.spendOn(name + row);
     const entry = this.#entries.get(name) ?? { template, rows: new Map<string, readonly Term[]>() };
-    entry.rows.set(JSON.stringify(terms), terms);
+    if (!entry.rows.has(row)) this.size += row.length + (entry.rows.size === 0 ? name.length : 0);
+    if (this.size > LARGEST_PLAN) throw new RangeError('the statement has too many scopes');
+    entry.rows.set(row, terms);
     this.#entries.set(name, entry);
   }
 
-  scopesWith(values: Values): Scope[] {
+  scopesWith(values: Values): StatementScope[] {
     const scopes: Scope[] = [];
     if (this.isUnbounded) scopes.push(this.isDeferred ? { ...WHOLE_DATABASE, isDeferred: true } : WHOLE_DATABASE);
     for (const { template, rows } of this.#entries.values()) {

@@ -9,6 +9,8 @@ export interface Extract {
 }
 
 const QUERIES = ['select', 'with', 'values', 'table', 'insert', 'update', 'delete', 'merge', 'execute'];
+/** PostgreSQL refuses a longer one. */
+const LONGEST_OPERATOR = 63;
 const LEVELS = ['debug', 'log', 'info', 'notice', 'warning', 'exception'];
 /** The word that ends the head of a control structure. Other statements end with a semicolon. */
 const HEAD_ENDS = new Map([
@@ -47,7 +49,10 @@ function wordsIn(body: string): string[] {
   for (let end = -1; words.next(); end = words.end) {
     const word = bytes.toString('utf8', words.start, words.end);
     const glued = words.start === end ? found[found.length - 1] + word : '';
-    if (/^(?!:?=[-+])[-+*/<>=~!@#%^&|`?:]+$|^\.(?:\.|\d+)$|^[\d.]+e[-+]\d*$/i.test(glued))
+    if (
+      glued.length <= LONGEST_OPERATOR &&
+      /^(?!:?=[-+])[-+*/<>=~!@#%^&|`?:]+$|^\.(?:\.|\d+)$|^[\d.]+e[-+]\d*$/i.test(glued)
+    )
       found[found.length - 1] = glued;
     else if (words.kind === 'number') found.push(...word.split(/(\.\.)/).filter((part) => part !== ''));
     else found.push(words.kind === 'word' ? word.replaceAll(/[A-Z]+/g, (letters) => letters.toLowerCase()) : word);
@@ -131,8 +136,8 @@ class Extractor implements Extract {
 
   #raise(words: readonly string[]): void {
     this.#expression(words.slice(0, find(words, ['using'])));
-    for (let options = after(words, 'using'); options.length > 0; options = after(options, ','))
-      this.#expression(options.slice(2, find(options, [','])));
+    for (let at = find(words, ['using']) + 1; at < words.length; at = find(words, [','], at) + 1)
+      this.#expression(words.slice(at + 2, find(words, [','], at)));
   }
 
   #cursor(query: readonly string[]): void {

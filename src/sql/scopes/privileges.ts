@@ -1,10 +1,14 @@
 import type { Scope } from '../core/scopes.ts';
 import { SCHEMA_COLUMN } from './effects.ts';
-import type { Role } from './schema.ts';
+import type { StatementScope } from './plan.ts';
+import type { Relation, Role } from './schema.ts';
 import type { Tables } from './tables.ts';
+import { MOST_VALUES } from './values.ts';
 
 /** Object IDs that are the same on every server. */
 const [PUBLIC, WRITE_ALL_DATA] = [0, 6182];
+
+const withoutValues = (scope: Scope): Scope => ({ ...scope, equalities: [], isExact: false });
 
 /**
  * Any role can send a statement about any table, and PostgreSQL refuses it only when it runs. Its scopes must not give
@@ -14,6 +18,7 @@ export class Privileges {
   readonly #tables: Tables;
   readonly #roles: ReadonlyMap<number, Role>;
   readonly #memberships = new Map<string, ReadonlySet<number> | 'all'>();
+  readonly #writers = new Map<Relation, string>();
 
   constructor(tables: Tables, roles: readonly Role[]) {
     this.#tables = tables;
@@ -21,18 +26,34 @@ export class Privileges {
   }
 
   /** Weakens the scopes that a session user could lock only through another role's trigger, function or constraint. */
-  limit(scopes: readonly Scope[], user: string): readonly Scope[] {
+  limit(scopes: readonly StatementScope[], user: string): readonly Scope[] {
     const roles = this.#memberships.get(user) ?? this.#rolesOf(user);
-    if (roles === 'all') return scopes;
-    const hasAny = (grantees: readonly number[]): boolean => grantees.some((oid) => roles.has(oid));
-    return scopes.map((scope) => {
+    const hasAny = (grantees: readonly number[]): boolean => roles === 'all' || grantees.some((oid) => roles.has(oid));
+    return scopes.map(({ isDirect = false, ...scope }): Scope => {
       const [schema = ''] = scope.equalities.find(([column]) => column === SCHEMA_COLUMN)?.[1] ?? [];
-      const allowed = this.#tables
-        .named(schema, scope.table)
-        .map(({ relation }) => hasAny(relation.lockers) || (scope.mode === 'key' && hasAny(relation.inserters)));
-      if (!allowed.includes(false)) return scope;
-      return { ...scope, equalities: allowed.includes(true) ? scope.equalities : [], isExact: false, isWeak: true };
+      const named = this.#tables.named(schema, scope.table).map(({ relation }) => relation);
+      const allowed = named.filter((one) => hasAny(one.lockers) || (scope.mode === 'key' && hasAny(one.inserters)));
+      if (allowed.length === named.length) return this.#forAll(scope, allowed);
+      if (!isDirect || allowed.length === 0 || allowed.length > MOST_VALUES)
+        return { ...withoutValues(scope), isWeak: true };
+      // PostgreSQL refuses the statement if the name means another table.
+      const { equalities } = this.#forAll(scope, allowed);
+      return { ...scope, equalities: [[SCHEMA_COLUMN, allowed.map((one) => one.schema)], ...equalities] };
     });
+  }
+
+  /** Whoever may write one of the tables can test the scope's values, which may be those of another one. */
+  #forAll(scope: Scope, tables: readonly Relation[]): Scope {
+    return tables.every((one) => this.#writersOf(one) === this.#writersOf(tables[0])) ? scope : withoutValues(scope);
+  }
+
+  #writersOf(relation: Relation): string {
+    const ordinary = (oids: readonly number[]): number[] =>
+      [...new Set(oids)].filter((oid) => this.#roles.get(oid)?.isSuperuser !== true).sort((a, b) => a - b);
+    const { lockers, inserters } = relation;
+    const writers = this.#writers.get(relation) ?? [lockers, [...lockers, ...inserters]].map(ordinary).join(';');
+    this.#writers.set(relation, writers);
+    return writers;
   }
 
   /** Includes those that need SET ROLE. */

@@ -1,20 +1,27 @@
 import { parse } from '../parser.ts';
 import type { RawStatement } from '../parser.ts';
+import { repeatedWords } from '../repeated-words.ts';
+import type { Budget } from './budget.ts';
 import { extractSql } from './plpgsql.ts';
 import type { Extract } from './plpgsql.ts';
 import type { LockSchema, Routine } from './schema.ts';
 import { grouped } from './tables.ts';
+
+const NODES_PER_WORD = 8;
 
 export interface Body {
   readonly statements: readonly RawStatement[];
   readonly assigns: Extract['assigns'];
 }
 
-/** Undefined if the body can't be analyzed. Throws GrammarFailure. */
-export function parseBody(language: string, text: string): Body | undefined {
+/** Undefined if the body can't be analyzed. Throws GrammarFailure or RangeError. */
+export function parseBody(language: string, text: string, budget: Budget): Body | undefined {
   if (language !== 'sql' && language !== 'plpgsql') return undefined;
+  budget.spend(text.length);
   const extract = language === 'sql' ? { statements: [text], assigns: undefined } : extractSql(text);
-  const statements = parse(extract.statements.join(';'));
+  const sql = extract.statements.join(';');
+  budget.spend(NODES_PER_WORD * repeatedWords(Buffer.from(sql)));
+  const statements = parse(sql);
   return statements && { statements, assigns: extract.assigns };
 }
 
@@ -25,6 +32,7 @@ export class Routines {
   readonly #operators: ReadonlyMap<string, LockSchema['operators']>;
   readonly #harmless: ReadonlySet<string>;
   readonly #bodies = new Map<string, Body | undefined>();
+  readonly #bodiesByOid = new Map<number, Body | undefined>();
 
   constructor({ routines, operators, harmlessFunctions }: LockSchema) {
     this.#byOid = new Map(routines.map((routine) => [routine.oid, routine]));
@@ -49,10 +57,12 @@ export class Routines {
   }
 
   /** Routines with the same text, as tenants have them, share one body. */
-  bodyOf(oid: number): Body | undefined {
+  bodyOf(oid: number, budget: Budget): Body | undefined {
+    budget.spend(1);
+    if (this.#bodiesByOid.has(oid)) return this.#bodiesByOid.get(oid);
     const { language = '', body = '' } = this.get(oid) ?? {};
     const name = `${language} ${body}`;
-    if (!this.#bodies.has(name)) this.#bodies.set(name, parseBody(language, body));
-    return this.#bodies.get(name);
+    if (!this.#bodies.has(name)) this.#bodies.set(name, parseBody(language, body, budget));
+    return this.#bodiesByOid.set(oid, this.#bodies.get(name)).get(oid);
   }
 }

@@ -15,7 +15,7 @@ export interface Shape {
 }
 
 /** Reading the words of a longer text would delay the other sessions of the thread. */
-const MAX_SCANNED = 8 * 1024 * 1024;
+export const MAX_SCANNED = 8 * 1024 * 1024;
 const MOST_WORDS = 200_000;
 const MAX_DEPTH = 100;
 const SEMICOLON = 0x3b;

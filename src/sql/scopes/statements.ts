@@ -31,15 +31,25 @@ interface Context {
   readonly statement: Node;
 }
 
-/** Throws GrammarFailure, or RangeError if the statements are nested too deeply. */
+/** Throws GrammarFailure. Statements that are too complex, or nested too deeply, may do anything. */
 export function planOf(statements: readonly RawStatement[], database: Database): Plan {
   const walker = new Walker(database);
-  walker.run(statements, {}, true);
+  try {
+    walker.run(statements, {}, true);
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
+    walker.effects.anything({});
+  }
   return walker.effects.plan;
 }
 
 const queryOf = (range: Node, { queries }: Context): Node | undefined =>
   'schemaname' in range ? undefined : queries.get(text(range, 'relname'));
+
+/** EXPLAIN EXECUTE evaluates its parameters even without ANALYZE. */
+const explainRuns = (explain: Node): boolean =>
+  'params' in child(child(explain, 'query'), 'ExecuteStmt') ||
+  list(explain, 'options').some((one) => child(one, 'DefElem')['defname'] === 'analyze');
 
 /** Finds the operations on tables and the calls in parse trees. */
 class Walker {
@@ -55,7 +65,12 @@ class Walker {
 
   run(statements: readonly RawStatement[], manner: Manner, isShape: boolean): void {
     const { kindOf, routines } = this.#database;
-    const source: TermSource = { isShape, kindOf, isRoutine: (name) => routines.named(name)?.length !== 0 };
+    const source: TermSource = {
+      isShape,
+      budget: this.effects.budget,
+      kindOf,
+      isRoutine: (name) => routines.named(name)?.length !== 0,
+    };
     for (const { name, node } of statements)
       this.#visit(name, node, { source, manner, queries: new Map(), statement: node });
   }
@@ -63,8 +78,8 @@ class Walker {
   /** `type` is the type of a node, or the name of the field or the position that holds it. */
   #visit(type: string, node: Node, outer: Context): void {
     if (type === 'withClause' || type === 'lockingClause' || LOCKS_NOTHING.test(type)) return;
-    if (type === 'ExplainStmt' && !list(node, 'options').some((one) => child(one, 'DefElem')['defname'] === 'analyze'))
-      return;
+    if (type === 'ExplainStmt' && !explainRuns(node)) return;
+    this.effects.budget.spend(1);
     let context = 'withClause' in node ? this.#with(child(node, 'withClause'), outer) : outer;
     if (type === 'DeclareCursorStmt') context = { ...context, manner: { ...context.manner, isDeferred: true } };
     for (const [key, value] of Object.entries(node))
@@ -123,7 +138,7 @@ class Walker {
         return this.#copy(node, context);
       case 'DoStmt': {
         const { language, body = '' } = bodyIn(node);
-        const statements = parseBody(language, body)?.statements;
+        const statements = parseBody(language, body, this.effects.budget)?.statements;
         if (statements === undefined) return this.effects.anything(context.manner);
         return this.run(statements, uncertain(context.manner), false);
       }
@@ -137,11 +152,16 @@ class Walker {
   }
 
   /** The tables that a name may mean. One of them must have the assigned columns, or the schema is out of date. */
-  #tables(range: Node, { manner }: Context, targets: readonly Node[] = []): [Table, Manner][] {
+  #tables(range: Node, { manner, source }: Context, targets: readonly Node[] = []): [Table, Manner][] {
     const tables = this.#database.tables.named(text(range, 'schemaname'), text(range, 'relname'));
+    source.budget.spend(tables.length);
     if (!tables.some(({ columns }) => targets.every((target) => columns.has(text(target, 'name')))))
       this.effects.anything(manner);
-    return tables.map((table) => [table, tables.length > 1 ? { ...manner, isAmbiguous: true } : manner]);
+    if (tables.length === 1) return [[tables[0], manner]];
+    return tables.map((table) => [
+      table,
+      { ...manner, isAmbiguous: true, ...(source.isShape && { target: table.relation.oid }) },
+    ]);
   }
 
   #read(range: Node, context: Context): void {
@@ -159,6 +179,7 @@ class Walker {
     const policy = POLICIES[text(clause, 'waitPolicy')];
     const items = list(select, 'fromClause');
     for (const item of items) {
+      this.effects.budget.spend(items.length + only.length);
       const [type, node] = firstEntry(item);
       if (type === 'JoinExpr') items.push(child(node, 'larg'), child(node, 'rarg'));
       else if (type === 'RangeTableSample') items.push(child(node, 'relation'));
@@ -190,7 +211,6 @@ class Walker {
       const { rows, isCertain } = newRowsOf(node, table, context.source);
       const conflict = conflictOf(node, table, context.source);
       for (const row of rows) this.effects.insert(table, row, isCertain ? manner : uncertain(manner), conflict);
-      if (this.effects.isExhausted) return this.effects.anything(manner);
     }
   }
 
@@ -247,7 +267,9 @@ function feedersOf(condition: Node, joined: readonly Node[], context: Context): 
   const columns = [...sources].map((side) => namesIn(child(side, 'ColumnRef'), 'fields'));
   for (const item of joined)
     if (columns.some((names) => names.length === 1 || names[0] === aliasOf(firstEntry(item)[1]))) sources.add(item);
-  for (const source of sources)
+  for (const source of sources) {
+    context.source.budget.spendOn(JSON.stringify(source));
     for (const range of descendants(source, 'RangeVar')) sources.add(queryOf(range, context) ?? source);
+  }
   return [...descendants([...sources], 'SelectStmt')];
 }

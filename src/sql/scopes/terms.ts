@@ -1,5 +1,6 @@
 import { child, firstEntry, flag, list, text } from '../parser.ts';
 import type { Node } from '../parser.ts';
+import type { Budget } from './budget.ts';
 import { FRESH_FUNCTIONS } from './schema.ts';
 import type { ValueKind } from './schema.ts';
 
@@ -37,12 +38,14 @@ export const namesIn = (node: Node, key: string): string[] =>
 export interface TermSource {
   /** True in the shape of a client's text. In the body of a routine, constants are real and parameters unknown. */
   readonly isShape: boolean;
+  readonly budget: Budget;
   readonly kindOf: (typeName: string) => ValueKind | undefined;
   readonly isRoutine: (name: string) => boolean;
 }
 
 /** With `isArray`, the term stands for the elements of the expression. */
 export function termOf(expression: Node, source: TermSource, isArray = false): Term {
+  source.budget.spend(1);
   const [type, node] = firstEntry(expression);
   switch (type) {
     case 'A_Const':
@@ -61,7 +64,9 @@ export function termOf(expression: Node, source: TermSource, isArray = false): T
       const target = child(node, 'typeName');
       const isPlain = !('typmods' in target) && 'arrayBounds' in target === isArray;
       const kind = isPlain ? source.kindOf(namesIn(target, 'names').at(-1) ?? '') : undefined;
-      return cast(termOf(child(node, 'arg'), source, isArray), kind);
+      const term = termOf(child(node, 'arg'), source, isArray);
+      if (term.type === 'one of') source.budget.spend(term.terms.length);
+      return cast(term, kind);
     }
     default:
       return UNKNOWN;

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { Reading } from '../reading.ts';
+import { Budget } from './budget.ts';
 import type { ValueKind } from './schema.ts';
 import type { Supplied, Term } from './terms.ts';
 
@@ -13,6 +14,8 @@ interface Parameter {
 }
 
 export const MOST_VALUES = 100;
+/** A longer list or array hardly has so few distinct values, and would use up the budget. */
+export const LONGEST_LIST = 2 * MOST_VALUES;
 const LONGEST_VALUE = 64;
 const LONGEST_INPUT = 16 * 1024;
 /** No type, and the type `unknown`. */
@@ -58,6 +61,7 @@ export class Values {
   readonly #parameters: readonly Parameter[];
   readonly #reading: Reading;
   readonly #kinds: ReadonlyMap<number, ValueKind>;
+  readonly #budget = new Budget();
 
   constructor(
     literals: readonly string[],
@@ -71,7 +75,7 @@ export class Values {
     this.#kinds = kinds;
   }
 
-  /** The values that a term may have. Throws RangeError for a malformed binary array. */
+  /** The values that a term may have. Throws RangeError for a malformed binary array, or after too much work. */
   of(term: Term): Value[] {
     switch (term.type) {
       case 'null':
@@ -91,6 +95,8 @@ export class Values {
 
   #literal(number: number): string | undefined {
     const written = this.#literals.at(Math.abs(number) - 1) ?? '';
+    if (written.length > LONGEST_INPUT) return undefined;
+    this.#budget.spendOn(written);
     if (/^\d+$/.test(written)) return number < 0 ? `-${written}` : written;
     if (written.startsWith('$')) {
       const tag = written.indexOf('$', 1) + 1;
@@ -116,6 +122,8 @@ export class Values {
     // The header of array_send: dimensions, flags, element type, and the length and lower bound of each dimension.
     if (bytes.readInt32BE(0) === 0) return [];
     if (bytes.readInt32BE(0) !== 1 || this.#kinds.get(bytes.readUInt32BE(8)) !== kind) return [undefined];
+    if (bytes.readInt32BE(12) > LONGEST_LIST) return [undefined];
+    this.#budget.spend(bytes.readUInt32BE(12));
     return fieldsAt(bytes, 20, bytes.readUInt32BE(12)).map((field) => field && this.#fromBinary(field, kind));
   }
 
@@ -131,17 +139,19 @@ export class Values {
     if (!isArray) return [this.#canonical(text, kind)];
     if (text === '{}') return [];
     if (!text.startsWith('{') || !text.endsWith('}')) return [undefined];
-    return text
-      .slice(1, -1)
-      .split(',')
-      .map((element) => {
-        const word = /^ *("[^"\\]*"|[^\s"\\{}]+) *$/.exec(element)?.[1];
-        if (word === undefined) return undefined;
-        return word.toLowerCase() === 'null' ? null : this.#canonical(word.replaceAll('"', ''), kind);
-      });
+    const elements = text.slice(1, -1).split(',', LONGEST_LIST + 1);
+    this.#budget.spend(elements.length);
+    if (elements.length > LONGEST_LIST) return [undefined];
+    return elements.map((element) => {
+      this.#budget.spendOn(element);
+      const word = /^ *("[^"\\]*"|[^\s"\\{}]+) *$/.exec(element)?.[1];
+      if (word === undefined) return undefined;
+      return word.toLowerCase() === 'null' ? null : this.#canonical(word.replaceAll('"', ''), kind);
+    });
   }
 
   #canonical(text: string, kind: ValueKind | undefined): Value {
+    this.#budget.spendOn(text);
     switch (kind) {
       case 'integer':
         if (/^-?[1-9]\d{0,18}$/.test(text)) return text;
