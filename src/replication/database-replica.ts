@@ -75,6 +75,7 @@ export interface DatabaseReplicaOptions {
   readonly committed: () => LogIndex;
   /** See KnownSchemaOptions. */
   readonly safetyChanged?: (() => void) | undefined;
+  readonly rolesChanged: () => void;
   readonly retention: Retention;
   /** The address that the guard names to clients that bypass the proxy; undefined if the guard is off. */
   readonly guard: string | undefined;
@@ -143,6 +144,7 @@ export class DatabaseReplica {
       received: () => this.received,
       changed: (isChanging) => this.#pool.schemaChanged(isChanging),
       safetyChanged: options.safetyChanged,
+      rolesChanged: options.rolesChanged,
       isClosed,
       log,
     });
@@ -199,10 +201,11 @@ export class DatabaseReplica {
     await this.readJobs();
     await this.#openPool(oid);
     this.#lockQueries = new LockQueries(this.#watch, this.#pool);
-    // Any of these may change the schema or a job.
+    // Any of these may change the schema, a role or a job.
     const prepared = await this.preparedGids();
     for (const gid of prepared as Gid[]) {
       this.#schema.add(gid);
+      this.#schema.addRoleChange(gid);
       this.#jobs.add(gid);
     }
     // In this order no schema change is missed: an earlier commit is visible, and a later one causes another read.
@@ -359,6 +362,7 @@ export class DatabaseReplica {
       onDdl: (gid) => {
         if (!this.#jobs.has(gid)) this.#schema.add(gid);
       },
+      onRoles: (gid) => this.#schema.addRoleChange(gid),
       cancelBackend: async (pid) => {
         await this.#watch.ask('SELECT pg_catalog.pg_cancel_backend($1)', [pid]);
       },
@@ -460,6 +464,10 @@ export class DatabaseReplica {
   /** A job has changed the schema. */
   schemaChanged(): Promise<void> {
     return this.#schema.changed();
+  }
+
+  forgetRoles(): void {
+    this.#schema.forgetRoles();
   }
 
   get history(): DatabaseHistory {

@@ -229,6 +229,9 @@ export class LocalReplica {
       standIns: this.standIns,
       log,
       committed: () => this.#commits.last,
+      rolesChanged: () => {
+        for (const replica of this.#databases.allKnown) replica.forgetRoles();
+      },
       own: this.#own,
       events,
       receivedBefore: this.#databases.lastKnown(key)?.received,

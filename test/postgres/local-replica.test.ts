@@ -1,11 +1,15 @@
+import { EventEmitter, once } from 'node:events';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { DdlMessages } from '../../src/catalog/ddl-message.ts';
 import { PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import { formatGid, parseGid } from '../../src/commit/gid.ts';
+import { DDL_PREFIX } from '../../src/postgres/message-prefixes.ts';
 import { LocalReplica } from '../../src/replication/local-replica.ts';
 import type { ReplicaEvents } from '../../src/replication/events.ts';
 import { TransactionSpool } from '../../src/replication/decode/spool.ts';
 import { epoch, logIndex, nodeId } from '../../src/runtime/ids.ts';
 import { createLogger } from '../../src/runtime/log.ts';
+import type { SafetyNames } from '../../src/sql/names.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { makeTempDir, removeTempDir } from '../support/temp-dir.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -379,6 +383,61 @@ describe('the local PostgreSQL', () => {
     await slow.query('ROLLBACK');
     await waitFor('it has been looked at', () => events.length > 3);
     expect([events.slice(2), names.every(isThere)]).toEqual([['rolled back', 'up'], true]);
+  });
+
+  it('lets all databases know of a change of roles before it reports the commit', async () => {
+    const client = await postgres.connect();
+    onTestFinished(() => client.end());
+    await client.query('CREATE DATABASE elsewhere');
+    await client.query('CREATE ROLE chief');
+    const events = new EventEmitter();
+    const safety = (): SafetyNames | undefined => replica.database('elsewhere')?.safety;
+    const replica = await open(
+      {
+        up: () => events.emit('up'),
+        decoded: (_gid, _database, data) => events.emit('decoded', data),
+        rolledBack: () => events.emit('rolled back'),
+        applied: (_gid, error) => events.emit('applied', error),
+        committed: () => events.emit('committed', safety()),
+      },
+      ['postgres', 'elsewhere'],
+    );
+    replica.start();
+    onTestFinished(() => replica.stop());
+    await once(events, 'up');
+    await waitFor('it is ready', () => replica.database('postgres')?.unready === undefined && 'reach' in safety()!);
+
+    let sequence = 1000;
+    async function isNoticed(statement: string, isInFunction: boolean, isReplayed: boolean): Promise<boolean> {
+      const gid = formatGid({ cluster: 'test', node: NODE, epoch: OWN_EPOCH, sequence: ++sequence, clock: 1 });
+      const ddl = {
+        statement,
+        role: 'postgres',
+        sessionRole: 'postgres',
+        settings: { search_path: '"$user", public' },
+      };
+      const message = new DdlMessages('secret').encode(gid, 0, ddl);
+      await client.query('BEGIN');
+      if (isInFunction) await client.query('SELECT multimaster.run_on_others($1)', [statement]);
+      else await client.query('SELECT pg_logical_emit_message(true, $1, $2::text)', [DDL_PREFIX, message]);
+      const [decoded] = await Promise.all([once(events, 'decoded'), client.query(`PREPARE TRANSACTION '${gid}'`)]);
+      if (isReplayed) {
+        replica.rollbackPrepared(gid, 'postgres');
+        await once(events, 'rolled back');
+        replica.release(gid);
+        replica.apply(gid, 'postgres', { type: 'inline', data: decoded[0] as Buffer });
+        expect(await once(events, 'applied')).toEqual([undefined]);
+      }
+      const before = safety();
+      const [index, dependsOn] = [logIndex(sequence), logIndex(0)];
+      replica.commit({ index, gid, names: [gid], database: 'postgres', time: 1, dependsOn, notify: false });
+      return (await once(events, 'committed'))[0] !== before;
+    }
+    for (const isReplayed of [false, true]) {
+      expect(await isNoticed('ALTER\nROLE"chief" NOSUPERUSER', false, isReplayed)).toBe(true);
+      expect(await isNoticed('ALTER ROLE chief NOSUPERUSER', true, isReplayed)).toBe(true);
+      expect(await isNoticed('CREATE TABLE users (role_id int)', false, isReplayed)).toBe(false);
+    }
   });
 
   it('is out of use, and says why, while it would wait for the proxy as its standby', async () => {

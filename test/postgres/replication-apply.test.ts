@@ -376,6 +376,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         },
         notifications: { addReplayed: () => undefined },
         onDdl: () => undefined,
+        onRoles: () => undefined,
         events: { progress: () => undefined },
         cancelBackend: async (pid) => {
           await pair.control.ask('SELECT pg_cancel_backend($1)', [pid]);

@@ -131,6 +131,7 @@ export class ReplicationPair {
       },
       notifications: { addReplayed: () => undefined },
       onDdl: () => undefined,
+      onRoles: () => undefined,
       events: { progress: () => undefined },
     };
   }
@@ -161,6 +162,7 @@ export class ReplicationPair {
         ddl: (gid) => this.ddl.push(gid),
         nestedDdl: (gid) => this.ddl.push(gid),
         largeObjects: () => undefined,
+        roles: () => undefined,
         firing: () => undefined,
         notifies: () => undefined,
         prepared: (gid) => this.#onPrepared(gid, spool.complete(gid)),

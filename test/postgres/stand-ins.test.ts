@@ -138,6 +138,45 @@ describe('stand-ins', () => {
     expect(await numbers('SELECT n FROM job WHERE id = 9')).toEqual([0]);
   });
 
+  describe("get nothing that an owner's code has left in a session", () => {
+    /** Creates a table whose key runs the statements on the target. */
+    async function create(table: string, statements: string): Promise<void> {
+      await pair.both(`SET ROLE app; CREATE FUNCTION ${table}(id int) RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
+          IF current_setting('session_replication_role') = 'replica' THEN ${statements}; END IF; RETURN true; END $$;
+        CREATE DOMAIN ${table}_id AS int CHECK (${table}(VALUE)); CREATE TABLE ${table} (id ${table}_id PRIMARY KEY);
+        RESET ROLE`);
+    }
+    async function insert(table: string, id: number): Promise<string> {
+      const gid = await pair.prepare([`INSERT INTO ${table} VALUES (${id})`]);
+      const result = await replay(gid);
+      await pair.rollback(gid);
+      return result.type === 'prepared' ? result.type : result.error.sqlstate;
+    }
+    const advisoryLocks = (): Promise<number[]> => pids(`FROM pg_locks WHERE locktype = 'advisory'`);
+
+    it('no advisory lock of a failed replay', async () => {
+      await create('locking', `PERFORM pg_advisory_lock(1); RAISE 'refused'`);
+      expect([await insert('locking', 1), await advisoryLocks()]).toEqual(['P0001', []]);
+    });
+
+    it("no advisory lock of the origin's statement", async () => {
+      const statement = `SELECT multimaster.execute_quietly_as('app', 'SELECT pg_advisory_lock(1)')`;
+      await pair.b.query('SELECT multimaster.run_for_origin($1)', [statement]);
+      expect(await advisoryLocks()).toEqual([]);
+    });
+
+    it.each([
+      ['setting', 'SET work_mem = 77', 'prepared', `current_setting('work_mem') = '77kB'`],
+      ['plan', 'PREPARE mine AS SELECT', '42501', `'mine' IN (SELECT name FROM pg_prepared_statements)`],
+      ['portal', 'DECLARE mine CURSOR WITH HOLD FOR SELECT', '42501', `'mine' IN (SELECT name FROM pg_cursors)`],
+      ['temporary_table', 'CREATE TEMP TABLE mine ()', '42501', `to_regclass('mine') IS NOT NULL`],
+      ['temporary_type', 'CREATE DOMAIN pg_temp.mine AS int', '0A000', `to_regtype('mine') IS NOT NULL`],
+    ])('no %s', async (table, leave, outcome, isLeft) => {
+      await create(table, `IF id = 2 THEN ASSERT NOT ${isLeft}; ELSIF NOT ${isLeft} THEN EXECUTE '${leave}'; END IF`);
+      expect([await insert(table, 1), await insert(table, 2)]).toEqual([outcome, 'prepared']);
+    });
+  });
+
   it("leave a fifth of the server's connections free, with one warning", async () => {
     const answers = await Promise.all(Array.from({ length: 60 }, (_, i) => hold(pair.nextGid(), i + 1, true)));
     expect(await pids("FROM pg_stat_activity WHERE backend_type = 'client backend'")).toHaveLength(40);

@@ -55,6 +55,8 @@ export interface ApplySessionOptions {
   readonly notifications: Pick<Notifications, 'addReplayed'>;
   /** A replayed transaction changed the schema. */
   readonly onDdl: (gid: Gid) => void;
+  /** It may have changed roles. */
+  readonly onRoles: (gid: Gid) => void;
   readonly events: Pick<ReplicaEvents, 'progress'>;
 }
 
@@ -79,6 +81,10 @@ export const APPLY_SETTINGS = {
 const SCHEMA_CHANGED = new PgError('40001', 'the schema changed while a transaction was being replayed');
 
 const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without the settings of its session');
+
+/** An owner's code that has failed may have left advisory locks, which no rollback releases. */
+const UNLOCK = 'SELECT pg_catalog.pg_advisory_unlock_all()';
+const ROLLBACK = `ROLLBACK; ${UNLOCK}`;
 
 const DUPLICATE_OBJECT = '42710';
 const LOCK_NOT_AVAILABLE = '55P03';
@@ -173,7 +179,7 @@ export class ApplySession {
       this.#isHolding = true;
     } catch (error) {
       await this.#pipeline.settle();
-      await this.#rollBackLocks(hasLocks ? 'ROLLBACK TO more; RELEASE more' : 'ROLLBACK');
+      await this.#rollBackLocks(hasLocks ? `ROLLBACK TO more; RELEASE more; ${UNLOCK}` : ROLLBACK);
       throw error;
     }
   }
@@ -182,12 +188,12 @@ export class ApplySession {
   async releaseLocks(): Promise<void> {
     if (!this.#isHolding) return;
     this.#isHolding = false;
-    await this.#rollBackLocks('ROLLBACK');
+    await this.#rollBackLocks(ROLLBACK);
   }
 
-  /** An owner's code that has failed may have left advisory locks. A session that cannot roll back is closed. */
+  /** A session that cannot roll back is closed. */
   async #rollBackLocks(rollback: string): Promise<void> {
-    if ((await this.#tryQuery(`${rollback}; SELECT pg_catalog.pg_advisory_unlock_all()`)) !== undefined) this.end();
+    if ((await this.#tryQuery(rollback)) !== undefined) this.end();
   }
 
   /** Takes the place of an idle session, which can be a stand-in afterwards. */
@@ -282,10 +288,10 @@ export class ApplySession {
       if (careful || large || replay.changesSchema) error = await this.#pipeline.settle();
       if (error === undefined && role.missedSession) {
         this.#expectsSessions = true;
-        return await this.#undo('ROLLBACK', SESSION_UNKNOWN, 'same');
+        return await this.#undo(ROLLBACK, SESSION_UNKNOWN, 'same');
       }
       if (error === undefined && replay.changesSchema && this.#stale && (await replay.tablesChanged()))
-        return await this.#undo('ROLLBACK', SCHEMA_CHANGED);
+        return await this.#undo(ROLLBACK, SCHEMA_CHANGED);
       if (error === undefined && replay.doubt === undefined) {
         role.asProxy.once(`PREPARE TRANSACTION ${literal(gid)}`);
         error = await this.#pipeline.settle();
@@ -295,10 +301,10 @@ export class ApplySession {
       const sent = await this.#pipeline.settle();
       error = failure instanceof PgError ? failure : (sent ?? new PgError('XX000', (failure as Error).message));
     }
-    if (error === undefined) return this.#undo('ROLLBACK', divergence(replay.doubt ?? 'nothing was prepared'));
+    if (error === undefined) return this.#undo(ROLLBACK, divergence(replay.doubt ?? 'nothing was prepared'));
     if (error.sqlstate === ROLE_CHANGED) {
       this.#stale = true;
-      return this.#undo('ROLLBACK', SCHEMA_CHANGED);
+      return this.#undo(ROLLBACK, SCHEMA_CHANGED);
     }
     const retry = await retryAfter({
       attempt,
@@ -310,7 +316,7 @@ export class ApplySession {
       waiveCheck: () => waived.waive(error),
       waiveKeys: () => waived.waiveKeys(error),
     });
-    return retry === undefined ? this.#failed(gid, waived.original(error)) : this.#undo('ROLLBACK', error, retry);
+    return retry === undefined ? this.#failed(gid, waived.original(error)) : this.#undo(ROLLBACK, error, retry);
   }
 
   #replayOf(gid: Gid, waived: WaivedChecks, manner: Manner): TransactionReplay {
@@ -325,6 +331,7 @@ export class ApplySession {
         sequences: (content) => this.#options.statements.sequences(gid, content, !manner.isDecided),
         notifies: (content) => this.#options.notifications.addReplayed(gid, content),
         schemaChanged: () => this.#options.onDdl(gid),
+        rolesChanged: () => this.#options.onRoles(gid),
       },
       manner,
     );
@@ -393,7 +400,7 @@ export class ApplySession {
 
   async #failed(gid: Gid, error: PgError): Promise<ApplyResult> {
     if (this.#connection.closed !== undefined) return { type: 'lost', error };
-    const rolledBack = await this.#tryQuery('ROLLBACK');
+    const rolledBack = await this.#tryQuery(ROLLBACK);
     if (rolledBack !== undefined) return { type: 'lost', error: rolledBack };
     // A statement may have failed because the table that it was prepared for has changed.
     if (!INDEPENDENT_OF_SCHEMA.test(error.sqlstate)) this.#forget();

@@ -32,6 +32,7 @@ import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES, PLAN_BY_KEY, PLAN_FREE
 import type { TakeRun } from './record-reader.ts';
 import { Refill } from './refill.ts';
 import { lockedRelation, lockTable } from './replayed-locks.ts';
+import { mayChangeRoles } from '../decode/role-statements.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
 import type { TableSink } from './role-batch.ts';
 import type { RolePipeline } from './role-pipeline.ts';
@@ -93,6 +94,8 @@ export interface ReplayContext {
   readonly notifies: (content: Buffer) => void;
   /** The schema changed within the transaction. */
   readonly schemaChanged: () => void;
+  /** Roles may have changed within it. */
+  readonly rolesChanged: () => void;
 }
 
 /** How a transaction is replayed. */
@@ -358,6 +361,7 @@ export class TransactionReplay {
     this.#identity.close();
     this.#context.waived.close();
     this.#role.runForOrigin(row?.[0] ?? null);
+    this.#context.rolesChanged();
   }
 
   #openView(name: string): void {
@@ -567,6 +571,7 @@ export class TransactionReplay {
     pipeline.forget();
     if (this.#checks.size > 0) await this.#checks.lookAgain(role.catalog, () => String(++cache.lookups));
     this.#context.schemaChanged();
+    if (mayChangeRoles(content)) this.#context.rolesChanged();
   }
 
   /** Everything is in: the last checks, and the message that says in the WAL what the transaction is called. */

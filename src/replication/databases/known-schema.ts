@@ -16,6 +16,8 @@ export interface KnownSchemaOptions {
   readonly changed: (isChanging: boolean) => void;
   /** `safety` is another object. Called before anything is sent to PostgreSQL that it has to allow for. */
   readonly safetyChanged?: (() => void) | undefined;
+  /** A transaction that may have changed roles is committed. Roles belong to all databases. */
+  readonly rolesChanged: () => void;
   readonly isClosed: () => boolean;
   readonly log: Logger;
 }
@@ -30,6 +32,7 @@ export class KnownSchema {
   /** Transactions that change the schema, until they are committed here. */
   readonly #ddl = new Set<Gid>();
   readonly #committingDdl = new Set<Gid>();
+  readonly #roleChanges = new Set<Gid>();
   /** Counts changes of the schema that are committed. */
   #changes = 0;
   #looking: Promise<void> | undefined;
@@ -62,9 +65,20 @@ export class KnownSchema {
     this.#ddl.add(gid);
   }
 
+  addRoleChange(gid: Gid): void {
+    this.#roleChanges.add(gid);
+  }
+
+  /** Makes the sessions read `lockSchema` again, which they keep for as long as `safety` is the same object. */
+  forgetRoles(): void {
+    this.#lockSchema = undefined;
+    this.#know({ ...this.#safety });
+  }
+
   /** The transaction will not be committed. */
   forget(gid: Gid): void {
     this.#ddl.delete(gid);
+    this.#roleChanges.delete(gid);
   }
 
   /**
@@ -82,6 +96,7 @@ export class KnownSchema {
    * Everything up to a transaction is committed here: if it changed the schema, what was known of it is out of date.
    */
   async committed(gid: Gid): Promise<void> {
+    if (this.#roleChanges.delete(gid)) this.#options.rolesChanged();
     if (!this.#ddl.delete(gid)) return;
     this.#committingDdl.delete(gid);
     await this.changed();

@@ -38,6 +38,8 @@ interface DecoderHandlers {
   largeObjects(gid: Gid): void;
   /** It may make a trigger fire under session_replication_role = replica. */
   firing(gid: Gid): void;
+  /** It may change roles. */
+  roles(gid: Gid): void;
   /** It notifies listeners, when it is committed. */
   notifies(gid: Gid, messages: readonly Buffer[]): void;
   /**
@@ -368,7 +370,8 @@ export class Decoder {
     this.#stranger = undefined;
   }
 
-  #tell(gid: Gid, { notifications, changesLargeObjects, changesFiring }: TransactionRecords): void {
+  #tell(gid: Gid, { notifications, changesLargeObjects, changesFiring, mayChangeRoles }: TransactionRecords): void {
+    if (mayChangeRoles) this.#options.handlers.roles(gid);
     if (changesFiring) this.#options.handlers.firing(gid);
     if (changesLargeObjects) this.#options.handlers.largeObjects(gid);
     if (notifications.length > 0) this.#options.handlers.notifies(gid, notifications);

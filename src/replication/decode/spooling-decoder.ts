@@ -72,6 +72,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
       decoding: () => events.decoding(key),
       large: (xid) => void offerIfPrepared(xid),
       ddl: (gid) => schema.add(gid),
+      roles: (gid) => schema.addRoleChange(gid),
       nestedDdl: (gid) => {
         schema.add(gid);
         if (protocolVersion() < NESTED_DDL) spool.fail(gid, NOT_READ_BY_ALL);

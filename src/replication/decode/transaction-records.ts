@@ -10,6 +10,7 @@ import {
 import { Copier } from '../../runtime/bytes.ts';
 import { isLarge } from '../../wire/large-message.ts';
 import { readRowChange } from '../pgoutput/tuples.ts';
+import { mayChangeRoles } from './role-statements.ts';
 
 /** Where this program keeps its own tables: every node keeps them for itself. */
 const OWN_SCHEMA = 'multimaster';
@@ -70,6 +71,7 @@ export class TransactionRecords {
   #notifications: Buffer[] = [];
   #changesLargeObjects = false;
   #changesFiring = false;
+  #namesRoles = false;
   /** Handed over as a part of it, and then another one is begun: one allocation for many records. */
   #gathered = Buffer.alloc(0);
   #length = 0;
@@ -94,6 +96,7 @@ export class TransactionRecords {
     this.#notifications = [];
     this.#changesLargeObjects = false;
     this.#changesFiring = false;
+    this.#namesRoles = false;
     this.#handed = 0;
   }
 
@@ -135,6 +138,11 @@ export class TransactionRecords {
     return this.#changesFiring;
   }
 
+  /** Until the next one begins. A function's changes of roles come as statements for the other nodes. */
+  get mayChangeRoles(): boolean {
+    return this.#namesRoles || this.#changed.has(`${OWN_SCHEMA}.replayed_statement`);
+  }
+
   /** Hands over the rest. Answers the names of the tables that were changed. */
   end(): ReadonlySet<string> {
     this.#flush();
@@ -168,6 +176,7 @@ export class TransactionRecords {
 
   #noteStatement(told: Buffer): void {
     this.#changesFiring ||= FIRES_AS_REPLICA.test(told.toString('latin1'));
+    this.#namesRoles ||= mayChangeRoles(told);
   }
 
   #noteNotification(bytes: Buffer, at: number, end: number): void {

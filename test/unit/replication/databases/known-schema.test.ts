@@ -19,6 +19,7 @@ async function knownSchema(onQuery: (sql: string, schema: KnownSchema) => void):
     control: { query } as unknown as ControlClient,
     received: () => lsn(0n),
     changed: () => undefined,
+    rolesChanged: () => undefined,
     isClosed: () => false,
     log: pino({ level: 'silent' }),
   });
