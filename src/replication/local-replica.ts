@@ -1,17 +1,14 @@
 import { Committer } from '../commit/committer.ts';
-import { CommitProgress, type LanePositions } from '../commit/core/commit-progress.ts';
 import type { LockSchema } from '../sql/scopes/schema.ts';
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
-import { parseGid } from '../commit/gid.ts';
 import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
 import type { RecordSource } from './apply/apply-session.ts';
 import { BackendsInTheWay } from './apply/backends-in-the-way.ts';
 import { CommitHolds, type HeldLook } from './commit/commit-holds.ts';
-import { furthest } from './commit/commit-origins.ts';
-import { Connector, OPENED_AT_ONCE, type Created } from './databases/connector.ts';
+import { Connector, type Created } from './databases/connector.ts';
 import type { DatabaseReplica, DatabaseReplicaOptions } from './database-replica.ts';
 import { DatabasesInUse } from './databases/databases-in-use.ts';
 import { HeldTransactions } from './commit/held-transactions.ts';
@@ -19,7 +16,7 @@ import { DatabaseDropped, HistoryServer, type HistoryAnswer, type HistoryRequest
 import { Housekeeping } from './housekeeping.ts';
 import type { KnownDatabase } from './databases/known-databases.ts';
 import { Notifications } from './notifications.ts';
-import { OpenRequests, remainder, type Found } from './commit/open-requests.ts';
+import { OpenRequests, type Found } from './commit/open-requests.ts';
 import { OwnTransactions } from './decode/own-transactions.ts';
 import { ProvenCommits } from './commit/proven-commits.ts';
 import { Replays } from './apply/replays.ts';
@@ -29,11 +26,7 @@ import type { Migration, RelationLock, TableUser } from '../ports/migrations.ts'
 import type { ResolvedLocks } from './apply/table-users.ts';
 import { StandIns } from './apply/stand-ins.ts';
 import { OpenTransactionLocks } from './row-locks/open-locks.ts';
-
-/** The commit state of PostgreSQL. Everything up to `committed` is committed, and what `progress` lists. */
-interface Recovered extends Found {
-  readonly committed: LogIndex;
-}
+import { Recovery } from './recovery.ts';
 
 /** Milliseconds that commits in progress get at shutdown: a server that hangs may never answer. */
 const STOP_LIMIT = 5000;
@@ -54,8 +47,7 @@ export class LocalReplica {
   readonly #requests = new OpenRequests();
   readonly #own: OwnTransactions;
   readonly #held = new HeldTransactions();
-  #recovering: Promise<void> | undefined;
-  #recoverAgain = false;
+  readonly #recovery: Recovery;
   readonly #holds: CommitHolds;
   readonly #history = new HistoryServer((database) => this.#databases.get(database)?.history.source);
   readonly #replays: Replays;
@@ -74,10 +66,10 @@ export class LocalReplica {
       commits: this.#requests.commits,
       databaseOptions: (known, generation) => this.#databaseOptions(known, generation),
       isBusy: (replica) => this.#isBusy(replica),
-      isRecovering: () => this.#recovering !== undefined,
+      isRecovering: () => this.#recovery.current !== undefined,
       stopCommits: () => void this.#committer.stop(),
-      becomesQuiet: () => this.#becomesQuiet(),
-      findOut: (opening) => this.#findOut(opening),
+      becomesQuiet: () => this.#recovery.becomesQuiet(),
+      findOut: (opening) => this.#recovery.findOut(opening),
       connected: (found) => {
         if (found === undefined) this.recover();
         else this.#goOn(found);
@@ -102,7 +94,7 @@ export class LocalReplica {
     this.#holds = new CommitHolds({
       committer: this.#committer,
       generation: () =>
-        this.#connector.isUp && this.#recovering === undefined ? this.#connector.generation : undefined,
+        this.#connector.isUp && this.#recovery.current === undefined ? this.#connector.generation : undefined,
       committed: () => this.#commits.last,
       positions: () => Promise.all([...this.#databases.values()].map((database) => database.commitPositions())),
     });
@@ -124,8 +116,9 @@ export class LocalReplica {
       over: () => {
         const { generation } = this.#connector;
         // A rollback that the core requests from within `up` belongs to that recovery.
-        const recovery = this.#recovering;
-        return () => generation !== this.#connector.generation || ![undefined, recovery].includes(this.#recovering);
+        const recovery = this.#recovery.current;
+        return () =>
+          generation !== this.#connector.generation || ![undefined, recovery].includes(this.#recovery.current);
       },
       done: (gid) => {
         this.#requests.rollbacks.delete(gid);
@@ -133,9 +126,18 @@ export class LocalReplica {
       },
       log: options.log,
     });
+    this.#recovery = new Recovery(options, {
+      connector: this.#connector,
+      databases: this.#databases,
+      committer: this.#committer,
+      commits: this.#commits,
+      requests: this.#requests,
+      rollbacks: this.#rollbacks,
+      held: this.#held,
+    });
     this.#housekeeping = new Housekeeping({
       databases: () => (this.#connector.isUp ? this.#databases.all : undefined),
-      isKnown: () => this.#recovering === undefined,
+      isKnown: () => this.#recovery.current === undefined,
       isAbandoned: options.isAbandoned,
       neededHistory: options.neededHistory,
       noteCommitted: () => this.#commits.noteLast(),
@@ -253,98 +255,12 @@ export class LocalReplica {
     this.#options.events.readiness(problems.find((problem) => problem !== undefined));
   }
 
-  // ---- what PostgreSQL has
-
-  /** Lets everything that runs come to its end, then reports what PostgreSQL has. */
+  /** See Recovery.recover. */
   recover(): void {
-    this.#connector.giveUp();
-    if (!this.#connector.isUp) return;
-    if (this.#recovering !== undefined) {
-      this.#recoverAgain = true;
-      return;
-    }
-    this.#recovering = this.#recover(this.#connector.generation).finally(() => {
-      this.#recovering = undefined;
-      if (this.#recoverAgain) {
-        this.#recoverAgain = false;
-        this.recover();
-      }
-    });
-  }
-
-  async #recover(generation: number): Promise<void> {
-    let found: Recovered;
-    try {
-      found = await this.#readState(generation);
-    } catch (error) {
-      this.#connector.onClosed(error as Error, generation);
-      return;
-    }
-    if (generation !== this.#connector.generation) return;
-    const { committed, progress, prepared } = found;
-    this.#commits.goOnFrom(progress);
-    this.#requests.clear();
-    this.#committer.reset(this.#connector.lanes);
-    this.#options.log.info({ committed, prepared: prepared.size }, 'recovered commit state from PostgreSQL');
-    // What the core throws is no trouble with PostgreSQL, and must stop the process.
-    this.#options.events.up(committed, progress, prepared);
-  }
-
-  async #readState(generation: number): Promise<Recovered> {
-    await this.#becomesQuiet();
-    await this.#databases.lost.needAll(OPENED_AT_ONCE);
-    this.#connector.mustBeCurrent(generation);
-    const databases = [...this.#databases.values()];
-    for (const database of databases) await database.readJobs();
-    const found = await this.#ask(databases);
-    return { ...found, committed: await this.#commits.complete(found.progress) };
-  }
-
-  async #ask(databases: readonly DatabaseReplica[]): Promise<Found> {
-    const positions: ReadonlyMap<number, LanePositions>[] = [];
-    const prepared = new Map<Gid, string>();
-    for (const database of databases) {
-      positions.push(await database.commitPositions());
-      for (const gid of await database.preparedGids()) {
-        if (parseGid(gid)?.cluster === this.#options.cluster) prepared.set(gid as Gid, database.key);
-      }
-    }
-    for (const [gid, database] of this.#held.all) prepared.set(gid, database);
-    return { progress: new CommitProgress(furthest(positions)), prepared };
-  }
-
-  /** Resolves when nothing is in progress any more; lost connections do nothing any more. */
-  async #becomesQuiet(): Promise<void> {
-    await this.#committer.stop();
-    await Promise.all([...this.#databases.values()].map(({ pool }) => pool.quiesce()));
-    await this.#rollbacks.settled();
+    this.#recovery.recover();
   }
 
   // ---- lost connections that the cluster node need not know of
-
-  /** Returns the outcome of all requests in progress; undefined if the cluster node has to recover instead. */
-  async #findOut(opening: ReadonlyMap<string, DatabaseReplica>): Promise<Found | undefined> {
-    const { mending } = this.#connector;
-    const opened = [...opening.values()];
-    if (mending === undefined || opened.some(({ unready }) => unready !== undefined)) return undefined;
-    // What they were still at was ended when the new ones were made.
-    await this.#becomesQuiet();
-    const found = await this.#ask(opened);
-    const { progress, prepared } = found;
-    if (this.#commits.isMissingIn(progress)) return undefined;
-    for (const [index, entry] of this.#requests.commits) {
-      if (!mending.isInDoubt(index)) continue;
-      const rest = remainder(entry, found);
-      if (rest === undefined) return undefined;
-      this.#requests.commits.set(index, rest);
-    }
-    // Whether such a replay had found all its rows is not known.
-    for (const gid of this.#requests.replays.keys()) {
-      const database = prepared.get(gid);
-      if (database !== undefined) await opening.get(database)?.rollbackPrepared(gid);
-    }
-    return this.#connector.mending === mending ? found : undefined;
-  }
 
   #goOn({ progress }: Found): void {
     this.#commits.goOnFrom(progress);

@@ -13,12 +13,13 @@ import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
 import { bufferOf, pieces, type RemoteSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
 import { RecordReader } from './record-reader.ts';
+import type { Manner } from './replay-context.ts';
 import { RolePipeline } from './role-pipeline.ts';
 import { ReplayRole } from './role.ts';
 import { scanForSessions, sessionsOf } from './session-messages.ts';
 import type { SignedStatements } from './signed-statements.ts';
 import type { TableCache } from './statements.ts';
-import { divergence, TransactionReplay, type Manner } from './transaction-replay.ts';
+import { divergence, TransactionReplay } from './transaction-replay.ts';
 import { WaivedChecks } from './waived-checks.ts';
 
 /** Where a transaction's records come from; `read` may be called again from the start. */
@@ -292,7 +293,7 @@ export class ApplySession {
       }
       if (error === undefined && replay.changesSchema && this.#stale && (await replay.tablesChanged()))
         return await this.#undo(ROLLBACK, SCHEMA_CHANGED);
-      if (error === undefined && replay.doubt === undefined) {
+      if (error === undefined && replay.changes.doubt === undefined) {
         role.asProxy.once(`PREPARE TRANSACTION ${literal(gid)}`);
         error = await this.#pipeline.settle();
         if (error === undefined) return await this.#prepared(gid, replay);
@@ -301,7 +302,7 @@ export class ApplySession {
       const sent = await this.#pipeline.settle();
       error = failure instanceof PgError ? failure : (sent ?? new PgError('XX000', (failure as Error).message));
     }
-    if (error === undefined) return this.#undo(ROLLBACK, divergence(replay.doubt ?? 'nothing was prepared'));
+    if (error === undefined) return this.#undo(ROLLBACK, divergence(replay.changes.doubt ?? 'nothing was prepared'));
     if (error.sqlstate === ROLE_CHANGED) {
       this.#stale = true;
       return this.#undo(ROLLBACK, SCHEMA_CHANGED);
@@ -309,8 +310,8 @@ export class ApplySession {
     const retry = await retryAfter({
       attempt,
       error,
-      usedBulk: replay.hasBulk,
-      assumedIdentity: replay.assumesIdentity,
+      usedBulk: replay.changes.hasBulk,
+      assumedIdentity: replay.changes.assumesIdentity,
       usedClientRole: role.usedClientRole,
       findSessions: () => this.#findSessions(source),
       waiveCheck: () => waived.waive(error),
@@ -363,7 +364,7 @@ export class ApplySession {
    */
   async #prepared(gid: Gid, replay: TransactionReplay): Promise<ApplyResult | Again> {
     const undo = `ROLLBACK PREPARED ${literal(gid)}`;
-    if (replay.doubt !== undefined) return this.#undo(undo, divergence(replay.doubt));
+    if (replay.changes.doubt !== undefined) return this.#undo(undo, divergence(replay.changes.doubt));
     if (this.#stale && !replay.changesSchema && (await this.#mayHaveChanged(replay)))
       return this.#undo(undo, SCHEMA_CHANGED);
     return { type: 'prepared', rows: replay.rows };

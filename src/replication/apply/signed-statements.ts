@@ -6,7 +6,7 @@ import type { Gid } from '../../runtime/ids.ts';
 import { withoutRows } from '../../sql/without-rows.ts';
 import { runsScript } from './extension-scripts.ts';
 import { schemaRename } from './schema-names.ts';
-import type { ReplayedDdl } from './transaction-replay.ts';
+import type { ReplayedDdl } from './replay-context.ts';
 
 /**
  * The statements that messages in others' transactions ask for: anybody may emit a message, so it must bear the

@@ -1,6 +1,5 @@
 import { statedOrdinal } from '../../catalog/ddl-message.ts';
 import { CRON_JOBS } from '../../catalog/sql/extensions.ts';
-import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/writing-functions.ts';
 import {
   CHECKED_PREFIX,
   DDL_PREFIX,
@@ -19,30 +18,25 @@ import {
 import { PgError } from '../../runtime/errors.ts';
 import { Message, readLogicalMessage, readRelationId, readTruncate, type Relation } from '../pgoutput/messages.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
-import { BulkChanges, type Together } from './bulk/bulk-changes.ts';
-import { DelayedDeletes, type TableRecord } from './delayed-deletes.ts';
 import { ExtensionScripts } from './extension-scripts.ts';
 import { FilledViews } from './filled-views.ts';
 import { ForeignKeyChecks } from './foreign-key-checks.ts';
 import { decodeLocks, LOCKS_RECORD, type Locks, type RowLocks } from '../row-locks/lock-record.ts';
-import { IdentityColumns, sendRow } from './identity-columns.ts';
 import { ParentLookups } from './parent-lookups.ts';
-import { asUpdate, PartitionMoves } from './partition-moves.ts';
-import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES, PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
+import { PLAN_BY_KEY, PLAN_FREELY } from './planning.ts';
 import type { TakeRun } from './record-reader.ts';
 import { Refill } from './refill.ts';
 import { lockedRelation, lockTable } from './replayed-locks.ts';
 import { mayChangeRoles } from '../decode/role-statements.ts';
 import { LARGE_OBJECT_RECORD, STATEMENT_RECORD } from '../decode/transaction-records.ts';
-import type { TableSink } from './role-batch.ts';
-import type { RolePipeline } from './role-pipeline.ts';
 import type { ReplayRole } from './role.ts';
-import { SchemaNames, type SchemaRename } from './schema-names.ts';
+import type { Manner, ReplayContext, ReplayedDdl } from './replay-context.ts';
+import { RowChanges } from './row-changes.ts';
+import { SchemaNames } from './schema-names.ts';
 import { SentRows } from './sent-rows.ts';
-import { tableName, TableStatements, type Statement, type TableCache } from './statements.ts';
+import { tableName, TableStatements, type Statement } from './statements.ts';
 import { loadTableInfo } from './table-info.ts';
 import { truncate } from './truncate.ts';
-import type { WaivedChecks } from './waived-checks.ts';
 
 const CHECK_NAMES = `SELECT multimaster.check_names(pg_catalog.convert_from($1::pg_catalog.bytea, 'UTF8')::pg_catalog.jsonb)`;
 const REFUSE_BESIDE_DETACH = 'SELECT multimaster.refuse_beside_detach()';
@@ -68,54 +62,11 @@ const CHANGE_LARGE_OBJECT = {
   sql: 'SELECT multimaster.replay_large_object($1::pg_catalog.jsonb, $2::pg_catalog.bytea)',
 };
 
-/** A schema statement of the origin. */
-export interface ReplayedDdl {
-  /** What to run in its place. */
-  readonly statements: readonly string[];
-  readonly renamed: SchemaRename | undefined;
-  /** Row changes that come before the end of the statement may be its own; see ExtensionScripts. */
-  readonly runsScript: boolean;
-}
-
-export interface ReplayContext {
-  /** Sends every statement. */
-  readonly role: ReplayRole;
-  /** For flow control and results only. */
-  readonly pipeline: Pick<RolePipeline, 'full' | 'room' | 'settle' | 'forget'>;
-  readonly waived: WaivedChecks;
-  readonly cache: TableCache;
-  /** Checks a DDL message's signature and gives what to run. Throws a PgError if it isn't genuine. */
-  readonly ddl: (content: Buffer, ordinal: number) => ReplayedDdl;
-  /** The same for a schema statement inside a function. Also returns the DDL message for this node's WAL. */
-  readonly nestedDdl: (body: Buffer, ordinal: number) => ReplayedDdl & { readonly message: Buffer };
-  /** The same for a message about sequences. */
-  readonly sequences: (content: Buffer) => readonly string[];
-  /** What it notifies, when it is committed. */
-  readonly notifies: (content: Buffer) => void;
-  /** The schema changed within the transaction. */
-  readonly schemaChanged: () => void;
-  /** Roles may have changed within it. */
-  readonly rolesChanged: () => void;
-}
-
-/** How a transaction is replayed. */
-export interface Manner {
-  /** See Attempt.careful. */
-  readonly careful: boolean;
-  /** It is read piece by piece. */
-  readonly large: boolean;
-  /** Which changes are carried out many at a time; undefined: it has too few for that. */
-  readonly together: Together | undefined;
-  /**
-   * The log has committed it, so its foreign keys have been validated. This node is catching up, and has no writers.
-   */
-  readonly isDecided: boolean;
-}
-
 /**
  * Replays the records of one transaction on the apply session's connection, in order, between BEGIN and PREPARE.
  */
 export class TransactionReplay {
+  readonly changes: RowChanges;
   readonly #context: ReplayContext;
   readonly #role: ReplayRole;
   readonly #careful: boolean;
@@ -127,10 +78,6 @@ export class TransactionReplay {
   readonly #relations = new Map<number, { readonly relation: Relation; readonly key: string }>();
   readonly #checks = new ForeignKeyChecks();
   readonly #parents: ParentLookups;
-  readonly #bulk: BulkChanges | undefined;
-  readonly #deletes = new DelayedDeletes((change) => this.#write(change));
-  readonly #moves: PartitionMoves;
-  readonly #identity: IdentityColumns;
   readonly #schemas = new SchemaNames();
   readonly #scripts: ExtensionScripts;
   readonly #sent = new SentRows();
@@ -142,38 +89,22 @@ export class TransactionReplay {
   /** The origin's digest of the objects that it has changed. */
   #digest: Buffer | undefined;
   rows = 0;
-  /** Some rows were changed by one statement that the origin has changed one after the other. */
-  hasBulk = false;
-  /** An UPDATE has assumed that an identity column stays, and misses its row otherwise. */
-  assumesIdentity = false;
   /** It runs schema statements, whose tables only it can see until it commits. */
   changesSchema = false;
-  /** An unexpected row count. The next attempt may explain it. */
-  doubt: string | undefined;
 
-  constructor(context: ReplayContext, { careful, large, together, isDecided }: Manner) {
+  constructor(context: ReplayContext, manner: Manner) {
+    const { careful, large, isDecided } = manner;
     this.#context = context;
     this.#role = context.role;
     this.#scripts = new ExtensionScripts(context.role.catalog);
     this.#views = new FilledViews(context.role.asProxy);
     this.#refill = new Refill(context.role.asProxy);
-    this.#identity = new IdentityColumns(context.role.asProxy);
-    this.#moves = new PartitionMoves(context.role, context.cache, () => this.#beforeLookup());
+    this.changes = new RowChanges(context, manner, this.#checks, () => this.#beforeLookup());
     this.#parents = new ParentLookups(this.#checks, context.role, context.pipeline, () => this.#settled());
     this.#careful = careful;
     this.#large = large;
     this.#isDecided = isDecided;
     this.#takesOrphans = isDecided;
-    if (together !== undefined) {
-      this.#bulk = new BulkChanges(
-        {
-          one: (table, change) => this.#send(table, change),
-          many: (table, statement, rows, allRows) => this.#sendMany(table, statement, rows, allRows),
-          copy: (table, data) => this.#sendCopy(table, data),
-        },
-        together,
-      );
-    }
   }
 
   /** Adds a record. A promise means that the caller has to wait for it before the next one. */
@@ -187,20 +118,20 @@ export class TransactionReplay {
       case Message.delete:
         return this.#scripts.running ? this.#onScriptRow(bytes) : this.#onRow(bytes);
       case Message.truncate:
-        this.#flushRows();
+        this.changes.flush();
         this.#checkDeferred();
         return this.#truncate(bytes);
       case Message.message:
         return this.#onMessage(bytes);
       case STATEMENT_RECORD:
-        this.#flushRows();
+        this.changes.flush();
         this.#checkDeferred();
         return this.#runNestedDdl(bytes.subarray(1));
       case LARGE_OBJECT_RECORD:
-        this.#flushRows();
+        this.changes.flush();
         return this.#changeLargeObject(bytes);
       case LOCKS_RECORD:
-        this.#flushRows();
+        this.changes.flush();
         return this.#lock(decodeLocks(bytes));
       default:
         return undefined;
@@ -209,12 +140,12 @@ export class TransactionReplay {
 
   /** Inserts that go on with the last record's COPY, and have no parents to look for. */
   readonly takeRun: TakeRun = (bytes, at) => {
-    if (this.#bulk === undefined || bytes[at + 4] !== Message.insert || at + 9 > bytes.length) return at;
-    if (!this.#deletes.isEmpty) return at;
+    if (this.changes.bulk === undefined || bytes[at + 4] !== Message.insert || at + 9 > bytes.length) return at;
+    if (!this.changes.deletes.isEmpty) return at;
     const id = readRelationId(bytes, at + 4);
     const table = this.#tables.get(id);
     if (table === undefined || table.foreignKeys.length > 0 || table.info.isView || this.#scripts.running) return at;
-    const { rows, end } = this.#bulk.addRun(table, bytes, at);
+    const { rows, end } = this.changes.bulk.addRun(table, bytes, at);
     this.rows += rows;
     return end;
   };
@@ -265,7 +196,7 @@ export class TransactionReplay {
   }
 
   #beforeLookup(): Promise<void> {
-    this.#bulk?.flush();
+    this.changes.bulk?.flush();
     this.#views.close();
     this.#role.resetSettings();
     return this.#settled();
@@ -297,7 +228,7 @@ export class TransactionReplay {
 
   async #isOfScript(relation: Relation): Promise<boolean> {
     if (!this.#scripts.running) return false;
-    this.#flushRows();
+    this.changes.flush();
     await this.#settled();
     return this.#scripts.make(relation);
   }
@@ -321,87 +252,30 @@ export class TransactionReplay {
     this.rows += 1;
     if (table.info.isView) this.#openView(table.name);
     if (table.foreignKeys.length > 0) this.#checks.add(table, readRowChange(record));
-    const change = { table, record };
-    const deleted = this.#deletes.add(change);
-    return deleted === undefined ? this.#afterRow() : this.#move(deleted, change);
-  }
-
-  async #move(deleted: TableRecord, inserted: TableRecord): Promise<void> {
-    const route = this.#isDecided ? undefined : await this.#moves.route(deleted.table, inserted.table);
-    if (route === undefined) {
-      this.#write(deleted);
-      this.#write(inserted);
-    } else {
-      this.#bulk?.flush();
-      const statement = route.build(asUpdate(deleted, inserted), this.#careful);
-      if (statement.identity !== undefined) this.#identity.open(route);
-      const sink = this.#sinkFor(inserted.table, 'update', route);
-      // A generic plan would lock all partitions.
-      sink.once(MANY_VALUES);
-      sendRow(sink, statement, (rows) => this.#onRowResult(rows, deleted.table, 'update'));
-      sink.once(FEW_VALUES);
-    }
-    await this.#afterRow();
-  }
-
-  /** Carries out a change, together with others as far as that can be. */
-  #write({ table, record }: TableRecord): void {
-    if (this.#bulk?.add(table, record) === true) return;
-    this.#bulk?.flush();
-    this.#send(table, readRowChange(record));
+    const moving = this.changes.add({ table, record });
+    return moving === undefined ? this.#afterRow() : moving.then(() => this.#afterRow());
   }
 
   /** It belongs to the schema statement before it. Each comes as a row that is removed at once. */
   #runForOrigin({ type, row }: RowChange): void {
     if (type !== 'insert') return;
-    this.#flushRows();
+    this.changes.flush();
     this.#views.close();
     this.#checkDeferred();
     this.#role.resetSettings();
-    this.#identity.close();
+    this.changes.identity.close();
     this.#context.waived.close();
     this.#role.runForOrigin(row?.[0] ?? null);
     this.#context.rolesChanged();
   }
 
   #openView(name: string): void {
-    if (!this.#views.has(name)) this.#flushRows();
+    if (!this.#views.has(name)) this.changes.flush();
     this.#views.open(name);
   }
 
-  /** `named` is the table that the statements name, if they write a partition through it. */
-  #sinkFor(table: TableStatements, type: RowChange['type'], named = table): TableSink {
-    const { name, info } = table;
-    const { ofCheck = null, other = null } = info.writers ?? {};
-    if (other !== null && type !== 'delete') throw writesAgain(name, other);
-    this.#context.waived.openDomains();
-    this.#context.waived.open(name, ofCheck !== null);
-    if (info.deferrable && named.info.access.hasCode) this.#context.waived.openKeys(name);
-    this.assumesIdentity ||= type === 'update' && !this.#careful && named.hasHiddenIdentity;
-    const sink = this.#role.writeRows(named, type);
-    if (type === 'update') this.#checks.probe(named, sink);
-    return sink;
-  }
-
-  #send(table: TableStatements, change: RowChange): void {
-    let statement = table.build(change, this.#careful);
-    if (statement.identity !== undefined) {
-      // The trigger can need a lock in pg_class, which a transaction later in the log must not get first.
-      if (this.#isDecided) statement = table.replace(change, this.#careful);
-      else this.#identity.open(table);
-    }
-    const { type } = change;
-    const check = type === 'insert' ? undefined : (rows: number) => this.#onRowResult(rows, table, type);
-    sendRow(this.#sinkFor(table, type), statement, check);
-  }
-
-  #onRowResult(rows: number, table: TableStatements, type: RowChange['type']): void {
-    if (rows === 0) this.doubt ??= `row to ${type} not found in table ${table.name}`;
-    if (rows > 1) this.doubt ??= `${rows} rows instead of one to ${type} in table ${table.name}`;
-  }
-
   readonly #onParent = (rows: number): void => {
-    if (rows === 0) this.doubt ??= 'a parent row is missing';
+    if (rows === 0) this.changes.doubt ??= 'a parent row is missing';
   };
 
   #afterRow(): Promise<void> | undefined {
@@ -409,35 +283,9 @@ export class TransactionReplay {
     return this.#context.pipeline.full ? this.#context.pipeline.room() : undefined;
   }
 
-  #sendMany(table: TableStatements, statement: Statement, rows: number, allRows: boolean): void {
-    this.hasBulk = true;
-    const check = (found: number) => {
-      if (found !== rows) this.doubt ??= `${found} rows instead of ${rows} to change in table ${table.name}`;
-    };
-    const sink = this.#sinkFor(table, 'update');
-    sink.once(MANY_VALUES);
-    if (allRows) {
-      sink.once(IN_ANY_ORDER);
-      sink.once(statement.sql, statement.parameters, check);
-      sink.once(IN_ORDER);
-    } else {
-      sink.prepared(statement, check);
-    }
-    sink.once(FEW_VALUES);
-  }
-
-  #sendCopy(table: TableStatements, data: Buffer): void {
-    this.#sinkFor(table, 'insert').copy(table, data);
-  }
-
-  #flushRows(): void {
-    this.#deletes.flush();
-    this.#bulk?.flush();
-  }
-
   async #truncate(bytes: Buffer): Promise<void> {
     const { relations, cascade, restartIdentity } = readTruncate(bytes);
-    this.#identity.close();
+    this.changes.identity.close();
     const names: string[] = [];
     for (const id of relations) {
       const relation = this.#described(id);
@@ -458,7 +306,7 @@ export class TransactionReplay {
   }
 
   #endRefill(): void {
-    this.#flushRows();
+    this.changes.flush();
     this.#checkDeferred();
     this.#role.resetSettings();
     this.#refill.end();
@@ -502,10 +350,10 @@ export class TransactionReplay {
   #onMessage(bytes: Buffer): Promise<void> | undefined {
     const { prefix, content } = readLogicalMessage(bytes);
     if (prefix === DIGEST_PREFIX) this.#digest = asBytea(content);
-    if (prefix === GID_PREFIX) this.#deletes.flush();
+    if (prefix === GID_PREFIX) this.changes.deletes.flush();
     if (prefix === GID_PREFIX || prefix === DIGEST_PREFIX) return undefined;
     // A trigger may notify between any two rows, which then would be replayed one by one.
-    if (prefix !== NOTIFY_PREFIX) this.#flushRows();
+    if (prefix !== NOTIFY_PREFIX) this.changes.flush();
     if (prefix === ROWS_PREFIX) {
       this.#sent.message(content);
       return undefined;
@@ -553,7 +401,7 @@ export class TransactionReplay {
     // By the names and keys that the tables had.
     if (this.#checks.size > 0) await this.#checkOnTheWay();
     role.resetSettings();
-    this.#identity.close();
+    this.changes.identity.close();
     this.#context.waived.close();
     role.asProxy.once(PLAN_FREELY);
     // The message precedes the statement's changes in this node's WAL too, for nodes that catch up from it.
@@ -577,15 +425,15 @@ export class TransactionReplay {
   /** Everything is in: the last checks, and the message that says in the WAL what the transaction is called. */
   async finish(names: string): Promise<void> {
     if (this.#refill.isOpen) this.#endRefill();
-    this.#flushRows();
+    this.changes.flush();
     this.#views.close();
-    this.#identity.close();
+    this.changes.identity.close();
     this.#sent.finish();
     const { role, waived } = this.#context;
     role.resetSettings();
     if (this.#careful || this.#large) {
       await this.#settled();
-      if (this.doubt !== undefined) return;
+      if (this.changes.doubt !== undefined) return;
       const missing = await this.#parents.missing();
       if (!this.#takesOrphans) await this.#parents.refuseOrphans(missing);
     } else {
@@ -596,12 +444,12 @@ export class TransactionReplay {
     if (this.#digest !== undefined && !this.#isDecided) role.asProxy.once(COMPARE_DIGEST, [this.#digest]);
     role.asProxy.prepared({ key: 'emit', sql: EMIT, parameters: [Buffer.from(GID_PREFIX), Buffer.from(names)] });
     // ROLLBACK follows, and statements that were left in the pipeline would run outside the transaction.
-    if (this.doubt !== undefined) await this.#settled();
+    if (this.changes.doubt !== undefined) await this.#settled();
   }
 
   /** Parents that are there already need not be remembered; the others may yet come. */
   async #checkOnTheWay(): Promise<void> {
-    this.#bulk?.flush();
+    this.changes.bulk?.flush();
     this.#checks.keepOnly(await this.#parents.missing());
   }
 
@@ -622,11 +470,6 @@ export class TransactionReplay {
 }
 
 const asBytea = (content: Buffer): Buffer => Buffer.from(`\\x${content.toString('hex')}`);
-
-function writesAgain(table: string, writer: string): PgError {
-  const message = `a domain, index or generated column of table ${table} calls function ${writer}, which writes rows`;
-  return new PgError('0A000', message, { detail: WRITER_DETAIL, hint: WRITER_HINT });
-}
 
 /** This node's data is not what the origin's was: an operator has to know. */
 export function divergence(what: string): PgError {

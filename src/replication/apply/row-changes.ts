@@ -1,0 +1,146 @@
+import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/writing-functions.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
+import { BulkChanges } from './bulk/bulk-changes.ts';
+import { DelayedDeletes, type TableRecord } from './delayed-deletes.ts';
+import type { ForeignKeyChecks } from './foreign-key-checks.ts';
+import { IdentityColumns, sendRow } from './identity-columns.ts';
+import { asUpdate, PartitionMoves } from './partition-moves.ts';
+import { FEW_VALUES, IN_ANY_ORDER, IN_ORDER, MANY_VALUES } from './planning.ts';
+import type { TableSink } from './role-batch.ts';
+import type { Manner, ReplayContext } from './replay-context.ts';
+import type { TableStatements, Statement } from './statements.ts';
+
+/** Turns the row changes of one replay into statements, and checks their numbers of rows. */
+export class RowChanges {
+  readonly #context: ReplayContext;
+  readonly #checks: ForeignKeyChecks;
+  readonly #careful: boolean;
+  readonly #isDecided: boolean;
+  readonly bulk: BulkChanges | undefined;
+  readonly deletes = new DelayedDeletes((change) => this.#write(change));
+  readonly #moves: PartitionMoves;
+  readonly identity: IdentityColumns;
+  /** Some rows were changed by one statement that the origin has changed one after the other. */
+  hasBulk = false;
+  /** An UPDATE has assumed that an identity column stays, and misses its row otherwise. */
+  assumesIdentity = false;
+  /** An unexpected row count. The next attempt may explain it. */
+  doubt: string | undefined;
+
+  constructor(
+    context: ReplayContext,
+    { careful, together, isDecided }: Manner,
+    checks: ForeignKeyChecks,
+    beforeLookup: () => Promise<void>,
+  ) {
+    this.#context = context;
+    this.#checks = checks;
+    this.#careful = careful;
+    this.#isDecided = isDecided;
+    this.identity = new IdentityColumns(context.role.asProxy);
+    this.#moves = new PartitionMoves(context.role, context.cache, beforeLookup);
+    if (together !== undefined) {
+      this.bulk = new BulkChanges(
+        {
+          one: (table, change) => this.#send(table, change),
+          many: (table, statement, rows, allRows) => this.#sendMany(table, statement, rows, allRows),
+          copy: (table, data) => this.#sendCopy(table, data),
+        },
+        together,
+      );
+    }
+  }
+
+  /** A promise means that the caller has to wait for it before the next change. */
+  add(change: TableRecord): Promise<void> | undefined {
+    const deleted = this.deletes.add(change);
+    return deleted === undefined ? undefined : this.#move(deleted, change);
+  }
+
+  async #move(deleted: TableRecord, inserted: TableRecord): Promise<void> {
+    const route = this.#isDecided ? undefined : await this.#moves.route(deleted.table, inserted.table);
+    if (route === undefined) {
+      this.#write(deleted);
+      this.#write(inserted);
+    } else {
+      this.bulk?.flush();
+      const statement = route.build(asUpdate(deleted, inserted), this.#careful);
+      if (statement.identity !== undefined) this.identity.open(route);
+      const sink = this.#sinkFor(inserted.table, 'update', route);
+      // A generic plan would lock all partitions.
+      sink.once(MANY_VALUES);
+      sendRow(sink, statement, (rows) => this.#onRowResult(rows, deleted.table, 'update'));
+      sink.once(FEW_VALUES);
+    }
+  }
+
+  /** Carries out a change, together with others as far as that can be. */
+  #write({ table, record }: TableRecord): void {
+    if (this.bulk?.add(table, record) === true) return;
+    this.bulk?.flush();
+    this.#send(table, readRowChange(record));
+  }
+
+  /** `named` is the table that the statements name, if they write a partition through it. */
+  #sinkFor(table: TableStatements, type: RowChange['type'], named = table): TableSink {
+    const { name, info } = table;
+    const { ofCheck = null, other = null } = info.writers ?? {};
+    if (other !== null && type !== 'delete') throw writesAgain(name, other);
+    this.#context.waived.openDomains();
+    this.#context.waived.open(name, ofCheck !== null);
+    if (info.deferrable && named.info.access.hasCode) this.#context.waived.openKeys(name);
+    this.assumesIdentity ||= type === 'update' && !this.#careful && named.hasHiddenIdentity;
+    const sink = this.#context.role.writeRows(named, type);
+    if (type === 'update') this.#checks.probe(named, sink);
+    return sink;
+  }
+
+  #send(table: TableStatements, change: RowChange): void {
+    let statement = table.build(change, this.#careful);
+    if (statement.identity !== undefined) {
+      // The trigger can need a lock in pg_class, which a transaction later in the log must not get first.
+      if (this.#isDecided) statement = table.replace(change, this.#careful);
+      else this.identity.open(table);
+    }
+    const { type } = change;
+    const check = type === 'insert' ? undefined : (rows: number) => this.#onRowResult(rows, table, type);
+    sendRow(this.#sinkFor(table, type), statement, check);
+  }
+
+  #onRowResult(rows: number, table: TableStatements, type: RowChange['type']): void {
+    if (rows === 0) this.doubt ??= `row to ${type} not found in table ${table.name}`;
+    if (rows > 1) this.doubt ??= `${rows} rows instead of one to ${type} in table ${table.name}`;
+  }
+
+  #sendMany(table: TableStatements, statement: Statement, rows: number, allRows: boolean): void {
+    this.hasBulk = true;
+    const check = (found: number) => {
+      if (found !== rows) this.doubt ??= `${found} rows instead of ${rows} to change in table ${table.name}`;
+    };
+    const sink = this.#sinkFor(table, 'update');
+    sink.once(MANY_VALUES);
+    if (allRows) {
+      sink.once(IN_ANY_ORDER);
+      sink.once(statement.sql, statement.parameters, check);
+      sink.once(IN_ORDER);
+    } else {
+      sink.prepared(statement, check);
+    }
+    sink.once(FEW_VALUES);
+  }
+
+  #sendCopy(table: TableStatements, data: Buffer): void {
+    this.#sinkFor(table, 'insert').copy(table, data);
+  }
+
+  flush(): void {
+    this.deletes.flush();
+    this.bulk?.flush();
+  }
+}
+
+function writesAgain(table: string, writer: string): PgError {
+  const message = `a domain, index or generated column of table ${table} calls function ${writer}, which writes rows`;
+  return new PgError('0A000', message, { detail: WRITER_DETAIL, hint: WRITER_HINT });
+}

@@ -1,0 +1,135 @@
+import type { Committer } from '../commit/committer.ts';
+import { CommitProgress, type LanePositions } from '../commit/core/commit-progress.ts';
+import { parseGid } from '../commit/gid.ts';
+import type { Gid, LogIndex } from '../runtime/ids.ts';
+import { furthest } from './commit/commit-origins.ts';
+import { OPENED_AT_ONCE, type Connector } from './databases/connector.ts';
+import type { DatabaseReplica } from './database-replica.ts';
+import type { DatabasesInUse } from './databases/databases-in-use.ts';
+import type { HeldTransactions } from './commit/held-transactions.ts';
+import { remainder, type Found, type OpenRequests } from './commit/open-requests.ts';
+import type { ProvenCommits } from './commit/proven-commits.ts';
+import type { Rollbacks } from './commit/rollbacks.ts';
+import type { LocalReplicaOptions } from './replica-options.ts';
+
+/** The commit state of PostgreSQL. Everything up to `committed` is committed, and what `progress` lists. */
+interface Recovered extends Found {
+  readonly committed: LogIndex;
+}
+
+interface RecoveryParts {
+  readonly connector: Connector;
+  readonly databases: DatabasesInUse;
+  readonly committer: Committer;
+  readonly commits: ProvenCommits;
+  readonly requests: OpenRequests;
+  readonly rollbacks: Rollbacks;
+  readonly held: HeldTransactions;
+}
+
+/** Finds out what the local PostgreSQL has committed and prepared, after a start or a loss of connections. */
+export class Recovery {
+  readonly #options: LocalReplicaOptions;
+  readonly #parts: RecoveryParts;
+  #recovering: Promise<void> | undefined;
+  #recoverAgain = false;
+
+  constructor(options: LocalReplicaOptions, parts: RecoveryParts) {
+    this.#options = options;
+    this.#parts = parts;
+  }
+
+  /** The recovery in progress, if any. */
+  get current(): Promise<void> | undefined {
+    return this.#recovering;
+  }
+
+  /** Lets everything that runs come to its end, then reports what PostgreSQL has. */
+  recover(): void {
+    this.#parts.connector.giveUp();
+    if (!this.#parts.connector.isUp) return;
+    if (this.#recovering !== undefined) {
+      this.#recoverAgain = true;
+      return;
+    }
+    this.#recovering = this.#recover(this.#parts.connector.generation).finally(() => {
+      this.#recovering = undefined;
+      if (this.#recoverAgain) {
+        this.#recoverAgain = false;
+        this.recover();
+      }
+    });
+  }
+
+  async #recover(generation: number): Promise<void> {
+    let found: Recovered;
+    try {
+      found = await this.#readState(generation);
+    } catch (error) {
+      this.#parts.connector.onClosed(error as Error, generation);
+      return;
+    }
+    if (generation !== this.#parts.connector.generation) return;
+    const { committed, progress, prepared } = found;
+    this.#parts.commits.goOnFrom(progress);
+    this.#parts.requests.clear();
+    this.#parts.committer.reset(this.#parts.connector.lanes);
+    this.#options.log.info({ committed, prepared: prepared.size }, 'recovered commit state from PostgreSQL');
+    // What the core throws is no trouble with PostgreSQL, and must stop the process.
+    this.#options.events.up(committed, progress, prepared);
+  }
+
+  async #readState(generation: number): Promise<Recovered> {
+    await this.becomesQuiet();
+    await this.#parts.databases.lost.needAll(OPENED_AT_ONCE);
+    this.#parts.connector.mustBeCurrent(generation);
+    const databases = [...this.#parts.databases.values()];
+    for (const database of databases) await database.readJobs();
+    const found = await this.#ask(databases);
+    return { ...found, committed: await this.#parts.commits.complete(found.progress) };
+  }
+
+  async #ask(databases: readonly DatabaseReplica[]): Promise<Found> {
+    const positions: ReadonlyMap<number, LanePositions>[] = [];
+    const prepared = new Map<Gid, string>();
+    for (const database of databases) {
+      positions.push(await database.commitPositions());
+      for (const gid of await database.preparedGids()) {
+        if (parseGid(gid)?.cluster === this.#options.cluster) prepared.set(gid as Gid, database.key);
+      }
+    }
+    for (const [gid, database] of this.#parts.held.all) prepared.set(gid, database);
+    return { progress: new CommitProgress(furthest(positions)), prepared };
+  }
+
+  /** Resolves when nothing is in progress any more; lost connections do nothing any more. */
+  async becomesQuiet(): Promise<void> {
+    await this.#parts.committer.stop();
+    await Promise.all([...this.#parts.databases.values()].map(({ pool }) => pool.quiesce()));
+    await this.#parts.rollbacks.settled();
+  }
+
+  /** Returns the outcome of all requests in progress; undefined if the cluster node has to recover instead. */
+  async findOut(opening: ReadonlyMap<string, DatabaseReplica>): Promise<Found | undefined> {
+    const { mending } = this.#parts.connector;
+    const opened = [...opening.values()];
+    if (mending === undefined || opened.some(({ unready }) => unready !== undefined)) return undefined;
+    // What they were still at was ended when the new ones were made.
+    await this.becomesQuiet();
+    const found = await this.#ask(opened);
+    const { progress, prepared } = found;
+    if (this.#parts.commits.isMissingIn(progress)) return undefined;
+    for (const [index, entry] of this.#parts.requests.commits) {
+      if (!mending.isInDoubt(index)) continue;
+      const rest = remainder(entry, found);
+      if (rest === undefined) return undefined;
+      this.#parts.requests.commits.set(index, rest);
+    }
+    // Whether such a replay had found all its rows is not known.
+    for (const gid of this.#parts.requests.replays.keys()) {
+      const database = prepared.get(gid);
+      if (database !== undefined) await opening.get(database)?.rollbackPrepared(gid);
+    }
+    return this.#parts.connector.mending === mending ? found : undefined;
+  }
+}
