@@ -23,6 +23,7 @@ import { JOBS } from './sql/jobs.ts';
 import { KEPT_CURSORS } from './sql/kept-cursors.ts';
 import { LARGE_OBJECTS } from './sql/large-objects.ts';
 import { LAST_LOOK } from './sql/last-look.ts';
+import { LISTENING } from './sql/listening.ts';
 import { LOCKED_ROWS } from './sql/locked-rows.ts';
 import { LOCKED_TYPES } from './sql/locked-types.ts';
 import { MADE_TABLES } from './sql/made-tables.ts';
@@ -38,6 +39,7 @@ import { OWN_PRIVILEGES } from './sql/own-privileges.ts';
 import { OWN_TRIGGERS } from './sql/own-triggers.ts';
 import { OWNERS } from './sql/owners.ts';
 import { PARTITION_MOVES } from './sql/partition-moves.ts';
+import { PERFORM } from './sql/perform.ts';
 import { PINNED_SETTINGS } from './sql/pinned-settings.ts';
 import { PROXY_CALLS } from './sql/proxy-calls.ts';
 import { REFILL } from './sql/refill.ts';
@@ -161,6 +163,8 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   JOBS,
   JOB_GUARD,
   NOTIFICATIONS,
+  LISTENING,
+  PERFORM,
   CHANGE_STREAMS,
   ROW_DIGESTS,
   TEMPORARY_TABLES,

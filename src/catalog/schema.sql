@@ -5240,6 +5240,21 @@ END
 $function$;
 
 -- ==== KEPT_CURSORS: install
+-- The statements that have declared the cursors that would run read-only, in hexadecimal with commas between; or null.
+CREATE OR REPLACE FUNCTION multimaster.pending_cursors() RETURNS text
+LANGUAGE plpgsql AS $function$
+BEGIN
+  IF NOT ((pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR (pg_catalog.current_setting('multimaster.has_temporary', true) IS NOT NULL))
+    AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off') THEN RETURN NULL; END IF;
+  RETURN (
+    SELECT pg_catalog.string_agg(
+      pg_catalog.encode(pg_catalog.convert_to(c.statement, pg_catalog.pg_client_encoding()), 'hex'), ',')
+    FROM pg_catalog.pg_cursor() c
+      WHERE c.is_holdable AND c.name OPERATOR(pg_catalog.<>) 'multimaster gate'
+        AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp()));
+END
+$function$;
+
 -- An unlogged table in the session's temporary schema. Answers its columns, which are numbered from 1.
 CREATE OR REPLACE FUNCTION multimaster.create_cursor_table(number int, types oid[], modifiers int[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
@@ -6410,6 +6425,10 @@ BEGIN
     OR pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'serializable'
     OR pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) OR (pg_catalog.current_setting('multimaster.has_temporary', true) IS NOT NULL) OR (pg_catalog.current_setting('postgres_fdw.application_name', true) IS NOT NULL)
   THEN
+    IF confined_to IS NULL AND (pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR (pg_catalog.current_setting('multimaster.has_temporary', true) IS NOT NULL))
+    AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off' THEN
+      IF multimaster.pending_cursors() IS NOT NULL THEN RETURN NULL; END IF;
+    END IF;
     RETURN multimaster.written(gid, looks_after_sequences);
   END IF;
   FOREACH one IN ARRAY confined_to LOOP
@@ -6464,7 +6483,7 @@ DECLARE
   query text := format('multimaster.%I', 'query of ' || view::oid);
   caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
-  -- The session calls this in a DO block (sql/ddl.ts).
+  -- The session calls this at the top level (sql/ddl.ts). A DO block there has the same role.
   -- In another function or in a security-restricted operation, the session's role need not be the caller.
   GET DIAGNOSTICS called = PG_CONTEXT;
   called := regexp_replace(called, chr(10) || 'PL/pgSQL function inline_code_block ', '');
@@ -6924,6 +6943,69 @@ BEGIN
   END IF;
   PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
     pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
+END
+$function$;
+
+-- ==== LISTENING: install
+CREATE TABLE IF NOT EXISTS multimaster.listening ();
+COMMENT ON TABLE multimaster.listening IS 'Always empty. A transaction that has run LISTEN or UNLISTEN locks it.';
+
+CREATE OR REPLACE FUNCTION multimaster.due_listening() RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('multimaster.listening', true) <> '' THEN RETURN current_setting('multimaster.listening'); END IF;
+  IF EXISTS (
+    SELECT FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.relation = 'multimaster.listening'::regclass AND l.mode = 'AccessShareLock'
+  ) THEN
+    RAISE feature_not_supported USING
+      MESSAGE = 'RESET ALL in a function is not supported after LISTEN or UNLISTEN in the same transaction',
+      DETAIL = 'The proxy keeps those statements in a setting until COMMIT.',
+      HINT = 'Run LISTEN and UNLISTEN after the function, or in a separate transaction.';
+  END IF;
+  RETURN '';
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.note_listening(change text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.listening', concat(multimaster.due_listening(), ' ', change), true);
+  LOCK TABLE multimaster.listening IN ACCESS SHARE MODE;
+END
+$function$;
+
+-- For the client's own RESET ALL.
+CREATE OR REPLACE FUNCTION multimaster.reset_all_but_listening() RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  due pg_catalog.text := pg_catalog.current_setting('multimaster.listening', true);
+BEGIN
+  RESET ALL;
+  PERFORM pg_catalog.set_config('multimaster.listening', due, true);
+END
+$function$;
+
+-- ==== PERFORM: install
+-- CALL has done the work by evaluating the argument.
+CREATE OR REPLACE PROCEDURE multimaster.perform(evaluated boolean)
+LANGUAGE plpgsql AS $function$
+BEGIN
+END
+$function$;
+
+-- The same for CREATE TABLE AS, whose command tag the session takes from the notice.
+CREATE OR REPLACE PROCEDURE multimaster.perform_counted(evaluated boolean)
+LANGUAGE plpgsql AS $function$
+BEGIN
+  RAISE INFO USING ERRCODE = '00M01', MESSAGE = pg_catalog.current_setting('multimaster.tag_of_filled');
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.execute_nested(statement text) RETURNS void
+LANGUAGE plpgsql AS $function$
+BEGIN
+  EXECUTE statement;
 END
 $function$;
 
@@ -8063,6 +8145,7 @@ GRANT EXECUTE ON FUNCTION multimaster.copy_procedure(oid, text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.drop_copied_procedures() TO PUBLIC;
 
 -- ==== KEPT_CURSORS: grants
+GRANT EXECUTE ON FUNCTION multimaster.pending_cursors() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.create_cursor_table(int, oid[], int[]) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.drop_cursor_table(int) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;
@@ -8130,6 +8213,16 @@ GRANT EXECUTE ON FUNCTION multimaster.move_all(text, text, text, text[], boolean
 
 -- ==== JOBS: grants
 GRANT EXECUTE ON PROCEDURE multimaster.await_job(text, boolean) TO PUBLIC;
+
+-- ==== LISTENING: grants
+GRANT EXECUTE ON FUNCTION multimaster.due_listening() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.note_listening(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.reset_all_but_listening() TO PUBLIC;
+
+-- ==== PERFORM: grants
+GRANT EXECUTE ON PROCEDURE multimaster.perform(boolean) TO PUBLIC;
+GRANT EXECUTE ON PROCEDURE multimaster.perform_counted(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.execute_nested(text) TO PUBLIC;
 
 -- ==== CHANGE_STREAMS: grants
 GRANT EXECUTE ON FUNCTION multimaster.plan_stream(name, text[]) TO PUBLIC;

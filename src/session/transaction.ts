@@ -24,6 +24,8 @@ export class Transaction {
   mixesLocks = false;
   /** It has created or changed an object that may take advisory locks. */
   definesLocks = false;
+  /** The routines that it has defined, and that take an advisory lock for the session and release it. */
+  releasing: Set<string> | undefined;
   /** It holds LISTEN or UNLISTEN; see session/features/listening.ts. */
   listens = false;
   /** The statement that has fired deferred triggers before the probe. */

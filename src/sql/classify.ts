@@ -1,4 +1,4 @@
-import { classifyLocks } from './advisory.ts';
+import { classifyLocks, RELEASED } from './advisory.ts';
 import type { HiddenLocks } from './advisory.ts';
 import { classifyDo, classifyWrite } from './catalog-writes.ts';
 import { DDL_RULES, fillTable, TEMPORARY } from './ddl.ts';
@@ -26,6 +26,7 @@ import { child, descendants, firstEntry, flag, list, parseBytes, text } from './
 import type { Node, RawStatement } from './parser.ts';
 import { mayEndTransactions } from './procedure-text.ts';
 import { hasComputedBound, toldAfterwards } from './partition-bounds.ts';
+import { isTemporaryReleasing } from './releasing-routines.ts';
 import { foreseeLocks } from './table-locks.ts';
 import { temporaryFunction } from './temporary-functions.ts';
 import { namesTemporarySchema, temporaryRelation } from './temporary-tables.ts';
@@ -154,8 +155,11 @@ function classifyStatement(
   const ofSubscriptions = withEnabledSubscriptions(statement, () => textOf(statement, sql, charset));
   if (ofSubscriptions !== undefined) return ofSubscriptions;
   const instead = withoutNotify(statement, () => textOf(statement, sql, charset));
-  if (kind.type === 'ddl' && namesTemporarySchema(node))
-    return temporaryFunction(instead?.sql ?? textOf(statement, sql, charset)) ?? OF_SESSION;
+  if (kind.type === 'ddl' && namesTemporarySchema(node)) {
+    const definition = instead?.sql ?? textOf(statement, sql, charset);
+    if (hidden !== undefined && isTemporaryReleasing(statement, definition, hidden.releasing)) return RELEASED;
+    return temporaryFunction(definition) ?? OF_SESSION;
+  }
   if (kind.type === 'ddl' && instead !== undefined) return { ...kind, instead };
   if (kind.type === 'ddl' && hasComputedBound(statement))
     return toldAfterwards(statement, textOf(statement, sql, charset));

@@ -14,6 +14,7 @@ import { asJob, DDL, LOCAL_COMMIT, TRUNCATE, unsupported, WRITE } from './kinds.
 import { dropOfOwn } from './own-objects.ts';
 import { child, descendants, firstEntry, flag, list, text } from './parser.ts';
 import type { Node } from './parser.ts';
+import { perform } from './perform.ts';
 import { alterSubscription, createSubscription, dropSubscription } from './subscriptions.ts';
 import { callsTemporary } from './temporary-tables.ts';
 
@@ -159,7 +160,9 @@ function refresh(node: Node): StatementKind {
   if (!flag(node, 'concurrent') || flag(node, 'skipData')) return DDL;
   const [schema, name] = ['schemaname', 'relname'].map((key) => text(child(node, 'relation'), key));
   const view = schema === '' ? quote(name) : `${quote(schema)}.${quote(name)}`;
-  const sql = `DO ${plainLiteral(`BEGIN PERFORM multimaster.refresh_concurrently(${plainLiteral(view)}, pg_catalog.current_setting('search_path')); END`)}`;
+  // By way of text, so that a prepared statement looks the name up whenever it runs.
+  const relation = `${plainLiteral(view)}::pg_catalog.text::pg_catalog.regclass`;
+  const sql = perform(`multimaster.refresh_concurrently(${relation}, pg_catalog.current_setting('search_path'))`);
   return { ...TRUNCATE, instead: { sql, tag: 'REFRESH MATERIALIZED VIEW' } };
 }
 
@@ -182,7 +185,9 @@ function moveAll(node: Node): StatementKind {
     return text(role, 'roletype') === 'ROLESPEC_SESSION_USER' ? 'session_user' : 'current_user';
   });
   const of = owners.length === 0 ? 'NULL' : `ARRAY[${owners.join(', ')}]::pg_catalog.text[]`;
-  const sql = `DO ${plainLiteral(`BEGIN PERFORM multimaster.move_all(${plainLiteral(command)}, ${names.join(', ')}, ${of}, ${flag(node, 'nowait')}); END`)}`;
+  const sql = perform(
+    `multimaster.move_all(${plainLiteral(command)}, ${names.join(', ')}, ${of}, ${flag(node, 'nowait')})`,
+  );
   return { ...TRUNCATE, instead: { sql, tag: command } };
 }
 

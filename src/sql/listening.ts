@@ -2,14 +2,12 @@ import { plainLiteral } from '../runtime/sql-text.ts';
 import type { StatementKind } from './kinds.ts';
 import { text } from './parser.ts';
 import type { Node } from './parser.ts';
+import { perform } from './perform.ts';
 
 /**
- * What a transaction has said so far: `+` and a channel for LISTEN, `-` and a channel for UNLISTEN, or none for all.
- * Channels are the bytes of their UTF-8 in hexadecimal.
+ * A change is `+` and a channel for LISTEN, `-` and a channel for UNLISTEN, or `-` alone for all. Channels are the
+ * bytes of their UTF-8 in hexadecimal. A client can put anything else into the setting that holds the changes.
  */
-export const LISTENING = 'multimaster.listening';
-
-/** Anybody can set that. */
 export const isListening = (change: string): boolean => /^(?:[+-](?:[\da-f]{2})+|-)$/.test(change);
 
 export const channelIn = (change: string): string => Buffer.from(change.slice(1), 'hex').toString();
@@ -22,9 +20,8 @@ export const channelIn = (change: string): string => Buffer.from(change.slice(1)
 const later =
   (sign: '+' | '-', tag: string) =>
   (node: Node): StatementKind => {
-    const change = plainLiteral(` ${sign}${Buffer.from(text(node, 'conditionname')).toString('hex')}`);
-    const noted = `pg_catalog.concat(pg_catalog.current_setting('${LISTENING}', true), ${change})`;
-    const sql = `DO ${plainLiteral(`BEGIN PERFORM pg_catalog.set_config('${LISTENING}', ${noted}, true); END`)}`;
+    const change = plainLiteral(`${sign}${Buffer.from(text(node, 'conditionname')).toString('hex')}`);
+    const sql = perform(`multimaster.note_listening(${change})`);
     return { type: 'write', certain: false, copyIn: false, instead: { sql, tag }, listens: true };
   };
 

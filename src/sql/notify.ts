@@ -3,6 +3,7 @@ import { LexicalError } from './grammar.ts';
 import type { Instead, StatementKind } from './kinds.ts';
 import { child, descendants, flag, list, parse, scan, text } from './parser.ts';
 import type { Node, RawStatement, Token } from './parser.ts';
+import { perform } from './perform.ts';
 
 /** A statement of PL/pgSQL begins behind one of these. */
 export const BEFORE_STATEMENT: ReadonlySet<string> = new Set([';', 'begin', 'then', 'else', 'loop']);
@@ -28,7 +29,7 @@ export const notify = (node: Node): StatementKind => ({
   type: 'write',
   certain: true,
   copyIn: false,
-  instead: { sql: `DO ${plainLiteral(`BEGIN PERFORM ${callOf(node)}; END`)}`, tag: 'NOTIFY' },
+  instead: { sql: perform(callOf(node)), tag: 'NOTIFY' },
 });
 
 /** What runs in place of a DO block, a CREATE FUNCTION or a CREATE RULE with NOTIFY in it; undefined for any other. */

@@ -1,6 +1,7 @@
 import { plainLiteral } from '../runtime/sql-text.ts';
 import { TRUNCATE, type StatementKind } from './kinds.ts';
 import { child, descendants, scan, type RawStatement } from './parser.ts';
+import { executeNested, perform } from './perform.ts';
 import { charactersOf } from './source.ts';
 
 /**
@@ -22,9 +23,9 @@ export function hasComputedBound({ name, node }: RawStatement): boolean {
   return COMPUTED.test(JSON.stringify([node['partbound'], child(node, 'base')['partbound'], attached]));
 }
 
-/** Run inside a DO block, a statement is told to the other nodes when it is done, and its bounds are known. */
+/** Run inside a function, a statement is told to the other nodes when it is done, and its bounds are known. */
 export function toldAfterwards({ name }: RawStatement, text: string): StatementKind {
-  const sql = `DO ${plainLiteral(`BEGIN EXECUTE ${plainLiteral(`/* pgmm */${text}`)}; END`)}`;
+  const sql = perform(executeNested(plainLiteral(`/* pgmm */${text}`)));
   return { ...TRUNCATE, instead: { sql, tag: TAGS[name] ?? '', own: { before: 0, length: charactersOf(text) } } };
 }
 

@@ -2,6 +2,7 @@ import { plainLiteral } from '../runtime/sql-text.ts';
 import type { StatementKind } from './kinds.ts';
 import { child, flag, list, parse, text, tokens } from './parser.ts';
 import type { Node } from './parser.ts';
+import { perform } from './perform.ts';
 import { nameEnd, Source } from './source.ts';
 import { namesIn } from './temporary-tables.ts';
 
@@ -48,7 +49,7 @@ function instead(verb: 'create' | 'drop', values: readonly string[], tag: string
     type: 'write',
     certain: true,
     copyIn: false,
-    instead: { sql: `DO ${plainLiteral(`BEGIN PERFORM ${call}; END`)}`, tag },
+    instead: { sql: perform(call), tag },
     temporary: { actsAtCommit: false },
   };
 }

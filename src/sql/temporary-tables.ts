@@ -1,8 +1,9 @@
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
-import { OF_SESSION, TAG_NOTICE, WRITE } from './kinds.ts';
+import { OF_SESSION, WRITE } from './kinds.ts';
 import type { StatementKind } from './kinds.ts';
 import { child, descendants, firstEntry, flag, list, parse, text, tokens } from './parser.ts';
 import type { Node, RawStatement } from './parser.ts';
+import { executeNested, perform } from './perform.ts';
 import { charactersOf, nameEnd, Source } from './source.ts';
 import { intoClause } from './without-rows.ts';
 
@@ -10,8 +11,6 @@ const AT_COMMIT: Readonly<Partial<Record<string, string>>> = { ONCOMMIT_DROP: 'd
 
 /** The tag of a table that is filled by a query. The number of rows follows it, which only the server knows. */
 const COUNTED = 'SELECT';
-const TELL_COUNT = `RAISE INFO USING ERRCODE = '${TAG_NOTICE}',
-  MESSAGE = pg_catalog.current_setting('multimaster.tag_of_filled'); `;
 
 /**
  * A statement that makes a temporary table, view or sequence, as catalog/sql/temporary-tables.ts makes it. Undefined
@@ -74,7 +73,7 @@ export function temporaryRelation(statement: string): StatementKind | undefined 
   }
 }
 
-/** A DO block takes no parameters. UNLOGGED in pg_temp is an error, which is left to PostgreSQL. */
+/** EXECUTE would lack the parameters. UNLOGGED in pg_temp is an error, which is left to PostgreSQL. */
 function needsOwnKind(node: Node): boolean {
   const into = 'into' in node ? child(node, 'into') : intoClause(node);
   const made = into === undefined ? child(node, 'sequence' in node ? 'sequence' : 'relation') : child(into, 'rel');
@@ -90,9 +89,9 @@ function asHeir(made: StatementKind, node: Node, rest: Source): StatementKind {
   });
   const name = quote(text(child(node, 'relation'), 'relname'));
   const create = `CREATE TEMPORARY TABLE ${flag(node, 'if_not_exists') ? 'IF NOT EXISTS ' : ''}${name} ${rest.between(0)}`;
-  const body = `BEGIN IF multimaster.has_other_kind(ARRAY[${parents.join(', ')}])
-    THEN EXECUTE ${plainLiteral(create)}; ELSE ${made.instead.sql}; END IF; END`;
-  return { ...made, instead: { ...made.instead, sql: `DO ${plainLiteral(body)}` } };
+  const chosen = `CASE WHEN multimaster.has_other_kind(ARRAY[${parents.join(', ')}])
+    THEN ${plainLiteral(create)} ELSE ${plainLiteral(made.instead.sql)} END`;
+  return { ...made, instead: { ...made.instead, sql: perform(executeNested(chosen)) } };
 }
 
 /** Words of the client's, and the characters before them. */
@@ -140,13 +139,15 @@ function make(
   // PostgreSQL's own error is the answer.
   if (!['', 'pg_temp'].includes(text(relation, 'schemaname'))) return WRITE;
   const values = [text(relation, 'relname'), ...how, words].map(plainLiteral).join(', ');
-  const counts = tag === COUNTED;
-  const body = `BEGIN PERFORM multimaster.create_temporary_${kind}(${values}); ${counts ? TELL_COUNT : ''}END`;
+  const sql = perform(
+    `multimaster.create_temporary_${kind}(${values})`,
+    tag === COUNTED ? 'perform_counted' : 'perform',
+  );
   return {
     type: 'write',
     certain: true,
     copyIn: false,
-    instead: { sql: `DO ${plainLiteral(body)}`, tag, own: { before, length: charactersOf(words) } },
+    instead: { sql, tag, own: { before, length: charactersOf(words) } },
     temporary: { actsAtCommit, ...(kind === 'view' && { isView: true }) },
   };
 }

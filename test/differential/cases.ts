@@ -66,6 +66,8 @@ export const CASES: Readonly<Record<string, readonly (string | Request)[]>> = {
     `BEGIN; INSERT INTO x VALUES (1); NOTIFY c, 'n'; LISTEN d; RESET ALL; COMMIT`,
     'SELECT pg_listening_channels()',
   ],
+  'RESET ALL in a function after LISTEN': [`LISTEN d; ${block('RESET ALL')}`, 'SELECT pg_listening_channels()'],
+  "a function's cursor WITH HOLD that writes": [WRITER, block(`EXECUTE 'DECLARE c CURSOR WITH HOLD FOR SELECT f()'`)],
   'RESET ALL in a procedure that commits': [block(`RESET ALL; COMMIT; ${WRITE}`)],
   "a function's temporary table in a subtransaction that is rolled back": [
     `BEGIN; SAVEPOINT s; ${block('CREATE TEMP TABLE x (i int)')}; ROLLBACK TO s; ${WRITE}; COMMIT`,

@@ -44,6 +44,21 @@ export const REFUSALS: readonly Refusal[] = [
     words: 'the transaction has changed a table with a deferrable trigger or constraint',
   },
   {
+    error: /^0A000 a cursor WITH HOLD whose query may write cannot be declared here/,
+    page: 'procedures.md',
+    words: 'Such a cursor is refused if it is declared in a function',
+  },
+  {
+    error: /^40001 could not determine whether the query of a cursor WITH HOLD writes/,
+    page: 'procedures.md',
+    words: "Just after a schema change, a function's cursor can fail with 40001",
+  },
+  {
+    error: /^0A000 RESET ALL in a function is not supported after LISTEN/,
+    page: 'known-problems.md',
+    words: 'runs `RESET ALL` after LISTEN or UNLISTEN',
+  },
+  {
     error: /^40001 could not serialize access due to concurrent use of an advisory lock/,
     inPlaceOf: '23505',
     page: 'advisory-locks.md',

@@ -36,6 +36,8 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'note_owners()',
     'note_roles(text)',
     'owners_changed()',
+    'pending_cursors()',
+    'due_listening()',
     'refuse_catalog_writes()',
     'refuse_parking(boolean)',
     'deferrable_constraints()',
@@ -72,6 +74,13 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'The session calls it to keep a cursor WITH HOLD.',
     'fetch_all(text)',
     'keep_cursor(refcursor,boolean,integer,text)',
+  ),
+  ...group(
+    "The session calls it in place of a client's statement.",
+    'execute_nested(text)',
+    'perform(boolean)',
+    'perform_counted(boolean)',
+    'reset_all_but_listening()',
   ),
   ...group('The index of a role table calls it, as that role.', 'run_as_inside()', 'run_as_key(integer)'),
   ...group(
@@ -136,6 +145,8 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   'hold(text)': "The decoder accepts the message only with the proxy's signature.",
   'is_enabled(oid,boolean)': 'It shows what every role can read in pg_subscription.subenabled on one server.',
   'look_last(boolean)': "It queues one more check of the caller's transaction.",
+  'note_listening(text)':
+    'It changes a setting that any role may change, and takes the weakest lock on an empty table.',
   'open_temporary_schema()': 'To create something in that schema still needs TEMPORARY.',
   'ready_to_hold()': 'It changes settings that any role may change, and writes and deletes a row that nobody reads.',
   'ready_to_park(text,integer)': "It checks and marks only the caller's transaction.",

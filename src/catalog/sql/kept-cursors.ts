@@ -1,9 +1,32 @@
 import type { CatalogModule } from '../module.ts';
+import { GATE_CURSOR } from './gate.ts';
 import { requireProxy } from './proxy-calls.ts';
+import { HAS_HAD_TEMPORARY } from './session-marks.ts';
+
+/** SQL: the probe may make the transaction read-only. */
+export const MAY_BECOME_READ_ONLY = `(pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR ${HAS_HAD_TEMPORARY})
+    AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'`;
+
+/** SQL: the cursors `c` whose queries COMMIT will run. A procedure's later transactions begin after its statement. */
+const PENDING_CURSORS = `pg_catalog.pg_cursor() c
+      WHERE c.is_holdable AND c.name OPERATOR(pg_catalog.<>) '${GATE_CURSOR}'
+        AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp())`;
 
 /** The rows of cursors WITH HOLD, on their way over a PREPARE TRANSACTION (session/features/kept-cursors.ts). */
 export const KEPT_CURSORS: CatalogModule = {
   install: `
+-- The statements that have declared the cursors that would run read-only, in hexadecimal with commas between; or null.
+CREATE OR REPLACE FUNCTION multimaster.pending_cursors() RETURNS text
+LANGUAGE plpgsql AS $function$
+BEGIN
+  IF NOT (${MAY_BECOME_READ_ONLY}) THEN RETURN NULL; END IF;
+  RETURN (
+    SELECT pg_catalog.string_agg(
+      pg_catalog.encode(pg_catalog.convert_to(c.statement, pg_catalog.pg_client_encoding()), 'hex'), ',')
+    FROM ${PENDING_CURSORS});
+END
+$function$;
+
 -- An unlogged table in the session's temporary schema. Answers its columns, which are numbered from 1.
 CREATE OR REPLACE FUNCTION multimaster.create_cursor_table(number int, types oid[], modifiers int[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
@@ -57,6 +80,7 @@ END
 $function$;
 `,
   grants: `
+GRANT EXECUTE ON FUNCTION multimaster.pending_cursors() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.create_cursor_table(int, oid[], int[]) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.drop_cursor_table(int) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.fetch_all(text) TO PUBLIC;

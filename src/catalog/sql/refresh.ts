@@ -43,7 +43,7 @@ DECLARE
   query text := format('multimaster.%I', 'query of ' || view::oid);
   caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
 BEGIN
-  -- The session calls this in a DO block (sql/ddl.ts).
+  -- The session calls this at the top level (sql/ddl.ts). A DO block there has the same role.
   -- In another function or in a security-restricted operation, the session's role need not be the caller.
   GET DIAGNOSTICS called = PG_CONTEXT;
   called := regexp_replace(called, chr(10) || 'PL/pgSQL function inline_code_block ', '');

@@ -1,6 +1,7 @@
 import type { CatalogModule } from '../module.ts';
 import { changedCatalogs } from './catalog-writes.ts';
 import { HIDE_PREPARE } from './extensions.ts';
+import { MAY_BECOME_READ_ONLY } from './kept-cursors.ts';
 import { MAY_NAME_TRANSACTION } from './messages.ts';
 import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
 import { MAY_HAVE_LONG_ROWS, REFUSE_LONG_ROWS } from './row-size.ts';
@@ -127,6 +128,9 @@ BEGIN
   IF confined_to IS NULL OR pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR ${IS_SPECIAL}
     OR ${MAY_HAVE_LONG_ROWS} OR ${MAY_BE_HELD}
   THEN
+    IF confined_to IS NULL AND ${MAY_BECOME_READ_ONLY} THEN
+      IF multimaster.pending_cursors() IS NOT NULL THEN RETURN NULL; END IF;
+    END IF;
     RETURN multimaster.written(gid, looks_after_sequences);
   END IF;
   FOREACH one IN ARRAY confined_to LOOP

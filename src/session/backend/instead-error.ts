@@ -5,8 +5,7 @@ import { editError, readErrorFields } from '../../wire/backend-messages.ts';
 /** The client's statement as it runs: what stands before its own text is ours. */
 const RUN_AS = /^CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|^\/\* pgmm \*\//;
 /** Where a call stack leaves what is the client's, innermost first. */
-const INSIDE =
-  /^.*(?:"CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|"\/\* pgmm \*\/|inline_code_block line 1 at EXECUTE$|\bmultimaster\.)/m;
+const INSIDE = /^.*(?:"CREATE (?:[A-Z ]*pgmm_|TEMPORARY )|"\/\* pgmm \*\/|\bmultimaster\.)/m;
 
 /**
  * An error of what ran in the place of the client's statement, as the statement itself would have had it: with its

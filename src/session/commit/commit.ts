@@ -14,12 +14,13 @@ import type { HeldBySession } from '../features/held.ts';
 import { claimLateSequences } from '../features/last-look.ts';
 import { dueListening, listenAndHear } from '../features/listening.ts';
 import { parkingRefusal } from '../features/parking-refusal.ts';
+import { cursorRefusal } from '../features/read-only-cursors.ts';
 import { reportToken } from '../features/reads.ts';
 import { settleClaims } from '../features/sequences.ts';
 import { admitSerializable } from '../features/serializable.ts';
 import { tellSharedObjects } from '../features/shared-objects.ts';
 import { applyOnCommit, isOnCommitDue } from '../features/temporary-tables.ts';
-import { readProbe, sendFullProbe } from './probe.ts';
+import { readCursors, readProbe, sendFullProbe } from './probe.ts';
 import type { Probe, ProbeResult, Written } from './probe.ts';
 import { failureOf, abortWith, takeAbort } from './rollback.ts';
 import type { CommitError } from './rollback.ts';
@@ -35,6 +36,9 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
   const result = readProbe(context, probe);
   if (result.type === 'failed') return yield* abortWith(context, style, result.error);
+  const cursors = result.type === 'written' ? undefined : readCursors(probe);
+  const ofCursor = cursors && (yield* cursorRefusal(context, cursors));
+  if (ofCursor !== undefined) return yield* refuse(context, style, ofCursor);
   if (result.type !== 'written' && result.type !== 'read-only') return yield* probeAgain(context, style, result);
   if (result.type === 'written') {
     context.isSerializable = result.isSerializable;
@@ -42,11 +46,13 @@ export function* commitTransaction(context: Context, style: Style, probe: Probe)
   }
   let refusal = result.advisoryLocks && (yield* claimLocks(context, style, result.advisoryLocks));
   if (result.type === 'written') refusal ??= writeRefusal(context, result);
-  if (refusal !== undefined) {
-    context.hooks.count('refused');
-    return yield* abortWith(context, style, errorResponse(refusal));
-  }
+  if (refusal !== undefined) return yield* refuse(context, style, refusal);
   return yield* result.type === 'written' ? commitWrite(context, style, result) : commitRead(context, style);
+}
+
+function refuse(context: Context, style: Style, refusal: PgError): Procedure<CommitError> {
+  context.hooks.count('refused');
+  return abortWith(context, style, errorResponse(refusal));
 }
 
 /** Commits a transaction that wrote, on all nodes. */

@@ -136,6 +136,8 @@ const TEMPORARY_TABLES = 'temporary tables';
 const HOLDABLE_CURSOR = 'holdable cursor';
 /** A part of the second column. */
 const VIEW_MARK = 'view ';
+/** Another part, with the result of multimaster.pending_cursors(). */
+const CURSORS = /cursors=(\S+)/;
 /** The prefix of the optional last column. */
 const LOCKS_MARK = 'advisory locks: ';
 
@@ -164,16 +166,18 @@ export function sendFullProbe(
   ].join(', ');
   const cursor = savepoints ? `WHEN ${HAS_HOLDABLE_CURSOR} THEN ${literal(HOLDABLE_CURSOR)} ` : '';
   const held = `multimaster.held_mark(${savepoints})`;
+  const view = `CASE WHEN ${MADE_VIEW} THEN '${VIEW_MARK}' END`;
   const columns = [
     `coalesce(${claims ?? 'NULL'}, CASE ${cursor}WHEN ${XID} IS NOT NULL THEN coalesce(${written}) END)`,
-    `pg_catalog.concat(${held}, CASE WHEN ${MADE_VIEW} THEN '${VIEW_MARK}' END, ${setting('synchronous_commit')})`,
+    `pg_catalog.concat(${held}, ${view}, 'cursors=', cursors, ' ', ${setting('synchronous_commit')})`,
     setting('transaction_isolation'),
     ...(chain ? ['was_read_only', setting('transaction_deferrable')] : []),
     SET_READ_ONLY,
     ...(mayHoldHiddenLocks(context) ? [`pg_catalog.concat(${literal(LOCKS_MARK)}, ${heldExpression()})`] : []),
   ];
   // The columns change the mode.
-  const from = chain ? ` FROM ${setting('transaction_read_only')} AS was_read_only` : '';
+  const mode = chain ? `, ${setting('transaction_read_only')} AS was_read_only` : '';
+  const from = ` FROM multimaster.pending_cursors() AS cursors${mode}`;
   return context.inject(style, `${PROXY_MARK}SELECT ${columns.join(', ')}${from}`);
 }
 
@@ -228,6 +232,13 @@ function readFull(context: Context, row: readonly (string | null)[]): ProbeResul
 const levelOf = ({ commits }: Context, commit: string | null): CommitLevel =>
   commitLevel(commit?.slice(commit.lastIndexOf(' ') + 1), commits.usualLevel);
 const isMarkedHeld = (commit: string | null): boolean => commit?.startsWith('held ') === true;
+
+/** The statements that have declared cursors WITH HOLD, if the probe may have made their transaction read-only. */
+export function readCursors(probe: Probe): Buffer[] | undefined {
+  const commit = probe.rows[0].at(1);
+  const found = typeof commit === 'string' ? CURSORS.exec(commit) : null;
+  return found?.[1].split(',').map((hex) => Buffer.from(hex, 'hex'));
+}
 
 /** The modes of a transaction that was probed with `chain`. */
 export function readModes(probe: Probe): Modes {

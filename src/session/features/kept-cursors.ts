@@ -30,15 +30,19 @@ const AFTER_DEFERRED = refused(
   'Close the cursor before COMMIT, or declare it in a separate transaction.',
 );
 
+/** True if `keepCursors` looks for cursors in this session. */
+export const keepsCursors = ({ backend }: Context): boolean =>
+  backend.holdsCursors !== undefined && backend.temporary.isOpen;
+
 /**
  * Before COMMIT. PostgreSQL prepares no transaction with a cursor WITH HOLD, and the probe must see what its query
  * writes. So the query runs to its end now, and the cursor is declared again afterwards. Returns the error, if any.
  */
 export function* keepCursors(context: Context, style: Style): Procedure<readonly KeptCursor[] | Buffer> {
-  const { holdsCursors, temporary } = context.backend;
-  if (holdsCursors === undefined || !temporary.isOpen) return [];
+  if (!keepsCursors(context)) return [];
+  const { holdsCursors } = context.backend;
   // The end of a savepoint undoes the read-only mode that keeps other queries from writing.
-  const mayWrite = holdsCursors === 'writing' || context.transaction.savepoints;
+  const mayWrite = holdsCursors === 'writing' || context.transaction.savepoints || context.doubtsReads;
   const asked = context.injectFixed(style, NEW_CURSORS + (mayWrite ? '' : HAS_WRITTEN));
   yield* answered(asked);
   if (asked.rows.length > 0 && holdsCursors === 'writing') {

@@ -2,14 +2,15 @@ import { SENDER_CHANNEL } from '../../catalog/sql/notifications.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { Instead, StatementKind } from '../../sql/kinds.ts';
-import { channelIn, isListening, LISTENING } from '../../sql/listening.ts';
+import { channelIn, isListening } from '../../sql/listening.ts';
+import { perform } from '../../sql/perform.ts';
 import { answered, answeredOrLost, awaited } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { resetsAll } from '../backend/check-setting.ts';
 import { SYNC, type Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 
-const ASK = `SELECT pg_catalog.current_setting('${LISTENING}', true)`;
+const ASK = 'SELECT multimaster.due_listening()';
 
 /**
  * LISTEN and UNLISTEN of the transaction in progress, which savepoints may have undone: they are to be run when it ends
@@ -23,11 +24,7 @@ export function* dueListening(context: Context, style: Style): Procedure<readonl
   return (asked.rows.at(0)?.at(0) ?? '').split(' ').filter(isListening).flatMap(statementsOf);
 }
 
-const RESET_ALL: Instead = {
-  sql: `DO $$ DECLARE due pg_catalog.text := pg_catalog.current_setting('${LISTENING}', true);
-    BEGIN RESET ALL; PERFORM pg_catalog.set_config('${LISTENING}', due, true); END $$`,
-  tag: 'RESET',
-};
+const RESET_ALL: Instead = { sql: perform('multimaster.reset_all_but_listening()'), tag: 'RESET' };
 
 /** What to run in place of a RESET ALL that would make the transaction forget them. */
 export const keepListening = ({ transaction }: Context, kind: StatementKind): Instead | undefined =>

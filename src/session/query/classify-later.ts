@@ -2,13 +2,19 @@ import type { Statement } from '../../sql/classify.ts';
 import { CANCELLED } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { classifyStatements, notUnderstood } from './classify.ts';
-import type { Classified } from './classify.ts';
+import type { Classified, ClassifyState } from './classify.ts';
 
 /**
  * Waits for another thread to classify a text for which `classify` returned 'later'. Meanwhile nothing of the client's
  * runs, unless it is in the same batch. A cancel request ends the wait.
  */
-export function* classifyLater(context: Context, bytes: Buffer, start: number, end: number): Procedure<Classified> {
+export function* classifyLater(
+  context: Context,
+  bytes: Buffer,
+  start: number,
+  end: number,
+  state: ClassifyState = context,
+): Procedure<Classified> {
   const text = bytes.subarray(start, end);
   const found: { statements?: readonly Statement[] | undefined; error?: Error; done?: true } = {};
   const settle = (result: typeof found): void => {
@@ -33,7 +39,7 @@ export function* classifyLater(context: Context, bytes: Buffer, start: number, e
     return { type: 'syntax-error', mayControl: true };
   }
   if (found.statements === undefined) return notUnderstood(text);
-  const query = classifyStatements(context, found.statements, text);
+  const query = classifyStatements(state, found.statements, text);
   context.backend.noteCursors(query.holdsCursor);
   return query;
 }

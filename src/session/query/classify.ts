@@ -1,4 +1,5 @@
 import type { PgError } from '../../runtime/errors.ts';
+import { RELEASED } from '../../sql/advisory.ts';
 import type { Classifier } from '../../sql/classifier.ts';
 import type { Statement } from '../../sql/classify.ts';
 import { isSafe } from '../../sql/encodings.ts';
@@ -12,12 +13,14 @@ import {
   isHarmlessLocal,
   isPlain,
   isPlainWrite,
+  mayCall,
   mayCommit,
   takesSnapshot,
   unsupported,
 } from '../../sql/kinds.ts';
-import { readable } from '../../sql/reading.ts';
+import { charsetOf, readable } from '../../sql/reading.ts';
 import type { Reading } from '../../sql/reading.ts';
+import { callsReleasing } from '../../sql/releasing-routines.ts';
 import { split } from '../../sql/split.ts';
 import type { HoldableCursors } from '../backend/backend.ts';
 import type { Statements } from '../backend/statements.ts';
@@ -78,6 +81,7 @@ export interface ClassifyState {
   readonly backend: { readonly statements: Pick<Statements, 'find'> };
   readonly doubtsReads?: boolean;
   readonly doubtsLocks?: boolean;
+  readonly transaction?: { readonly releasing?: ReadonlySet<string> | undefined };
 }
 
 /** Classifies the text of a Query or Parse. */
@@ -140,9 +144,21 @@ export function classifyStatements(state: ClassifyState, statements: readonly St
 
 const holdsCursor = (kind: StatementKind): boolean => kind.type === 'local' && kind.holdsCursor === true;
 
+/** True if the statement takes and releases an advisory lock through a routine that its transaction has defined. */
+export function releasesUnseen(
+  { transaction, link }: ClassifyState,
+  { kind, start, end }: Pick<Statement, 'kind' | 'start' | 'end'>,
+  text: Buffer,
+): boolean {
+  if (transaction?.releasing === undefined) return false;
+  if (!mayCall(kind) && kind.type !== 'locking' && kind.type !== 'lock') return false;
+  return callsReleasing(asBuffer(readable(text.subarray(start, end), link)), charsetOf(link), transaction.releasing);
+}
+
 /** The lexer judges the names of a COPY, or of a cursor that COMMIT will run, as it would those of a SELECT. */
 function judgedByNames(state: ClassifyState, statement: Statement, text: Buffer): Statement {
   const { kind, start, end } = statement;
+  if (releasesUnseen(state, statement, text)) return { ...statement, kind: RELEASED };
   if (state.doubtsLocks === true && (kind.type === 'read' || (statement.query && isPlainWrite(kind))))
     return { ...statement, kind: { type: 'locking', byOid: false } };
   const isCursor = holdsCursor(kind);

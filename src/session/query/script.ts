@@ -23,6 +23,7 @@ import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { queryMessage, queryParts } from '../backend/injected.ts';
 import type { ClientSegment } from '../backend/segments.ts';
 import { Block, IN_TRANSACTION, onlyInBlock } from './block.ts';
+import { releasesUnseen } from './classify.ts';
 import { examineCall, runCall } from '../features/call.ts';
 import { commitImplicit } from '../commit/explicit.ts';
 import { rollBack, takeOwnFailure } from '../commit/rollback.ts';
@@ -166,7 +167,7 @@ export class Script {
   }
 
   *#part(part: Part): Procedure {
-    const { kind } = part;
+    const kind = releasesUnseen(this.#context, part, this.#text) ? RELEASED : part.kind;
     const { reads } = this.#context;
     // Behind a statement of this Query that changed how new the session's reads must be.
     if (reads.changed && takesSnapshot(kind)) {

@@ -75,7 +75,7 @@ describe('a transaction that loses a conflict while its statement runs', () => {
 });
 
 describe('a transaction that loses a conflict while COMMIT asks what it listens to', () => {
-  const ASKS = "SELECT pg_catalog.current_setting('multimaster.listening'";
+  const ASKS = 'SELECT multimaster.due_listening()';
 
   it.each([['wrote', ['INSERT 1', 'LISTEN c']] as const, ['only listens', ['LISTEN c']] as const])(
     'is told so, and not prepared, if it %s',

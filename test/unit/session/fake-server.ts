@@ -223,6 +223,7 @@ export class FakeServer {
         return this.#select(sql);
       case 'LOCK':
       case 'DECLARE':
+      case 'CALL':
       case 'DO':
       case 'LISTEN':
       case 'FETCH':

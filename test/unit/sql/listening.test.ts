@@ -13,7 +13,7 @@ it.each([
 ])('%s is noted down, and its channel read again', (sql, tag, change, channel) => {
   const [{ kind }] = classify(sql) ?? [];
   expect(kind).toMatchObject({ type: 'write', certain: false, listens: true, instead: { tag } });
-  expect(JSON.stringify(kind)).toContain(` ${change}'`);
+  expect(JSON.stringify(kind)).toContain(`'${change}'`);
   expect(isListening(change)).toBe(true);
   expect(channelIn(change)).toBe(channel);
 });

@@ -1,5 +1,6 @@
 import { PgError } from '../../../runtime/errors.ts';
 import { reachesLocks } from '../../../sql/advisory.ts';
+import { releasingRoutine } from '../../../sql/releasing-routines.ts';
 import { answered, refused } from '../../context.ts';
 import type { Context, Procedure } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
@@ -28,11 +29,14 @@ export function* beginUnforeseen(context: Context): Procedure {
  * the session itself records that one may take advisory locks, for as long as `scope` lasts.
  */
 export function* noteDefinition(context: Context, sql: Buffer, scope: { definesLocks: boolean }): Procedure {
-  const { advisoryIfUsed, classifier, commits } = context;
+  const { advisoryIfUsed, classifier, commits, transaction } = context;
   if (commits.advisoryLocks === undefined) return;
+  const source = context.decode(sql, 0, sql.length);
+  const name = releasingRoutine(source, new Set([...classifier.releasingFunctions, ...(transaction.releasing ?? [])]));
+  if (name !== undefined) (transaction.releasing ??= new Set()).add(name);
   // The definition may also name a function that has not been analyzed yet.
   const mayRelease = classifier.changingSince !== undefined && advisoryIfUsed?.any === true;
-  if (!mayRelease && !reachesLocks(context.decode(sql, 0, sql.length), classifier.lockingFunctions)) return;
+  if (!mayRelease && !reachesLocks(source, classifier.lockingFunctions)) return;
   scope.definesLocks = true;
   if (!context.advisory.isFollowed) yield* beginUnforeseen(context);
 }

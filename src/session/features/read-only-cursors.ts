@@ -1,0 +1,34 @@
+import { PgError } from '../../runtime/errors.ts';
+import type { Context, Procedure } from '../context.ts';
+import { classifyLater } from '../query/classify-later.ts';
+import { classify } from '../query/classify.ts';
+import { keepsCursors } from './kept-cursors.ts';
+
+const MAY_WRITE = new PgError('0A000', 'a cursor WITH HOLD whose query may write cannot be declared here', {
+  detail: 'Its query would run during COMMIT, when its changes can no longer reach the other nodes.',
+  hint: 'Declare the cursor outside a function, or in a READ ONLY transaction.',
+});
+
+const NOT_ANALYZED = new PgError('40001', 'could not determine whether the query of a cursor WITH HOLD writes', {
+  detail: 'The schema has just changed.',
+  hint: 'Retry the transaction.',
+});
+
+/**
+ * A transaction that has written nothing commits read-only, and a function in a cursor's query could catch the error
+ * of its write. Returns the refusal unless all of these declarations are known to read.
+ */
+export function* cursorRefusal(context: Context, declarations: readonly Buffer[]): Procedure<PgError | undefined> {
+  const { classifier, link, backend } = context;
+  const state = { classifier, link, backend };
+  for (const sql of declarations) {
+    const known = classify(state, sql, 0, sql.length);
+    const query = known.type === 'later' ? yield* classifyLater(context, sql, 0, sql.length, state) : known;
+    if (query.type === 'refused') return query.error;
+    if (query.holdsCursor !== 'reading') return MAY_WRITE;
+  }
+  if (!context.doubtsReads) return undefined;
+  if (backend.temporary.hasViews) return MAY_WRITE;
+  // `keepCursors` leaves a cursor only if the schema was not changing when COMMIT began.
+  return keepsCursors(context) && context.gate === undefined ? undefined : NOT_ANALYZED;
+}
