@@ -3,6 +3,7 @@ import { Command, InvalidArgumentError, Option } from 'commander';
 import { ArchivedWal } from '../backup/archived-wal.ts';
 import { readDescription } from '../backup/description.ts';
 import { indexAtTime, indexOfPoint, planRecovery } from '../backup/recovery-plan.ts';
+import { readLimits } from '../backup/server-limits.ts';
 import { walEvents, type WalEvent } from '../backup/wal-events.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
@@ -74,7 +75,8 @@ export function restoreCommand(print: Print = console.log): Command {
       if (options.list) return listEvents(backup, events(), print);
       const server = await serverControl(config, options);
       const plan = planRecovery(events(), backup.entries, wantedIndex(options, backup.takenAt, events()));
-      await restore(config, { directory, archive, backup, server, plan, start: wal.start }, options, print);
+      const limits = readLimits(directory, wal, plan.target);
+      await restore(config, { directory, archive, backup, server, plan, limits, start: wal.start }, options, print);
     });
 }
 
@@ -107,7 +109,7 @@ async function restore(config: Config, restoration: Restoration, options: Option
     release();
   }
   print(`node ${node} is restored ${outcome}`);
-  print('Next: restore each other node in the same way, start all proxies, and take a new backup');
+  print('Next: restore each other node in the same way, start all proxies, and take a new backup with a new archive');
   for (const { id } of config.nodes.filter(({ witness }) => witness))
     print(`on witness ${id}: ${commandText(`restore --witness-of ${note.cluster}`)}`);
 }

@@ -154,6 +154,11 @@ export class DataDirectory {
     return (await this.#postmaster()) !== undefined;
   }
 
+  async restart({ stop, start }: Commands): Promise<void> {
+    await this.#stop(stop);
+    await shell(start);
+  }
+
   async #stop(command: string): Promise<void> {
     if ((await this.#postmaster()) === undefined) return;
     await shell(command);

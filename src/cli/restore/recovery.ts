@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { dataOf, tablespaceOf, type BackupDescription } from '../../backup/description.ts';
 import type { RecoveryPlan } from '../../backup/recovery-plan.ts';
+import type { ServerLimits } from '../../backup/server-limits.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { DataDirectory, type Commands } from '../../reclone/data-directory.ts';
 import { checkRoom } from '../../reclone/room.ts';
@@ -14,6 +15,7 @@ import { place } from '../../proxy/reclone-parts.ts';
 import { formatLsn, parseLsn, type Lsn } from '../../runtime/ids.ts';
 import { poll } from '../dev/poll.ts';
 import { ByteProgress, type Print } from '../progress.ts';
+import { keepHigherLimits, limitLines } from './limits.ts';
 
 export interface ServerControl extends Commands {
   readonly dataDirectory: string;
@@ -27,6 +29,7 @@ export interface Restoration {
   /** Where the backup's WAL begins. */
   readonly start: Lsn;
   readonly plan: RecoveryPlan;
+  readonly limits: ServerLimits;
   readonly server: ServerControl;
 }
 
@@ -87,6 +90,7 @@ export async function stageBackup(
       const lines = Object.entries(recoverySettings(restoration)).map(
         ([name, value]) => `${name} = '${value.replaceAll(/['\\]/g, '$&$&')}'\n`,
       );
+      lines.push(...limitLines(restoration.limits));
       await appendFile(join(data.copy, 'postgresql.auto.conf'), `\n${lines.join('')}`);
       await writeFile(join(data.copy, 'recovery.signal'), '');
       await intact();
@@ -111,11 +115,26 @@ function recoverySettings({ archive, plan }: Restoration): Record<string, string
 
 /** Puts the staged backup in place, and waits until PostgreSQL has replayed the WAL up to the target. */
 export async function recover(config: Config, restoration: Restoration, print: Print): Promise<void> {
-  const { server, plan, start } = restoration;
+  const { server, limits } = restoration;
   const data = new DataDirectory(server.dataDirectory);
   const old = await data.install(server, true, new Date());
   await data.settle();
   if (old !== undefined) print(`the former data is in ${old}`);
+  await untilWritable(config, restoration, print);
+  const needsRestart = await inDatabase(config, config.postgres.database, async (client) => {
+    // This comes first, because ALTER SYSTEM removes the comments that mark the backup's limits.
+    const isPending = await keepHigherLimits(client, data.path, limits, print);
+    for (const name of Object.keys(recoverySettings(restoration))) await client.ask(`ALTER SYSTEM RESET ${name}`);
+    return isPending;
+  });
+  if (!needsRestart) return;
+  print("restarting PostgreSQL with this node's higher limits");
+  await data.restart(server);
+  await untilWritable(config, restoration, print);
+}
+
+async function untilWritable(config: Config, { server, plan, start }: Restoration, print: Print): Promise<void> {
+  const data = new DataDirectory(server.dataDirectory);
   const progress = new ByteProgress('replaying WAL', print);
   for (;;) {
     const state = await stateOf(config, data.path);
@@ -129,9 +148,6 @@ export async function recover(config: Config, restoration: Restoration, print: P
       progress.update(Number(parseLsn(state.replayed) - start), Number(plan.target - start));
     await sleep(LOOK_EVERY);
   }
-  await inDatabase(config, config.postgres.database, async (client) => {
-    for (const name of Object.keys(recoverySettings(restoration))) await client.ask(`ALTER SYSTEM RESET ${name}`);
-  });
 }
 
 /** Undefined while PostgreSQL takes no connections. Throws where the configuration leads to another server. */

@@ -1,0 +1,38 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { readWalRecord } from '../replication/row-locks/wal-record.ts';
+import type { Lsn } from '../runtime/ids.ts';
+import type { ArchivedWal } from './archived-wal.ts';
+import { dataOf } from './description.ts';
+
+export type ServerLimits = Readonly<Record<string, number>>;
+
+/** Four bytes each, in the order of both ControlFileData (catalog/pg_control.h) and xl_parameter_change. */
+const NAMES = [
+  'max_connections',
+  'max_worker_processes',
+  'max_wal_senders',
+  'max_prepared_transactions',
+  'max_locks_per_transaction',
+];
+/** FLOATFORMAT_VALUE. The limits are located by it, so that the fields before them may differ between versions. */
+const FLOAT_FORMAT = Buffer.from(Float64Array.of(1234567).buffer);
+const BYTES_BEFORE_FLOAT_FORMAT = 28;
+/** XLOG_PARAMETER_CHANGE, of resource manager 0. */
+const PARAMETER_CHANGE = 0x60;
+
+/** The highest limits that the server had from the backup up to `target`. Recovery fails or pauses with lower ones. */
+export function readLimits(backup: string, wal: ArchivedWal, target: Lsn): ServerLimits {
+  const file = join(dataOf(backup), 'global', 'pg_control');
+  const control = readFileSync(file);
+  const at = control.indexOf(FLOAT_FORMAT) - BYTES_BEFORE_FLOAT_FORMAT;
+  if (at < 0) throw new Error(`${file} is damaged`);
+  const found = [valuesOf(control.subarray(at))];
+  for (const record of wal.records()) {
+    if (record.readBigUInt64LE(8) >= target) break;
+    if (record[17] === 0 && (record[16] & 0xf0) === PARAMETER_CHANGE) found.push(valuesOf(readWalRecord(record).data));
+  }
+  return Object.fromEntries(NAMES.map((name, index) => [name, Math.max(...found.map((values) => values[index]))]));
+}
+
+const valuesOf = (data: Buffer): number[] => NAMES.map((_, index) => data.readInt32LE(4 * index));

@@ -1,0 +1,36 @@
+import { readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { ServerLimits } from '../../backup/server-limits.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
+import type { Print } from '../progress.ts';
+
+const MARK = ' # until the end of the restore';
+
+/** For postgresql.auto.conf. The node's own limits cannot be compared yet, because its server may be down. */
+export const limitLines = (limits: ServerLimits): string[] =>
+  Object.entries(limits).map(([name, value]) => `${name} = ${value}${MARK}\n`);
+
+const CONFIGURED = `
+SELECT s.name, coalesce(
+  (SELECT f.setting FROM pg_catalog.pg_file_settings f WHERE pg_catalog.lower(f.name) = s.name
+   ORDER BY f.seqno DESC LIMIT 1), s.boot_val) AS own
+FROM pg_catalog.pg_settings s WHERE s.name = ANY ($1)`;
+
+/** Keeps the higher of the node's and the backup's value of each limit. Returns true if that requires a restart. */
+export async function keepHigherLimits(
+  client: ControlClient,
+  dataDirectory: string,
+  limits: ServerLimits,
+  print: Print,
+): Promise<boolean> {
+  const file = join(dataDirectory, 'postgresql.auto.conf');
+  const lines = (await readFile(file, 'utf8')).split('\n');
+  await writeFile(file, lines.filter((line) => !line.endsWith(MARK)).join('\n'), { flush: true });
+  const { rows } = await client.ask<{ name: string; own: string }>(CONFIGURED, [Object.keys(limits)]);
+  for (const { name, own } of rows) {
+    if (Number(own) >= limits[name]) continue;
+    await client.ask(`ALTER SYSTEM SET ${name} = ${limits[name]}`);
+    print(`raised ${name} from ${own} to the backup's ${limits[name]}`);
+  }
+  return rows.some(({ name, own }) => Number(own) > limits[name]);
+}
