@@ -13,7 +13,7 @@ import { nodeEntry } from './init/config-text.ts';
 import { addMachineOptions, postgresOf } from './init/options.ts';
 import { PLANNED_NODES, prepareServer, writeConfig } from './init/write.ts';
 import { askMember, entryInFile, joiningConfig, type JoinOptions } from './join/config.ts';
-import { introduce, Overtaken } from './join/members.ts';
+import { introduce, Overtaken, Unavailable } from './join/members.ts';
 import { startProxy, watchCopy } from './join/watch.ts';
 import type { Print } from './progress.ts';
 import { commandText } from '../runtime/command-text.ts';
@@ -56,12 +56,12 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   if (start) requireRoot();
   const hasCredentials = options.member !== undefined && (options.token ?? options.secretFile) !== undefined;
   const former = existsSync(file) ? loadConfig(file) : undefined;
-  // A join that has written its file continues without that member.
+  // A join that has written its file continues if that member is down, but not if it refuses.
   const welcome =
     former === undefined || hasCredentials
       ? await askMember(options).catch((error: unknown) => {
-          if (former === undefined) throw error;
-          print(`continuing with ${file}: ${(error as Error).message}`);
+          if (former === undefined || !(error instanceof Unavailable)) throw error;
+          print(`continuing with ${file}: ${error.message}`);
           return undefined;
         })
       : undefined;
@@ -98,7 +98,8 @@ async function enter(options: JoinOptions, replaces: boolean, print: Print): Pro
   const { dataDir, postgres } = config;
   const isNewNode = (new IdentityFile(dataDir).current?.postgres ?? null) === null;
   const needsCopy = replaces ? await inDatabase(config, postgres.database, isUntouched) : isNewNode;
-  if (replaces && !needsCopy) print('this PostgreSQL contains data of a cluster, which only "pgmm reclone" replaces');
+  if (replaces && !needsCopy)
+    print(`this PostgreSQL contains data of a cluster, which only "${commandText('reclone', file)}" replaces`);
   if (replaces && needsCopy) await refuseToAbandonQuorum(config, options);
   if (needsCopy && !isCopying(config)) await confirmDroppedSlots(config, options, print);
   if (replaces && needsCopy && isFirstCall) print("replication slots on the node's former server are not carried over");

@@ -1,6 +1,7 @@
 import { existsSync, mkdirSync, readFileSync, rmdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest';
+import { joinToken } from '../../src/admin/handover.ts';
 import { askStatus } from '../../src/cli/status/ask.ts';
 import { loadConfig } from '../../src/config/load.ts';
 import { editedConfig } from '../../src/proxy/operations/config-file.ts';
@@ -77,6 +78,13 @@ describe.skipIf(installedBin === undefined)('a cluster that grows while things g
     if (answers[0].status === 'rejected') [two, three] = [three, two];
     expect(loadConfig(one.config).nodes.map(({ peer }) => peer.port)).toEqual([one.port + 1, two.port + 1]);
     expect(existsSync(three.config)).toBe(false);
+  });
+
+  it('continues with its file if the member is down, but not if it refuses the token', async () => {
+    const again = ({ admin }: Machine): Promise<string> =>
+      two.pgmm('join', '--member', admin, '--token', joinToken('the secret of another cluster'));
+    await expect(again(one)).rejects.toThrow('wrong or has expired');
+    expect(await again(spare)).toMatch(/^continuing with .* does not answer[^]*start the proxy/);
   });
 
   it('refuses a machine whose list of nodes is outdated', async () => {

@@ -25,14 +25,23 @@ export class Overtaken extends Error {
   override readonly name = 'Overtaken';
 }
 
+/** A member cannot answer now. It has not refused the request. */
+export class Unavailable extends Error {
+  override readonly name = 'Unavailable';
+}
+
 /** True where a node knows this one; a text says why an operator has to tell it. */
 type Answer = true | string | Overtaken;
 
 async function get(member: string, path: string): Promise<Response> {
-  return await fetch(new URL(path, member), { signal: AbortSignal.timeout(TIMEOUT) }).catch((error: unknown) => {
+  const signal = AbortSignal.timeout(TIMEOUT);
+  const response = await fetch(new URL(path, member), { signal }).catch((error: unknown) => {
     const { message, cause } = error as Error;
-    throw new Error(`${member} does not answer: ${cause instanceof Error ? cause.message : message}`, { cause: error });
+    const reason = cause instanceof Error ? cause.message : message;
+    throw new Unavailable(`${member} does not answer: ${reason}`, { cause: error });
   });
+  if (response.status < 500) return response;
+  throw new Unavailable(`${member} answers ${response.status}: ${(await response.text()).trim()}`);
 }
 
 /** Undefined if the member runs an earlier version. */
