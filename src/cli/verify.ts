@@ -7,7 +7,7 @@ import { compareOrder } from './verify/order.ts';
 import { formatReport } from './verify/report.ts';
 import type { Difference, VerifyReport } from './verify/report.ts';
 import { compareSchemas } from './verify/schema.ts';
-import { closeSnapshots, openSnapshots } from './verify/snapshot.ts';
+import { closeSnapshots, explainFailure, Interrupted, openSnapshots } from './verify/snapshot.ts';
 import { checkState } from './verify/state.ts';
 import { compareTables } from './verify/tables.ts';
 import { targetsOfConfig, targetsOfPlayground, targetsOfUris } from './verify/targets.ts';
@@ -92,8 +92,12 @@ export async function verify(targets: Targets, options: Partial<VerifyOptions> =
   const settings = { ...VERIFY_DEFAULTS, ...options };
   const deadline = Date.now() + settings.waitMs;
   for (;;) {
-    const report = await compareOnce(targets, settings, Math.max(0, deadline - Date.now()));
-    if (report.same || Date.now() >= deadline) return report;
+    try {
+      const report = await compareOnce(targets, settings, Math.max(0, deadline - Date.now()));
+      if (report.same || Date.now() >= deadline) return report;
+    } catch (error) {
+      if (!(error instanceof Interrupted) || Date.now() >= deadline) throw error;
+    }
     await sleep(Math.min(500, Math.max(0, deadline - Date.now())));
   }
 }
@@ -118,6 +122,8 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
       // Prepared transactions, slots and origins are the server's, whichever database they are seen from.
       if (index === databases.length - 1)
         differences.push(...(await checkState(snapshots, options.maxSlotLag, databases[0])));
+    } catch (error) {
+      throw explainFailure(snapshots, error);
     } finally {
       await closeSnapshots(snapshots);
     }
@@ -128,7 +134,7 @@ async function compareOnce(all: Targets, options: VerifyOptions, waitMs: number)
     databases: compared,
     differences,
     notes,
-    cures: all.isCluster ? curesFor(differences) : [],
+    cures: all.isCluster ? curesFor(differences, all.playground) : [],
   };
 }
 

@@ -178,6 +178,19 @@ describe('pgmm verify', () => {
     expect((await waiting).same).toBe(true);
   });
 
+  it.each(['waiting', 'idle'])('starts again if its %s connection is terminated', async (which) => {
+    const watcher = await first.connect();
+    await a.query('BEGIN; LOCK empty IN EXCLUSIVE MODE');
+    const report = verify(targetsOfUris(uris), { waitMs: 120_000 });
+    const own = "FROM pg_stat_activity WHERE application_name = 'pgmm verify'";
+    const waiting = `${own} AND wait_event = 'relation'`;
+    await expect.poll(async () => (await watcher.query(`SELECT ${waiting}`)).rowCount).toBe(1);
+    const victim = which === 'waiting' ? waiting : `${own} AND state = 'idle'`;
+    await watcher.query(`SELECT pg_terminate_backend(pid, 60000) ${victim}`);
+    await a.query('COMMIT');
+    expect((await report).same).toBe(true);
+  });
+
   it('is a command, for URIs and for playgrounds, with an exit code', async () => {
     const dir = mkdtempSync(join(tmpdir(), 'pgmm-verify-'));
     const print = vi.fn<(line: string) => void>();

@@ -1,3 +1,4 @@
+import { join } from 'node:path';
 import type { Difference } from './report.ts';
 import { commandText } from '../../runtime/command-text.ts';
 
@@ -5,7 +6,7 @@ import { commandText } from '../../runtime/command-text.ts';
  * What an operator should do about the differences. `verify` does not do it: a copy throws away what only one node
  * has, and that may be the only place of a write that somebody wants.
  */
-export function curesFor(differences: readonly Difference[]): string[] {
+export function curesFor(differences: readonly Difference[], playground?: string): string[] {
   const of = (...kinds: Difference['kind'][]): Difference[] => differences.filter(({ kind }) => kinds.includes(kind));
   const where = (found: readonly Difference[]): string => listed(found.flatMap(({ nodes }) => Object.keys(nodes)));
   if (of('commit index').length > 0)
@@ -14,7 +15,7 @@ export function curesFor(differences: readonly Difference[]): string[] {
         'writes, wait until "pgmm status" shows all as members without lag, and verify again',
     ];
   const [prepared, slots, contents] = [of('prepared'), of('slot'), of('data', 'schema', 'order')];
-  const cures = contents.length === 0 ? [] : copyCures(contents);
+  const cures = contents.length === 0 ? [] : copyCures(contents, playground);
   if (prepared.length > 0)
     cures.push(
       `${where(prepared)}: a running proxy finishes its prepared transactions, and "pgmm status" shows what they ` +
@@ -26,21 +27,26 @@ export function curesFor(differences: readonly Difference[]): string[] {
   return cures;
 }
 
-function copyCures(differences: readonly Difference[]): string[] {
+function copyCures(differences: readonly Difference[], playground?: string): string[] {
   const all = [...new Set(differences.flatMap(({ nodes }) => Object.keys(nodes)))];
   const alike = (one: string): string[] =>
     all.filter((other) => differences.every(({ nodes }) => nodes[one] === nodes[other]));
   const majority = all.map(alike).find((group) => group.length > all.length / 2);
+  // Without its file, the command would replace the data of a node that is installed beside the playground.
+  const reclone = (node: string, donor: string): string =>
+    commandText(`reclone --from ${donor} --wait`, playground && join(playground, `node${node}`, 'pgmm.yaml'));
   const save = 'first save any data that only those nodes have, and write it through a proxy afterwards';
   if (majority === undefined)
     return [
-      'no majority of the nodes agrees: choose the node N with the correct data, and on each other node in turn ' +
-        `run "${commandText('reclone --from N --wait')}"`,
+      'no majority of the nodes agrees: choose the node N with the correct data, and on each other node M in turn ' +
+        `run "${reclone('M', 'N')}"`,
       save,
     ];
-  const others = listed(all.filter((one) => !majority.includes(one)));
-  const donor = /\d+/.exec(majority[0])?.[0] ?? 'N';
-  return [`${listed(majority)} agree: on ${others} run "${commandText(`reclone --from ${donor} --wait`)}"`, save];
+  const steps = all
+    .filter((one) => !majority.includes(one))
+    .map((one) => `on ${one} run "${reclone(idOf(one), idOf(majority[0]))}"`);
+  return [`${listed(majority)} agree: ${steps.join(', then ')}`, save];
 }
 
+const idOf = (name: string): string => name.replace('node ', '');
 const listed = (names: readonly string[]): string => [...new Set(names)].join(', ');

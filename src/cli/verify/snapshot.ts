@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
 import { CommitProgress } from '../../commit/core/commit-progress.ts';
+import { errorCode } from '../../postgres/errors.ts';
 import { OWN_SEARCH_PATH } from '../../postgres/own-session.ts';
 import { positionsByLanes, toIndex } from '../../replication/commit/commit-origins.ts';
 import { failureAt } from './targets.ts';
@@ -33,6 +34,21 @@ const COMMITTED = `
 SELECT external_id AS name, remote_lsn::text AS lsn FROM pg_catalog.pg_replication_origin_status
 WHERE external_id LIKE 'pgmm\\_commit\\_%'`;
 
+/** A connection was ended, as a proxy does with one whose lock keeps a replay waiting. */
+export class Interrupted extends Error {
+  override readonly name = 'Interrupted';
+}
+
+/** A later query of such a client fails without the SQLSTATE. */
+const lost = new WeakSet<pg.Client>();
+
+export function explainFailure(snapshots: readonly Snapshot[], cause: unknown): unknown {
+  const isLost = snapshots.some(({ client, second }) => lost.has(client) || lost.has(second));
+  if (!isLost && errorCode(cause) !== '57P01') return cause;
+  const reason = 'a connection was terminated, as when a schema change needs a table that is being compared';
+  return new Interrupted(`${reason}: run this command again`, { cause });
+}
+
 /**
  * A snapshot of every node, all at the same place of the commit order if they come to one within `waitMs`. Where nodes
  * are being written to, that takes a pause in the writing.
@@ -42,7 +58,7 @@ export async function openSnapshots(targets: readonly Target[], database: string
   try {
     for (const target of [...targets, ...targets]) {
       const client = new pg.Client({ ...target.connection(database), application_name: 'pgmm verify' });
-      client.on('error', () => undefined);
+      client.on('error', () => lost.add(client));
       clients.push(client);
       await connect(client, target, database);
       await client.query(`SET search_path = ${OWN_SEARCH_PATH}; SET default_transaction_isolation = 'read committed'`);

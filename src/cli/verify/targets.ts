@@ -17,6 +17,8 @@ export interface Targets {
   readonly databases: readonly string[];
   /** They are nodes of a cluster, which may have more databases than these. */
   readonly isCluster: boolean;
+  /** The directory of the playground that they belong to. */
+  readonly playground?: string;
 }
 
 /** The nodes of a configuration file. The proxy's own credentials are taken for all of them. */
@@ -49,7 +51,8 @@ export function targetsOfPlayground(dir: string): Targets {
     url.port = String(postgresPort);
     return { name: `node ${id}`, connection: (database) => byUri(withDatabase(url, database)) };
   });
-  return { targets, databases: [...new Set(nodes.map(({ uri }) => databaseOf(new URL(uri))))], isCluster: true };
+  const databases = [...new Set(nodes.map(({ uri }) => databaseOf(new URL(uri))))];
+  return { targets, databases, isCluster: true, playground: dir };
 }
 
 /** Servers given by their addresses; the database is that of the first. */

@@ -13,6 +13,12 @@ describe('the cure that verify names', () => {
     expect(curesFor([differing('data', 'a', 'b', 'b')])[0]).toContain('on node 1 run "pgmm reclone --from 2 ');
   });
 
+  it("names each node's own file in a playground", () => {
+    expect(curesFor([differing('data', 'a', 'b', 'b', 'b', 'c')], 'play')[0]).toMatch(
+      /on node 1 run "[^"]* play\/node1\/pgmm.yaml", then on node 5 run "[^"]* play\/node5\/pgmm.yaml"/,
+    );
+  });
+
   it('leaves the choice to the operator where no two nodes agree on everything', () => {
     const differences = [differing('data', 'a', 'b', 'b'), differing('schema', 'c', 'c', 'd')];
     expect(curesFor(differences)[0]).toContain('no majority');
