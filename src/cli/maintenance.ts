@@ -12,6 +12,7 @@ import { timeLeft } from './progress.ts';
 import { askOwnStatus, askUnlessSilent } from './status/ask.ts';
 import { configOption } from './config-option.ts';
 import { forceOption, refuseToBreakQuorum, type ForceOptions } from './quorum.ts';
+import { commandText } from '../runtime/command-text.ts';
 
 interface Options extends ForceOptions {
   readonly config: string;
@@ -68,12 +69,13 @@ async function begin(config: Config, { running, dryRun, wait, print }: Step): Pr
   // Begun again, it would look newer than it is.
   if (!existsSync(path)) await replaceDurably(path, '');
   if (running === undefined) {
-    print(`node ${node} is in maintenance when its proxy is started, until "pgmm maintenance off"`);
+    print(`node ${node} is in maintenance when its proxy is started, until "${commandText('maintenance off')}"`);
     return;
   }
   const begun = await noticed(config, (since) => since !== null);
   print(
-    `node ${node} is in maintenance since ${begun.maintenance}, until "pgmm maintenance off": new clients are refused`,
+    `node ${node} is in maintenance since ${begun.maintenance}, until "${commandText('maintenance off')}": ` +
+      'new clients are refused',
   );
   if (wait) await untilAlone(config, begun, print);
 }

@@ -9,6 +9,7 @@ import { confirmDroppedSlots, dropSlotsOption, type SlotOptions } from './drop-s
 import { watchCopy } from './join/watch.ts';
 import { configOption } from './config-option.ts';
 import { forceOption, refuseToBreakQuorum, type ForceOptions } from './quorum.ts';
+import { commandText } from '../runtime/command-text.ts';
 
 interface Options extends SlotOptions, ForceOptions {
   readonly config: string;
@@ -48,7 +49,9 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       writeFileSync(`${request}.new`, from ?? '');
       chmodSync(`${request}.new`, 0o644);
       renameSync(`${request}.new`, request);
-      print(`requested: the proxy of node ${node} copies and installs another node's data; see "pgmm status"`);
+      print(
+        `requested: the proxy of node ${node} copies and installs another node's data; see "${commandText('status')}"`,
+      );
       if (wait) await watchCopy(config, print);
     });
 }

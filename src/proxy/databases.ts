@@ -351,6 +351,6 @@ function noRoom(error: unknown): unknown {
   return new PgError(state, `cannot add another database: ${message}`, {
     hint:
       'Raise max_replication_slots, max_wal_senders and max_connections (and max_active_replication_origins from ' +
-      'PostgreSQL 18 on) as "pgmm check" recommends, or drop unused databases.',
+      'PostgreSQL 18 on) on every node and restart the servers in turn, or drop unused databases.',
   });
 }

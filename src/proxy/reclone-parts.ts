@@ -30,6 +30,7 @@ import type { Logger } from '../runtime/log.ts';
 import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import type { Databases } from './databases.ts';
 import { otherNodes } from './parts.ts';
+import { commandText } from '../runtime/command-text.ts';
 
 export interface RecloneParts {
   readonly node: ClusterNode;
@@ -186,12 +187,14 @@ function worthKeeping({ bypasses, replica }: RecloneParts): string | undefined {
   if (last !== null)
     return (
       `${count} transactions bypassed the proxy of this node, the last at ${last.at} on ` +
-      `${last.tables.join(', ')}, and their changes would be lost: save what you need, then run "pgmm reclone"`
+      `${last.tables.join(', ')}, and their changes would be lost: save what you need, then run ` +
+      `"${commandText('reclone')}"`
     );
   if (unseen.length > 0)
     return (
       `writes may have bypassed the proxy of this node before ${unseen[0].at}, in WAL that was lost, and their ` +
-      'changes would be lost too: save what you need (see "pgmm verify"), then run "pgmm reclone"'
+      `changes would be lost too: save what you need (see "${commandText('verify')}"), then run ` +
+      `"${commandText('reclone')}"`
     );
   return replica.hasReadWal ? undefined : 'it is not known yet whether writes bypassed the proxy of this node';
 }

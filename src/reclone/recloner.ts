@@ -7,6 +7,7 @@ import type { Hopeless } from '../cluster/catch-up/catch-up-troubles.ts';
 import { UnlikeDonor, type CloneClient } from './clone-client.ts';
 import { chooseCopy, type Choice, type CopyMethod, type CopyReceiver, type CopyTarget } from './copy-target.ts';
 import { describeSlots } from './foreign-slots.ts';
+import { commandText } from '../runtime/command-text.ts';
 
 /**
  * Written by `pgmm reclone` into `data_dir`: empty, or with the id of the only node that may be the donor. It stays
@@ -70,7 +71,7 @@ export interface RecloneOptions {
 
 const ASKED = 'a copy of the data was requested';
 const HOPELESS = 'no other node still has the history that this node lacks';
-const BY_HAND = 'copy another node\'s data with "pgmm reclone" (docs/how-to/reclone.md)';
+const byHand = (): string => `copy another node's data with "${commandText('reclone')}" (docs/how-to/reclone.md)`;
 /** Milliseconds between looks, and after a failure. */
 const INTERVAL = 1000;
 const RETRY_DELAY = 5000;
@@ -191,7 +192,7 @@ export class Recloner {
   #objection({ asked, reason }: Need): string | undefined {
     const { automatic, worthKeeping } = this.#options;
     if (asked) return undefined;
-    if (!automatic) return `${reason}: ${BY_HAND}`;
+    if (!automatic) return `${reason}: ${byHand()}`;
     const worth = worthKeeping();
     return worth === undefined ? undefined : `${reason}, but ${worth}`;
   }
@@ -214,7 +215,7 @@ export class Recloner {
         donors.length === 0
           ? `${reason}, but no member of the cluster is reachable`
           : `${reason}, but writes may have bypassed the proxy of node ${bypassed}, and a copy would contain them: ` +
-              BY_HAND,
+              byHand(),
       );
       return undefined;
     }
@@ -243,7 +244,7 @@ export class Recloner {
     const slots = need.asked ? undefined : await this.#options.slots?.();
     if (slots !== undefined && !(slots instanceof Error) && slots.length > 0) {
       this.#notBefore = performance.now() + RETRY_DELAY;
-      this.#hold(`${need.reason}, but a copy would drop ${describeSlots(slots)}: ${BY_HAND}`);
+      this.#hold(`${need.reason}, but a copy would drop ${describeSlots(slots)}: ${byHand()}`);
       return;
     }
     log[need.asked ? 'info' : 'warn'](

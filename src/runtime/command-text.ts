@@ -8,7 +8,8 @@ export function useConfigFile(file: string): void {
 }
 
 /** A word as the shell needs it. */
-const shellWord = (word: string): string => (/^[\w./:=@-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
+export const shellWord = (word: string): string =>
+  /^[\w./:=@-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
 
 /** A command that an operator can paste: `pgmm verify`, with the configuration file unless it is the default. */
 export const commandText = (words: string, file = configFile): string =>

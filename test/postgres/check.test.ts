@@ -199,6 +199,10 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name', ({ postgresBin: bin }) => {
       cure: "In postgres: COMMIT PREPARED or ROLLBACK PREPARED 'it''s mine';",
     });
     await client.query(`ROLLBACK PREPARED 'it''s mine'`);
+    await client.query(`BEGIN; PREPARE TRANSACTION 'pgmm:other:1:1:1:1'`);
+    const ofCluster = (await check(configFor(server))).get('prepared transactions');
+    await client.query(`ROLLBACK PREPARED 'pgmm:other:1:1:1:1'`);
+    expect(ofCluster?.cure).toContain('Do not finish them manually');
     await client.query(`ROLLBACK PREPARED 'pgmm:dev:1:1:1:1'`);
   });
 
@@ -331,11 +335,17 @@ describe.each(BOTH_VERSIONS)('pgmm check on $name without settings of its own', 
         max_wal_senders: 'failed ALTER SYSTEM SET max_wal_senders = 4;  then restart PostgreSQL.',
         max_connections: 'failed ALTER SYSTEM SET max_connections = 69;  then restart PostgreSQL.',
         fsync: 'warning ALTER SYSTEM SET fsync = on;  SELECT pg_reload_conf();',
-        synchronous_standby_names: 'warning ALTER SYSTEM RESET synchronous_standby_names;  SELECT pg_reload_conf();',
+        synchronous_standby_names: "warning ALTER SYSTEM SET synchronous_standby_names = '';  SELECT pg_reload_conf();",
       });
       if (server.major >= 18)
-        expect(cures['idle_replication_slot_timeout']).toContain('ALTER SYSTEM RESET idle_replication_slot_timeout;');
+        expect(cures['idle_replication_slot_timeout']).toContain('ALTER SYSTEM SET idle_replication_slot_timeout = 0;');
       expect(cures['max_replication_slots']).toMatch(server.major >= 18 ? /= 4;/ : /= 9;/);
+      // The value is in postgresql.conf, where ALTER SYSTEM RESET would leave it.
+      const admin = await server.connect();
+      for (const statement of results.get('synchronous_standby_names')!.cure!.split(';')) await admin.query(statement);
+      await expect
+        .poll(async () => (await admin.query<object>('SHOW synchronous_standby_names')).rows)
+        .toEqual([{ synchronous_standby_names: '' }]);
     } finally {
       await server.stop();
     }

@@ -70,4 +70,12 @@ describe('pgmm init', () => {
     expect(await inFile('wal_level')).toBe('logical');
     expect(await inFile('max_prepared_transactions')).toBe('485');
   });
+
+  it('leaves a synchronous standby to the operator', async () => {
+    const client = await server.connect();
+    await client.query("ALTER SYSTEM SET synchronous_standby_names = 'other'");
+    await client.query('SELECT pg_reload_conf()');
+    await expect.poll(() => init('--alter-system')).toContain('also waits for that standby');
+    expect(await inFile('synchronous_standby_names')).toBe('other');
+  });
 });

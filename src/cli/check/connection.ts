@@ -19,11 +19,11 @@ export function connectionCure(error: unknown, postgres: PostgresConfig, databas
     case 'EHOSTUNREACH':
       return `Start PostgreSQL, or correct postgres.host (${host}) and postgres.port (${port}).`;
     case '28P01':
-      return `ALTER ROLE ${quoteIdentifier(user)} PASSWORD '…';  and set postgres.password or postgres.password_file to the same.`;
+      return `Set postgres.password or postgres.password_file to the password of role ${quoteIdentifier(user)}.`;
     case '28000':
       return `Add to pg_hba.conf, then SELECT pg_reload_conf();\n  ${hbaLine(postgres, database)}`;
     case '3D000':
-      return `CREATE DATABASE ${quoteIdentifier(database)};`;
+      return 'Set postgres.database to a database that this server has.';
     case '53300':
       return 'Raise max_connections, or lower session.max_connections.';
     case '57P03':

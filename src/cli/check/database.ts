@@ -9,7 +9,7 @@ import { checkNotify } from './notify.ts';
 import { failed, ok, warning } from './result.ts';
 import type { CheckResult } from './result.ts';
 import { checkUnlogged } from './unlogged.ts';
-import { commandText } from '../../runtime/command-text.ts';
+import { commandText, shellWord } from '../../runtime/command-text.ts';
 
 /** One coordinated database: that it is there, can be connected to, and can be decoded from. */
 export async function checkDatabase(client: pg.Client, config: Config, name: string): Promise<CheckResult[]> {
@@ -24,7 +24,7 @@ export async function checkDatabase(client: pg.Client, config: Config, name: str
       config.nodes.length === 1
         ? `CREATE DATABASE ${quoteIdentifier(name)};`
         : `If the cluster has it, run "${commandText('reclone')}". Otherwise remove it from "databases", and run ` +
-          '"pgmm import" on the node that has it, or CREATE DATABASE through a proxy.';
+          `"${commandText(`import ${shellWord(name)}`)}" on the node that has it, or CREATE DATABASE through a proxy.`;
     return [failed(title, 'does not exist', cure)];
   }
   const [{ encoding, allowed }] = rows;
@@ -53,7 +53,8 @@ async function checkTriggers(config: Config, name: string): Promise<CheckResult[
   }
   try {
     const login = (await findLoginTriggers(client)).at(0);
-    if (login !== undefined) return [failed(title, login.why, `In ${name}, on every node:\n${login.cure}`)];
+    if (login !== undefined)
+      return [failed(title, login.why, `In ${name}, directly on the server of every node:\n${login.cure}`)];
     const firing = await findFiringOnReplay(client);
     const others = [...(await checkNotify(client, name)), ...(await checkExtensions(client, name))];
     others.push(...(await checkUnlogged(client, name)), ...(await checkKeys(client, name)));
@@ -61,7 +62,13 @@ async function checkTriggers(config: Config, name: string): Promise<CheckResult[
     const found =
       `${firing.map(({ what }) => what).join(', ')}: these also fire on replay, so their effects would be ` +
       'repeated on every node';
-    return [failed(title, found, `In ${name}, on every node:\n${firing.map(({ cure }) => cure).join('\n')}`)];
+    return [
+      failed(
+        title,
+        found,
+        `In ${name}, directly on the server of every node:\n${firing.map(({ cure }) => cure).join('\n')}`,
+      ),
+    ];
   } finally {
     await client.end();
   }
@@ -85,7 +92,7 @@ async function checkReplication(config: Config, name: string): Promise<CheckResu
         : code === '28000'
           ? `Add to pg_hba.conf, then SELECT pg_reload_conf();\n  ${hbaLine(config.postgres, name)}`
           : code === '53300'
-            ? 'ALTER SYSTEM SET max_wal_senders = 20;  then restart PostgreSQL.'
+            ? 'Raise max_wal_senders, then restart PostgreSQL.'
             : connectionCure(error, config.postgres, name);
     return failed(title, message, cure);
   } finally {

@@ -119,11 +119,11 @@ function checkModes(settings: Settings): CheckResult[] {
       : failed('wal_level', setting('wal_level'), `ALTER SYSTEM SET wal_level = logical;  ${RESTART}`),
   );
   if (setting('event_triggers') === 'off') {
-    const cure = `ALTER SYSTEM RESET event_triggers;  ${RELOAD}`;
+    const cure = `ALTER SYSTEM SET event_triggers = on;  ${RELOAD}`;
     results.push(failed('event_triggers', 'off: schema changes inside functions would not be detected', cure));
   }
   if (setting('default_transaction_read_only') === 'on') {
-    const cure = `ALTER SYSTEM RESET default_transaction_read_only;  ${RELOAD}`;
+    const cure = `ALTER SYSTEM SET default_transaction_read_only = off;  ${RELOAD}`;
     results.push(failed('default_transaction_read_only', 'on: transactions could not be replayed', cure));
   }
   for (const name of ['fsync', 'full_page_writes']) {
@@ -133,7 +133,7 @@ function checkModes(settings: Settings): CheckResult[] {
   }
   // From 18 on. Nobody reads the history slot as long as no node is away.
   if (!['', '0'].includes(setting('idle_replication_slot_timeout'))) {
-    const cure = `ALTER SYSTEM RESET idle_replication_slot_timeout;  ${RELOAD}`;
+    const cure = `ALTER SYSTEM SET idle_replication_slot_timeout = 0;  ${RELOAD}`;
     const found =
       'set: PostgreSQL would remove WAL that absent nodes need, or that this node needs while its proxy is down';
     results.push(warning('idle_replication_slot_timeout', found, cure));
@@ -142,7 +142,7 @@ function checkModes(settings: Settings): CheckResult[] {
   if (countsOwnReaders(standbys))
     results.push(failed('synchronous_standby_names', waitsForItself(standbys), NAME_STANDBYS));
   else if (standbys !== '') {
-    const cure = `ALTER SYSTEM RESET synchronous_standby_names;  ${RELOAD}`;
+    const cure = `ALTER SYSTEM SET synchronous_standby_names = '';  ${RELOAD}`;
     const found = `'${standbys}': every prepare and commit also waits for that standby`;
     results.push(warning('synchronous_standby_names', found, cure));
   }
@@ -185,6 +185,11 @@ async function checkPrepared(client: pg.Client, { cluster }: Config): Promise<Ch
   const foreign = rows.filter(({ gid }) => parseGid(gid)?.cluster !== cluster.name);
   if (foreign.length === 0)
     return [ok('prepared transactions', `none of other programs, ${rows.length} of this cluster`)];
+  const other = foreign.map(({ gid }) => parseGid(gid)?.cluster).find((name) => name !== undefined);
+  if (other !== undefined) {
+    const fix = 'Check cluster.name. Do not finish them manually while that cluster uses this server.';
+    return [warning('prepared transactions', `some belong to cluster "${other}", which may have committed them`, fix)];
+  }
   const shown = foreign.slice(0, 5);
   const found = `${foreign.length} of other programs: they hold locks, and block the creation of replication slots`;
   const cure = shown.map(

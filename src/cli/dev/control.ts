@@ -10,6 +10,7 @@ import { replaceFile } from './directory.ts';
 import type { PlaygroundDirectory } from './directory.ts';
 import type { Partition } from './relay-mesh.ts';
 import type { ServiceState } from './service.ts';
+import { shellWord } from '../../runtime/command-text.ts';
 
 /**
  * How the commands speak to the playground that runs in the foreground: one line of JSON each way over a unix socket.
@@ -101,8 +102,8 @@ export class ControlServer {
     if (status !== undefined) {
       const pid = status.ok ? ` (process ${status.status.pid})` : '';
       throw new DevError(
-        `a playground is already running in ${this.#directory.path}${pid}: stop it with \`pgmm dev down\`, or ` +
-          'choose another --dir',
+        `a playground is already running in ${this.#directory.path}${pid}: stop it with ` +
+          `"pgmm dev down --dir ${shellWord(this.#directory.path)}", or choose another --dir`,
       );
     }
     const near = join(this.#directory.path, 'control.sock');

@@ -16,6 +16,7 @@ import { RelayMesh, assertPartition } from './relay-mesh.ts';
 import type { Partition } from './relay-mesh.ts';
 import { canReach } from './run-user.ts';
 import type { RunUser } from './run-user.ts';
+import { shellWord } from '../../runtime/command-text.ts';
 
 export interface PlaygroundOptions {
   readonly directory: PlaygroundDirectory;
@@ -116,8 +117,8 @@ export class Playground {
     if (leftovers.length > 0) {
       const list = leftovers.map(({ name, process }) => `${name} (process ${process.pid})`).join(', ');
       throw new DevError(
-        `an earlier playground in ${directory.path} was killed and left running: ${list}. Stop them with \`pgmm ` +
-          'dev down`',
+        `an earlier playground in ${directory.path} was killed and left running: ${list}. Stop them with ` +
+          `"pgmm dev down --dir ${shellWord(directory.path)}"`,
       );
     }
     const binaries = await findBinaries({ bin: postgresBin, major: directory.postgresMajor(), user, say });

@@ -31,7 +31,8 @@ export async function examineServer(config: Config, planned: number): Promise<Se
     if (result.status === 'ok') continue;
     const { name, found, cure = '' } = result;
     const statement = STATEMENT.exec(cure)?.[1];
-    if (statement === undefined) others.push(result);
+    // Only the operator may give up the durability that a synchronous standby provides.
+    if (statement === undefined || name === 'synchronous_standby_names') others.push(result);
     else settings.push({ name, found, statement, needsRestart: cure.includes('restart PostgreSQL') });
   }
   return { settings, others };

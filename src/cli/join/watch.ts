@@ -9,6 +9,7 @@ import { askUnlessSilent } from '../status/ask.ts';
 import { lockHolder } from '../../runtime/directory-lock.ts';
 import { poll } from '../dev/poll.ts';
 import { controlService } from '../service.ts';
+import { commandText } from '../../runtime/command-text.ts';
 
 /** Milliseconds between looks at how far the copy is. */
 const LOOK_EVERY = 1000;
@@ -38,7 +39,7 @@ export async function watchCopy(config: Config, print: Print): Promise<void> {
         return;
       }
       if (typeof maintenance === 'string' && reasons.length === 1) {
-        print(`node ${node} is a member, and accepts writes after "pgmm maintenance off"`);
+        print(`node ${node} is a member, and accepts writes after "${commandText('maintenance off')}"`);
         return;
       }
     }
