@@ -153,7 +153,7 @@ describe.runIf(canRun)('a server in use, with the Debian package', { timeout: 30
     await standby.switchOff();
   });
 
-  it('continues after two nodes are lost under writes, and fences one that returns', async () => {
+  it('survives two lost nodes, adds two new ones, and fences one that returns', { timeout: 450_000 }, async () => {
     const inserts = (node: number): string =>
       `seq 100000 | sed 's/.*/INSERT INTO written VALUES (${node}, &) RETURNING concat(node, chr(32), n);/'`;
     const writers = nodes.map((host, at) =>
@@ -175,16 +175,19 @@ describe.runIf(canRun)('a server in use, with the Debian package', { timeout: 30
     const line = joinLineIn(await one.run(block(LOST, '--confirm')));
     await Promise.all(writers);
     await two.switchOff();
-    const four = await newMachine();
-    await four.run(line);
+    const [four, five] = [await newMachine(), await newMachine()];
+    for (const host of [four, five]) expect(await host.run(line)).toContain('is a member, and accepts writes');
+    await expect.poll(() => one.run('sudo pgmm status'), SOON).toMatch(/\(3 of 3 nodes\).*accepts writes/);
 
+    // A new machine has the id of this one by now.
     await three.run('sudo systemctl start postgresql pgmm');
     await expect.poll(() => three.run('sudo pgmm status'), SOON).toContain('pgmm token --join');
     await expect(ask(appUri([three]), 'SELECT')).rejects.toThrow('is fenced');
-    await three.run(await one.run(block(LOST, 'token --join')));
+    expect(await three.run(await one.run(block(LOST, 'token --join')))).toContain('node 4 is a member');
+    await expect.poll(() => one.run('sudo pgmm status'), SOON).toMatch(/\(4 of 4 nodes\).*accepts writes/);
 
-    nodes = [one, four, three];
-    await ask(appUri([three]), 'INSERT INTO written VALUES (0, 0)');
+    nodes = [one, four, five, three];
+    for (const [at, host] of nodes.entries()) await ask(appUri([host]), `INSERT INTO written VALUES (0, ${at})`);
     const rows = await ask(appUri([one]), `SELECT concat(node, ' ', n) FROM written ORDER BY 1`);
     await expectOnAll(`SELECT concat(node, ' ', n) FROM written ORDER BY 1`, rows);
     const kept = new Set(rows.split('\n'));
