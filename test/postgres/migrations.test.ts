@@ -137,6 +137,17 @@ describe.each([0, 2])('a migration, with %i workers', (workers) => {
     expect(await hasNote()).toBe(true);
   });
 
+  it('terminates a session of pgmm verify that keeps its replay waiting', async () => {
+    const verify = new pg.Client({ connectionString: c.cluster.node(2).postgresUri, application_name: 'pgmm verify' });
+    opened.push(verify);
+    const ended = new Promise((resolve) => verify.on('error', resolve));
+    await verify.connect();
+    await verify.query(`BEGIN; ${READ}`);
+    await session(1, HIDDEN);
+    expect(await ended).toMatchObject({ code: '57P01' });
+    expect(await hasNote()).toBe(true);
+  });
+
   it('takes no snapshot while LOCK TABLE waits', async () => {
     const writer = await session(2, 'BEGIN', increment(1));
     const client = await session(1, 'BEGIN ISOLATION LEVEL REPEATABLE READ');

@@ -64,7 +64,8 @@ export class LockQueries {
   async terminateBackend(pid: number): Promise<boolean> {
     const { rowCount } = await this.#client.ask(
       `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity
-       WHERE pid = $1 AND backend_type = 'client backend' AND application_name NOT LIKE '${APPLICATION_NAME} %'`,
+       WHERE pid = $1 AND backend_type = 'client backend'
+         AND (application_name NOT LIKE '${APPLICATION_NAME} %' OR application_name = '${APPLICATION_NAME} verify')`,
       [pid],
     );
     return rowCount === 1;

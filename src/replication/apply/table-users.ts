@@ -99,7 +99,7 @@ export async function resolveLocks(client: ControlClient, migration: Migration):
   };
 }
 
-/** Returns the clients whose locks conflict with these, and the sessions of `pgmm verify`, which no replay ends. */
+/** Returns the clients whose locks conflict with these, and the sessions of `pgmm verify`, which a replay would end. */
 export async function findUsers(
   client: ControlClient,
   locks: readonly RelationLock[],
