@@ -490,7 +490,7 @@ BEGIN
   END IF;
   SELECT i.node_id, i.stride INTO STRICT node, stride FROM multimaster.installation i;
   SELECT s.seqcycle INTO STRICT cycles FROM pg_sequence s WHERE s.seqrelid = relation;
-  EXECUTE format('SELECT last_value, is_called FROM %s', relation) INTO last_value, is_called;
+  SELECT s.last_value, s.is_called INTO last_value, is_called FROM multimaster.read_sequence(relation) s;
   IF known AND multimaster.is_origin() AND def.increment <> (SELECT s.seqincrement FROM pg_sequence s WHERE s.seqrelid = relation)
     AND (is_called OR NOT multimaster.restarts_with(current_query(), last_value))
   THEN
@@ -584,7 +584,7 @@ BEGIN
     CASE WHEN s.seqincrement > 0 THEN s.seqmin ELSE -s.seqmax::numeric END,
     CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END
   INTO STRICT sign, step, start, low, high FROM pg_sequence s WHERE s.seqrelid = relation;
-  EXECUTE format('SELECT last_value, is_called FROM %s', relation) INTO last, called;
+  SELECT s.last_value, s.is_called INTO last, called FROM multimaster.read_sequence(relation) s;
   next := last::numeric * sign + CASE WHEN called THEN step ELSE 0 END;
 END
 $function$;
@@ -1298,8 +1298,8 @@ DECLARE
 BEGIN
   IF (now.next = first AND place - now.step >= now.low AND place > first) IS NOT TRUE THEN RETURN false; END IF;
   target := now.sign * (place - now.step);
-  EXECUTE format('SELECT s.log_cnt = 0 AND c.relpersistence = ''p'' FROM %s s, pg_class c WHERE c.oid = $1',
-    sequence_oid) INTO must_log USING sequence_oid;
+  SELECT s.log_cnt = 0 AND c.relpersistence = 'p' INTO must_log
+  FROM multimaster.read_sequence(sequence_oid) s, pg_class c WHERE c.oid = sequence_oid;
   SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began,
     pg_sequence_last_value(sequence_oid) AS last, setval_here(sequence_oid, target),
     pg_current_wal_insert_lsn() AS wal_ended INTO seen;
@@ -2433,7 +2433,6 @@ BEGIN
       may_be_proxy := false;
     END;
   END IF;
-  -- LOCK refuses a materialized view. PostgreSQL locks what an unused query names, but does not plan it.
   IF NOT may_be_proxy THEN EXECUTE format('WITH unused AS (SELECT FROM ONLY %s) SELECT', locked); END IF;
   IF to_regclass(locked) IS DISTINCT FROM relation THEN RAISE EXCEPTION 'could not serialize access due to a concurrent change of relation %', relation
     USING ERRCODE = 'serialization_failure'; END IF;
@@ -2516,6 +2515,44 @@ BEGIN
     IF NOT is_done THEN RAISE; END IF;
   END;
   RETURN answer;
+END
+$function$;
+
+-- Only a query shows these values. It has to name the sequence, whose owner could give that name to a view.
+CREATE OR REPLACE FUNCTION multimaster.read_sequence(
+  relation regclass, OUT last_value bigint, OUT log_cnt bigint, OUT is_called boolean
+) LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  locked text := relation;
+  is_name_locked boolean := true;
+  answer text[];
+BEGIN
+  -- The caller keeps only this lock.
+  EXECUTE format('WITH unused AS (SELECT FROM ONLY %s) SELECT', locked);
+  DECLARE
+    is_done boolean := false;
+  BEGIN
+    BEGIN
+      LOCK TABLE multimaster.schema_names IN ROW SHARE MODE NOWAIT;
+    EXCEPTION WHEN lock_not_available THEN
+      is_name_locked := false;
+    END;
+    IF is_name_locked THEN
+      locked := relation;
+      EXECUTE format('WITH unused AS (SELECT FROM ONLY %s) SELECT', locked);
+      IF to_regclass(locked) IS DISTINCT FROM relation THEN RAISE EXCEPTION 'could not serialize access due to a concurrent change of relation %', relation
+    USING ERRCODE = 'serialization_failure'; END IF;
+      EXECUTE format('SELECT last_value, log_cnt, is_called FROM %s', locked) INTO last_value, log_cnt, is_called;
+    END IF;
+    is_done := true;
+    RAISE SQLSTATE 'PGMM5';
+  EXCEPTION WHEN SQLSTATE 'PGMM5' THEN
+    IF NOT is_done THEN RAISE; END IF;
+  END;
+  IF is_name_locked THEN RETURN; END IF;
+  answer := multimaster.ask_table(relation, '{}', 't.last_value, t.log_cnt, t.is_called',
+    'SELECT ARRAY[last_value::text, log_cnt::text, is_called::text] FROM source');
+  SELECT answer[1], answer[2], answer[3] INTO last_value, log_cnt, is_called;
 END
 $function$;
 

@@ -266,7 +266,7 @@ export interface Beat {
  * Increases with each release that closes ways for a role to gain privileges through its node (docs/security.md). It
  * serves only to report older proxies, so unlike the protocol version it does not prevent a downgrade.
  */
-export const SECURITY_LEVEL = 1;
+export const SECURITY_LEVEL = 2;
 
 /** The same text for the same nodes, in whatever order. */
 export const nodeNames = (nodes: readonly NodeId[]): string => [...nodes].sort((a, b) => a - b).join(' ');

@@ -98,6 +98,30 @@ describe.each(BOTH_VERSIONS)('the names that an owner gives, on $name', ({ postg
         async () => (await app.query('SELECT FROM pg_locks WHERE NOT granted')).rowCount === 1,
       );
 
+    describe('a sequence', () => {
+      async function reader(): Promise<() => Promise<unknown[]>> {
+        const [oid] = await values(proxy, `SELECT 's.t_a_seq'::regclass::oid`);
+        return () => values(proxy, `SELECT next::int, called FROM multimaster.sequence_now(${Number(oid)})`);
+      }
+
+      it('do not put a view in its place', async () => {
+        const read = await reader();
+        await app.query('BEGIN');
+        await ddl('ALTER SEQUENCE s.t_a_seq RENAME TO former');
+        await ddl(`CREATE VIEW s.t_a_seq AS
+          SELECT current_user::text::bigint AS last_value, 0::bigint AS log_cnt, true AS is_called`);
+        const [state] = await Promise.all([read(), untilWaiting().then(() => app.query('COMMIT'))]);
+        expect(state).toEqual([1, false]);
+      });
+
+      it('do not make it wait for the rename of a schema', async () => {
+        const read = await reader();
+        await app.query('BEGIN');
+        await ddl(RENAME);
+        expect(await read()).toEqual([1, false]);
+      });
+    });
+
     it.each([
       [RENAME, 's.t'],
       ['ALTER MATERIALIZED VIEW s.m RENAME TO former', 's.m'],

@@ -56,7 +56,7 @@ BEGIN
     CASE WHEN s.seqincrement > 0 THEN s.seqmin ELSE -s.seqmax::numeric END,
     CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END
   INTO STRICT sign, step, start, low, high FROM pg_sequence s WHERE s.seqrelid = relation;
-  EXECUTE format('SELECT last_value, is_called FROM %s', relation) INTO last, called;
+  SELECT s.last_value, s.is_called INTO last, called FROM multimaster.read_sequence(relation) s;
   next := last::numeric * sign + CASE WHEN called THEN step ELSE 0 END;
 END
 $function$;

@@ -119,8 +119,8 @@ DECLARE
 BEGIN
   IF (now.next = first AND place - now.step >= now.low AND place > first) IS NOT TRUE THEN RETURN false; END IF;
   target := now.sign * (place - now.step);
-  EXECUTE format('SELECT s.log_cnt = 0 AND c.relpersistence = ''p'' FROM %s s, pg_class c WHERE c.oid = $1',
-    sequence_oid) INTO must_log USING sequence_oid;
+  SELECT s.log_cnt = 0 AND c.relpersistence = 'p' INTO must_log
+  FROM multimaster.read_sequence(sequence_oid) s, pg_class c WHERE c.oid = sequence_oid;
   SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began,
     pg_sequence_last_value(sequence_oid) AS last, setval_here(sequence_oid, target),
     pg_current_wal_insert_lsn() AS wal_ended INTO seen;

@@ -105,7 +105,7 @@ BEGIN
   END IF;
   SELECT i.node_id, i.stride INTO STRICT node, stride FROM multimaster.installation i;
   SELECT s.seqcycle INTO STRICT cycles FROM pg_sequence s WHERE s.seqrelid = relation;
-  EXECUTE format('SELECT last_value, is_called FROM %s', relation) INTO last_value, is_called;
+  SELECT s.last_value, s.is_called INTO last_value, is_called FROM multimaster.read_sequence(relation) s;
   IF known AND multimaster.is_origin() AND def.increment <> (SELECT s.seqincrement FROM pg_sequence s WHERE s.seqrelid = relation)
     AND (is_called OR NOT multimaster.restarts_with(current_query(), last_value))
   THEN

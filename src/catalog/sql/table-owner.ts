@@ -17,6 +17,9 @@ export const undone = (statements: string): string => `DECLARE
 const RAISE_CHANGED = `RAISE EXCEPTION 'could not serialize access due to a concurrent change of relation %', relation
     USING ERRCODE = 'serialization_failure';`;
 
+/** LOCK refuses materialized views and sequences. PostgreSQL locks what an unused query names, but does not plan it. */
+const LOCK_UNPLANNED = `EXECUTE format('WITH unused AS (SELECT FROM ONLY %s) SELECT', locked);`;
+
 /** How many rows the backend has written in each user's table that it has locked for writing, and that still exists. */
 const WRITTEN_ROWS = `ARRAY(
     SELECT concat(l.relation, n.counts) FROM pg_locks l, LATERAL (SELECT ARRAY[pg_stat_get_xact_tuples_inserted(l.relation),
@@ -88,8 +91,7 @@ BEGIN
       may_be_proxy := false;
     END;
   END IF;
-  -- LOCK refuses a materialized view. PostgreSQL locks what an unused query names, but does not plan it.
-  IF NOT may_be_proxy THEN EXECUTE format('WITH unused AS (SELECT FROM ONLY %s) SELECT', locked); END IF;
+  IF NOT may_be_proxy THEN ${LOCK_UNPLANNED} END IF;
   IF to_regclass(locked) IS DISTINCT FROM relation THEN ${RAISE_CHANGED} END IF;
   IF may_be_proxy THEN RETURN multimaster.role_for(relation); END IF;
   RETURN multimaster.owner_of(relation);
@@ -162,6 +164,35 @@ BEGIN
     END IF;
     answer := multimaster.ask_owner(owner, relation, columns, question);`)}
   RETURN answer;
+END
+$function$;
+
+-- Only a query shows these values. It has to name the sequence, whose owner could give that name to a view.
+CREATE OR REPLACE FUNCTION multimaster.read_sequence(
+  relation regclass, OUT last_value bigint, OUT log_cnt bigint, OUT is_called boolean
+) LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  locked text := relation;
+  is_name_locked boolean := true;
+  answer text[];
+BEGIN
+  -- The caller keeps only this lock.
+  ${LOCK_UNPLANNED}
+  ${undone(`BEGIN
+      LOCK TABLE ${SCHEMA_NAMES} IN ROW SHARE MODE NOWAIT;
+    EXCEPTION WHEN lock_not_available THEN
+      is_name_locked := false;
+    END;
+    IF is_name_locked THEN
+      locked := relation;
+      ${LOCK_UNPLANNED}
+      IF to_regclass(locked) IS DISTINCT FROM relation THEN ${RAISE_CHANGED} END IF;
+      EXECUTE format('SELECT last_value, log_cnt, is_called FROM %s', locked) INTO last_value, log_cnt, is_called;
+    END IF;`)}
+  IF is_name_locked THEN RETURN; END IF;
+  answer := multimaster.ask_table(relation, '{}', 't.last_value, t.log_cnt, t.is_called',
+    'SELECT ARRAY[last_value::text, log_cnt::text, is_called::text] FROM source');
+  SELECT answer[1], answer[2], answer[3] INTO last_value, log_cnt, is_called;
 END
 $function$;
 
