@@ -583,6 +583,11 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [[NODE, ' || this.#isHistoryGone ||', ' ||']],
   },
   {
+    name: 'stays a member though what it lacks is gone',
+    edits: [[NODE, 'const needsCopy = this.#isHistoryGone ?', 'const needsCopy = false ?']],
+    noticedBy: 'test/unit/cluster-core/node-core.test.ts',
+  },
+  {
     name: 'a conflict of one ends all of its group',
     edits: [
       [

@@ -788,16 +788,17 @@ export class NodeCore {
   }
 
   /**
-   * A member that is being stopped, or is without its PostgreSQL, asks to be excluded, rather than let the others wait
-   * for its votes.
+   * A member that is being stopped, is without its PostgreSQL or cannot catch up asks to be excluded, rather than let
+   * the others wait for its votes.
    */
   #askForExclusion(): void {
     const { self } = this.#settings;
     // One that leaves may have been let in without having noticed.
     const epoch = this.#isLeaving ? this.#logState.members.get(self) : this.#epoch;
     if (epoch === undefined || epoch === 0) return;
-    const isDown = this.#state === 'recovering' ? 'its PostgreSQL is not available' : undefined;
-    const reason = this.#fenced ?? (this.#isLeaving ? 'its proxy is being stopped' : isDown);
+    const needsCopy = this.#isHistoryGone ? 'the other nodes no longer have the history that it lacks' : undefined;
+    const problem = this.#state === 'recovering' ? 'its PostgreSQL is not available' : needsCopy;
+    const reason = this.#fenced ?? (this.#isLeaving ? 'its proxy is being stopped' : problem);
     if (reason !== undefined) this.#proposals.suspect(self, epoch, reason, false);
   }
 

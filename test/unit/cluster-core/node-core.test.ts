@@ -292,6 +292,20 @@ test('a node whose missing entries nobody has any more does not ask to be let in
   ]);
 });
 
+test('a node that learns only after its admission that it cannot catch up asks to be excluded', () => {
+  const story = new Story();
+  story.postgresUp();
+  story.admit(2);
+  story.step({ type: 'leadership', leader: two, term: 1, ready: false });
+  story.tick();
+  story.commit(gid(2, 1));
+  story.admit(1);
+  expect(story.core.state).toBe('member');
+  story.step({ type: 'history-gone', isSo: true });
+  const messages = story.tick().flatMap((effect) => (effect.type === 'send' ? effect.message : []));
+  expect(messages.filter(({ t }) => t === 'suspect')).toMatchObject([{ node: 1 }]);
+});
+
 test('a node whose writes would reach nobody takes none, and is a member that votes', () => {
   const story = new Story();
   const problem = 'its slots are being made anew';
