@@ -47,6 +47,7 @@ interface Locker {
 export class LeaseClients {
   readonly #node: SimNode;
   readonly #waiting = new Map<Gid, () => void>();
+  readonly #standIns = new Set<Gid>();
   readonly #lockers = new Map<Gid, Locker>();
   /** The transaction, or the stand-in, that has each row here. */
   readonly #rows = new Map<string, Gid>();
@@ -243,8 +244,10 @@ export class LeaseClients {
       case 'list-locks':
         return this.#later(2, () => this.#list(gid));
       case 'hold-locks':
+        this.#standIns.add(gid);
         return this.#hold(gid, new TextDecoder().decode(effect.locks).split(' '));
       case 'drop-locks':
+        this.#standIns.delete(gid);
         return this.#later(2, () => this.#release(gid));
       case 'lease-deadlock':
         if (locker !== undefined) this.#later(0.5, () => this.#end(locker));
@@ -259,10 +262,14 @@ export class LeaseClients {
     this.#node.feed({ type: 'locks-listed', gid, database: DATABASE, backend: 0, list });
   }
 
-  #hold(gid: Gid, keys: readonly string[]): void {
+  /** As in apply-session.ts, a stand-in waits for a locked row, and fails after a timeout. */
+  #hold(gid: Gid, keys: readonly string[], left = this.#node.world.settings.lease.patience): void {
     this.#later(2, () => {
-      for (const key of keys) if (this.canStandIn && !this.#rows.has(key)) this.#rows.set(key, gid);
-      this.#node.feed({ type: 'locks-held', gid, isHeld: this.canStandIn });
+      const isFree = keys.every((key) => (this.#rows.get(key) ?? gid) === gid);
+      const isWanted = this.canStandIn && this.#standIns.has(gid);
+      if (isWanted && !isFree && left > 0) return this.#hold(gid, keys, left - 2);
+      if (isWanted && isFree) for (const key of keys) this.#rows.set(key, gid);
+      this.#node.feed({ type: 'locks-held', gid, isHeld: isWanted && isFree });
     });
   }
 
