@@ -46,6 +46,8 @@ export const SCHEMA = `
   CREATE FUNCTION bumped(log) RETURNS int LANGUAGE sql AS 'SELECT bump(1)';
   CREATE AGGREGATE bumps(*) (sfunc = bump, stype = int); CREATE OPERATOR !!! (rightarg = int, function = bump);
   CREATE PROCEDURE remove(k int) LANGUAGE plpgsql AS 'BEGIN DELETE FROM t WHERE id = k; END';
+  CREATE FUNCTION at_most(int, boolean) RETURNS boolean LANGUAGE sql AS 'SELECT bump($1) > 0';
+  CREATE OPERATOR <= (leftarg = int, rightarg = boolean, function = at_most);
   CREATE TABLE defaulted (a int DEFAULT bump(1)); CREATE TABLE checked (a int CHECK (bump(a) > 0));
   CREATE TABLE secured (a int); ALTER TABLE secured ENABLE ROW LEVEL SECURITY;
   CREATE POLICY p ON secured USING (bump(a) > 0);
@@ -211,6 +213,8 @@ export const CASES: readonly (readonly [sql: string, ...scopes: string[]])[] = [
     'SELECT !!! 1',
     'TABLE secured',
     'INSERT INTO defaulted DEFAULT VALUES',
+    'INSERT INTO defaulted SELECT * FROM (SELECT) nothing',
+    `SELECT 1 BETWEEN 0 AND true`,
     'INSERT INTO checked VALUES (1)',
     'DO $$ DECLARE a int := bump(2); BEGIN END $$',
     `DO 'BEGIN FOR i IN 1..bump(2) LOOP END LOOP; END'`,

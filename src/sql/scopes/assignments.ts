@@ -3,7 +3,7 @@ import type { Node } from '../parser.ts';
 import type { Conflict } from './effects.ts';
 import { grouped } from './tables.ts';
 import type { Table } from './tables.ts';
-import { cast, DEFAULT, namesIn, oneOf, termOf, UNKNOWN } from './terms.ts';
+import { cast, DEFAULT, namesIn, oneOf, PERHAPS_DEFAULT, termOf, UNKNOWN } from './terms.ts';
 import type { Row, Term, TermSource } from './terms.ts';
 import { MOST_VALUES } from './values.ts';
 
@@ -42,6 +42,7 @@ export function newRowOf(insert: Node, values: readonly Node[] | undefined, tabl
   source.budget.spend(names.length);
   const isUnknown = values === undefined || values.some(isStar) || insert['override'] === 'OVERRIDING_USER_VALUE';
   const termAt = (at: number): Term => {
+    if (isUnknown && targets.length === 0) return PERHAPS_DEFAULT;
     if (isUnknown || 'indirection' in (targets.at(at) ?? {})) return UNKNOWN;
     return at < values.length ? termOf(values[at], source) : DEFAULT;
   };

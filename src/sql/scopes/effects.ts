@@ -8,7 +8,7 @@ import type { Body, Routines } from './routines.ts';
 import { TriggerType } from './schema.ts';
 import type { ForeignKey, Key, Uses, ValueKind } from './schema.ts';
 import type { Table, Tables } from './tables.ts';
-import { cast, DEFAULT, hasAlternatives, NULL, UNKNOWN } from './terms.ts';
+import { cast, DEFAULT, hasAlternatives, NULL, PERHAPS_DEFAULT, UNKNOWN } from './terms.ts';
 import type { Row, Term } from './terms.ts';
 
 /** A `LockSchema`, prepared for lookups. */
@@ -122,6 +122,8 @@ export class Effects {
 
   /** A column that `given` lacks gets its default. */
   insert(table: Table, given: Row, manner: Manner, conflict?: Conflict): void {
+    for (const [name, term] of given)
+      if (term === PERHAPS_DEFAULT) this.evaluate(table.columns.get(name)?.defaultUses, manner);
     if (!this.#isNew(table, manner, 'insert', [...given]) && conflict === undefined) return;
     const all = new Map([...table.columns.keys()].map((name) => [name, given.get(name) ?? DEFAULT]));
     const row = this.#write(table, TriggerType.insert, all, manner);

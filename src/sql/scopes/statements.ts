@@ -114,7 +114,8 @@ class Walker {
         for (const { oid, takesRow } of routines.named(name) ?? []) if (takesRow) effects.call(oid, manner);
     } else if (type === 'A_Expr' || type === 'SubLink') {
       const name = namesIn(node, type === 'A_Expr' ? 'name' : 'operName').at(-1) ?? '=';
-      for (const oid of routines.ofOperator(name)) effects.call(oid, manner);
+      for (const operator of name.includes('BETWEEN') ? ['<', '<=', '>', '>='] : [name])
+        for (const oid of routines.ofOperator(operator)) effects.call(oid, manner);
     } else if (type === 'TypeCast') effects.evaluate(typeUses, manner);
     else if (type === 'RangeVar') this.#read(node, context);
     else if (type === 'intoClause') effects.anything(manner);

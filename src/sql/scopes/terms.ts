@@ -22,6 +22,8 @@ export type Row = ReadonlyMap<string, Term>;
 
 export const UNKNOWN: Term = { type: 'unknown' };
 export const DEFAULT: Term = { type: 'default' };
+/** An unknown value that may be the column's default. */
+export const PERHAPS_DEFAULT: Term = { type: 'unknown' };
 export const NULL: Term = { type: 'null' };
 const FRESH: Term = { type: 'fresh' };
 
