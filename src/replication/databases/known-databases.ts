@@ -1,4 +1,5 @@
 import { isChosen, isPattern } from '../../config/databases.ts';
+import { commandText } from '../../runtime/command-text.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 
@@ -119,7 +120,7 @@ export class MissingDatabase extends Error {
   constructor(database: string) {
     super(
       `database "${database}" exists in the cluster, but not on this server: copy another node's data with ` +
-        '"pgmm reclone"',
+        `"${commandText('reclone')}"`,
     );
   }
 }
@@ -139,7 +140,7 @@ export function chooseDatabases(found: FoundDatabases, databases: readonly strin
   if (behind !== undefined)
     throw new Error(
       `database "${behind.name}" lacks what was committed while it was not listed under "databases": copy the ` +
-        'data again with "pgmm reclone"',
+        `data again with "${commandText('reclone')}"`,
     );
   if (lost !== undefined) throw new MissingDatabase(lost);
   return known;

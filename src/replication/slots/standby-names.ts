@@ -17,7 +17,7 @@ export const waitsForItself = (names: string): string =>
   `synchronous_standby_names = '${names}' matches the proxy's own replication connection, so writes would wait forever`;
 
 export const NAME_STANDBYS =
-  'ALTER SYSTEM RESET synchronous_standby_names;  SELECT pg_reload_conf();  or name each standby there instead of *.';
+  "ALTER SYSTEM SET synchronous_standby_names = '';  SELECT pg_reload_conf();  or name each standby instead of *.";
 
 /** Rejects while the server is set so. Reads only: a write would not come back. */
 export async function refuseOwnStandby(client: Pick<ControlClient, 'ask'>): Promise<void> {

@@ -104,7 +104,9 @@ function nameOf(latin1: string): string {
 
 const notCoordinated = (database: string): PgError =>
   fatal('0A000', `database "${database}" is not coordinated by this cluster`, {
-    hint: 'It was not created through a proxy. Run "pgmm import" on the node that has it, or connect to PostgreSQL.',
+    hint:
+      'It was not created through a proxy. Run "pgmm import DATABASE" on the node that has it, ' +
+      'or connect to PostgreSQL.',
   });
 
 const invalidReplication = (value: string): PgError =>
