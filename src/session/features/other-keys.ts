@@ -28,7 +28,7 @@ export function* findOtherKeys(context: Context, style: Style): Procedure<PgErro
   const error = [saved, ...queries, ...ended].find(({ failed }) => failed !== undefined)?.error;
   if (context.link.status !== 'T' || (error !== undefined && endsWait(error))) return error;
   // A client can cause such an error at will, as by a missing privilege.
-  if (error !== undefined) context.log.debug({ err: error }, 'could not look up the other keys of a row');
+  if (error !== undefined) context.hooks.log.debug({ err: error }, 'could not look up the other keys of a row');
   claim.refine(lookups.flatMap(({ scope, read }, at) => queries[at].rows.map((row) => [scope, read(row)] as const)));
   return undefined;
 }

@@ -36,7 +36,7 @@ function scopesOf(context: Context, claims: Claims, { kind, locks, source }: Dem
   if (kind.type === 'commit' || (kind.type === 'local' && !locks)) return transaction.claim?.deferred ?? [];
   // The catalog does not show the transaction's own schema changes.
   if (source === undefined || transaction.ordinal > 0) return [WHOLE_DATABASE];
-  const analysis = (transaction.analysis ??= Analysis.of(classifier, claims, database, context.log));
+  const analysis = (transaction.analysis ??= Analysis.of(classifier, claims, database, context.hooks.log));
   if (!analysis.isReady(context.wake)) return undefined;
   const { analyzer } = analysis;
   const scopes = analyzer?.privileges.limit(analyzer.scopesOf(source, link), link.user) ?? [WHOLE_DATABASE];
