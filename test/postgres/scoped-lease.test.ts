@@ -189,8 +189,9 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     await waitFor('PREPARE TRANSACTION waits or ends', () =>
       Promise.race([prepare, c.on(1, waits).then(({ rowCount }) => rowCount === 1)]),
     );
-    expect([await endOf(second.query('COMMIT')), await prepare]).toEqual(['ok', 'ok']);
+    const ends = [await endOf(second.query('COMMIT')), await prepare];
     await c.on(3, `COMMIT PREPARED 'payment'`);
+    expect(ends).toEqual(['ok', 'ok']);
   });
 
   it('asks before a single statement once the session has had a result too large for a retry', async () => {
