@@ -217,7 +217,7 @@ describe('pgmm dev, with stand-ins for the proxies', () => {
     const { proxy } = cluster.node(3).pids;
     process.kill(proxy!, 'SIGKILL');
     await waitFor('it is told', () => cluster.output.includes("node 3's proxy exited unexpectedly (signal SIGKILL)"));
-    expect(cluster.output).toContain('node 3: ready');
+    await expect.poll(() => cluster.output).toContain('node 3: ready');
     await waitFor('it is published', () => cluster.node(3).pids.proxy === null);
     expect(await Promise.all([1, 2, 3].map(answers))).toEqual([true, true, false]);
     await cluster.dev('start', '3');
