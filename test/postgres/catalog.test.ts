@@ -490,6 +490,32 @@ describe.each(BOTH_VERSIONS)('the catalog on $name', ({ postgresBin: bin }) => {
     await Promise.all([replay.end(), watcher.end()]);
   });
 
+  it('skips no values of a sequence while a transaction is checking those that it took', async () => {
+    const user = await server.connect({ database: `d${count}` });
+    await client.query(`SET session_replication_role = replica; SET multimaster.sequences = 'blocks';
+      CREATE SEQUENCE s; SELECT multimaster.begin_values('s', 1, '{1,${NODE}}');
+      UPDATE multimaster.sequence_block SET used = true; SELECT multimaster.note_run('s', 1), setval('s', 25000)`);
+    const extend = `SELECT multimaster.extend_values('s', '{1,${NODE}}')`;
+    const check = async () =>
+      (await user.query<{ claim: unknown }>(`SELECT multimaster.claim('s', false, '{1,${NODE}}')`)).rows[0].claim;
+    // claim() holds this lock while it reads the run and then the position.
+    const lock = `SELECT FROM multimaster.sequence_block WHERE node = ${NODE} FOR UPDATE NOWAIT`;
+    await user.query(`BEGIN; SELECT nextval('s'); SAVEPOINT checking; ${lock}`);
+    expect(await failure(client.query(extend))).toBe('55P03');
+    expect(await check()).toHaveProperty('due');
+
+    await user.query('ROLLBACK TO checking');
+    await client.query(extend);
+    expect(await column(`SELECT nextval('s')::int`)).toEqual([65_537]);
+    expect(await check()).toBeNull();
+
+    // A skip that is declined keeps no lock.
+    await client.query('BEGIN');
+    expect(await column(`SELECT multimaster.skip_to('s', '[65537,65540)', 200000)`)).toEqual([false]);
+    expect((await user.query(lock)).rowCount).toBe(1);
+    await Promise.all([client.query('ROLLBACK'), user.end()]);
+  });
+
   it('takes over what was there, can be repeated, and leaves it as it was', async () => {
     await uninstallCatalog(client);
     expect(await column(`SELECT 1 FROM pg_namespace WHERE nspname = 'multimaster'`)).toEqual([]);

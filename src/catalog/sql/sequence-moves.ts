@@ -85,14 +85,17 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.skip_to(relation regclass, block numrange, place numeric) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  now record := multimaster.sequence_now(relation);
+  now record;
   cache bigint := (SELECT s.seqcache FROM pg_sequence s WHERE s.seqrelid = relation);
   target bigint;
   seen record;
   most numeric;
 BEGIN
+  -- Others see the new position at once, but the new run only after the commit. The lock makes claim() wait for that.
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
+  now := multimaster.sequence_now(relation);
   IF (place > now.next AND block @> now.next AND ${hasMargin('block', 'cache')}) IS NOT TRUE THEN
-    RETURN false;
+    RAISE SQLSTATE 'MM000';
   END IF;
   target := now.sign * (place - now.step);
   SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began, pg_sequence_last_value(relation) AS last,
@@ -104,6 +107,9 @@ BEGIN
     RAISE EXCEPTION 'sequence % may have passed the end of its block', relation USING ERRCODE = '55P03';
   END IF;
   RETURN true;
+-- This releases the lock, because the caller may now wait for transactions that need it.
+EXCEPTION WHEN SQLSTATE 'MM000' THEN
+  RETURN false;
 END
 $function$;
 
