@@ -6,3 +6,11 @@ export function deadline(milliseconds: number, reason: string): { readonly passe
   });
   return { passed, clear: () => clearTimeout(timer) };
 }
+
+/** Resolves with `otherwise` if the result takes more than so many milliseconds. `result` must not reject. */
+export function withTimeout<Result>(result: Promise<Result>, milliseconds: number, otherwise: Result): Promise<Result> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, milliseconds, otherwise).unref();
+    void result.then(resolve).finally(() => clearTimeout(timer));
+  });
+}

@@ -1,11 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { HandoverMessage } from '../cluster/messages.ts';
+import { withTimeout } from '../runtime/deadline.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import { TokenBucket } from '../runtime/token-bucket.ts';
 import type { ClaimWriter } from './claim-writer.ts';
 
 /** Milliseconds after which a statement runs with the node's reserve instead. */
-const PATIENCE = 2000;
+export const PATIENCE = 2000;
 /** The front may have passed its block on to a third node. */
 const ATTEMPTS = 3;
 /** Milliseconds for a statement that has just been allowed to run to reach nextval(). */
@@ -96,7 +97,7 @@ export class Handovers {
   #ask(database: string, { sequence, node }: Front): Promise<boolean> {
     const id = ++this.#lastId;
     const answer = new Promise<boolean>((resolve) => this.#answers.set(id, resolve));
-    const isDone = withPatience(answer, false).finally(() => this.#answers.delete(id));
+    const isDone = withTimeout(answer, PATIENCE, false).finally(() => this.#answers.delete(id));
     const key = JSON.stringify([database, sequence]);
     const started = isDone.then(async () => {
       await sleep(HEAD_START);
@@ -121,12 +122,4 @@ export class Handovers {
     });
     send(from, { t: 'block-answer', id, isDone: claims?.told !== undefined });
   }
-}
-
-/** Resolves with `otherwise` if the result takes too long. */
-export function withPatience<Result>(result: Promise<Result>, otherwise: Result): Promise<Result> {
-  return new Promise((resolve) => {
-    const timer = setTimeout(resolve, PATIENCE, otherwise).unref();
-    void result.then(resolve).finally(() => clearTimeout(timer));
-  });
 }

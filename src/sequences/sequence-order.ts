@@ -1,8 +1,9 @@
 import type { SequenceFronts } from '../ports/schema.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
+import { withTimeout } from '../runtime/deadline.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { ClaimWriter } from './claim-writer.ts';
-import { Handovers, withPatience, type HandoversOptions } from './handovers.ts';
+import { Handovers, PATIENCE, type HandoversOptions } from './handovers.ts';
 
 /** Milliseconds from a change of blocks until this node checks whether it should move ahead. */
 const DELAY = 350;
@@ -44,7 +45,7 @@ export class SequenceOrder implements SequenceFronts {
   }
 
   fetch(database: string, targets: readonly string[]): Promise<void> {
-    return withPatience(this.#fetch(database, targets), undefined);
+    return withTimeout(this.#fetch(database, targets), PATIENCE, undefined);
   }
 
   async #fetch(database: string, targets: readonly string[]): Promise<void> {

@@ -170,6 +170,20 @@ describe('sequences', () => {
     expect((await ids(1))[0]).toBeGreaterThan(32_868);
   });
 
+  it.each(['READ COMMITTED', 'REPEATABLE READ'])('have a new block when a %s commit needs one', async (level) => {
+    await ids(1);
+    const [taken] = await ids(2);
+    const superuser = new pg.Client(Object.assign(new URL(cluster.node(1).uri), { username: 'postgres' }).href);
+    await superuser.connect();
+    // In one Query, the last statement follows the commit without delay.
+    const results = await superuser.query<{ end: number }>(`BEGIN ISOLATION LEVEL ${level};
+      INSERT INTO t (v) SELECT count(nextval('t_id_seq')) FROM generate_series(1, 25000); COMMIT;
+      SELECT upper(held)::int AS end FROM multimaster.sequence_block
+      WHERE sequence = 't_id_seq'::regclass AND node = 1`);
+    await superuser.end();
+    expect([results].flat().at(-1)?.rows[0].end).toBeGreaterThan(taken);
+  });
+
   it('move to a new block while a transaction that has used them is open', async () => {
     const [, [taken]] = await Promise.all([ids(1), ids(2)]);
     const open = new pg.Client({ connectionString: cluster.node(1).uri });

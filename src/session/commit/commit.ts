@@ -16,7 +16,7 @@ import { dueListening, listenAndHear } from '../features/listening.ts';
 import { parkingRefusal } from '../features/parking-refusal.ts';
 import { cursorRefusal } from '../features/read-only-cursors.ts';
 import { reportToken } from '../features/reads.ts';
-import { settleClaims } from '../features/sequences.ts';
+import { renewBlocks, settleClaims } from '../features/sequences.ts';
 import { admitSerializable } from '../features/serializable.ts';
 import { tellSharedObjects } from '../features/shared-objects.ts';
 import { applyOnCommit, isOnCommitDue } from '../features/temporary-tables.ts';
@@ -186,7 +186,9 @@ function* probeAgain(
     if (error !== undefined) return yield* abortWith(context, style, failureOf(context, error));
   }
   const claimed = result.type !== 'inconclusive';
-  return yield* commitTransaction(context, style, sendFullProbe(context, style, { claimed }));
+  const failure = yield* commitTransaction(context, style, sendFullProbe(context, style, { claimed }));
+  if (result.type === 'sequences') yield* renewBlocks(context, result.claims);
+  return failure;
 }
 
 /** True if the replay is likely to lock tables, so that the timeouts are read while SET LOCAL still applies. */

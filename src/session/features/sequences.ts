@@ -1,5 +1,6 @@
 import type { SequenceClaims } from '../../catalog/sequence-message.ts';
 import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
+import { withTimeout } from '../../runtime/deadline.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { errorResponse, readErrorFields } from '../../wire/backend-messages.ts';
 import { answered, awaited } from '../context.ts';
@@ -7,6 +8,9 @@ import type { Context, Procedure } from '../context.ts';
 import type { Style } from '../backend/injected.ts';
 import { failureOf, abortWith, rollBack } from '../commit/rollback.ts';
 import type { CommitError } from '../commit/rollback.ts';
+
+/** Milliseconds after which a client gets the result of its commit, although a renewal is still in progress. */
+const RENEWAL_WAIT = 2000;
 
 /** The question of the probe; undefined where nobody would tell the others. */
 export function claimExpression({ ddl, transaction }: Context): string | undefined {
@@ -21,15 +25,22 @@ export function* settleClaims(context: Context, style: Style, claims: SequenceCl
   if (lost !== undefined) {
     context.noteLoss();
     yield* rollBack(context, style);
-    yield* extended(context, due);
+    // The next attempt needs the new values.
+    yield* awaited(context, extend(context, due));
     context.valuesLost = true;
     return errorResponse(valuesLost(lost));
   }
   const failed = told === undefined ? undefined : yield* sendClaims(context, style, told);
-  if (failed !== undefined) return yield* abortWith(context, style, failureOf(context, failed));
-  // Enough values are left, so the commit does not wait for more.
-  for (const relation of due) void context.ddl.sequences?.extend(context.database, relation);
-  return undefined;
+  return failed === undefined ? undefined : yield* abortWith(context, style, failureOf(context, failed));
+}
+
+/**
+ * Renews the blocks that are nearly used up, after the transaction has released its locks. The client waits, because
+ * its next transactions could otherwise pass the end of a block before the renewal has its turn.
+ */
+export function* renewBlocks(context: Context, { due, apart }: SequenceClaims): Procedure {
+  const relations = [...due, ...apart.map((claim) => claim.apart)];
+  if (relations.length > 0) yield* awaited(context, withTimeout(extend(context, relations), RENEWAL_WAIT, undefined));
 }
 
 /** Has the proxy claim the values that the transaction cannot claim itself. */
@@ -55,16 +66,9 @@ function* sendClaims(context: Context, style: Style, claims: string): Procedure<
   return told.failed;
 }
 
-/** Waits until the sequences have new values, so that the next attempt finds them. */
-function* extended(context: Context, due: readonly number[]): Procedure {
-  const { ddl, database, wake } = context;
-  let left = due.length;
-  for (const relation of due)
-    void ddl.sequences?.extend(database, relation).then(() => {
-      left -= 1;
-      wake();
-    });
-  while (left > 0) yield;
+/** Resolves when the sequences have new values, or when that has failed. */
+async function extend({ ddl: { sequences }, database }: Context, relations: readonly number[]): Promise<void> {
+  if (sequences !== undefined) await Promise.all(relations.map((relation) => sequences.extend(database, relation)));
 }
 
 const UNIQUE_VIOLATION = '23505';
