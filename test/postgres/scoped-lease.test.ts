@@ -206,6 +206,18 @@ describe.each([0, 2])('scopes of the write lease, with %i workers', (workers) =>
     expect((await update).rowCount).toBe(0);
   });
 
+  it('lets 102 workers hold a job each at the same time', async () => {
+    await c.on(1, 'INSERT INTO token SELECT id, id FROM generate_series(1, 102) id');
+    const clients = await Promise.all(Array.from({ length: 102 }, (_, at) => begun(NODES[at % 3])));
+    const take = 'SELECT id FROM token ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED';
+    const jobs = await Promise.all(
+      clients.map(async (client) => (await client.query<{ id: number }>(take)).rows[0].id),
+    );
+    expect(new Set(jobs).size).toBe(102);
+    await Promise.all(clients.map((client, at) => client.query(`DELETE FROM token WHERE id = ${jobs[at]}; COMMIT`)));
+    expect(await c.rows('TABLE token')).toEqual([]);
+  });
+
   it('hands out each job once by single statements whose results are too large for a retry', async () => {
     const take = `DELETE FROM account WHERE id = (SELECT id FROM account LIMIT 1 FOR UPDATE SKIP LOCKED)
       RETURNING id, repeat('x', 300000)`;

@@ -39,6 +39,10 @@ export const LEASE_MUTATIONS: readonly Mutation[] = [
     edits: [[`${CLAIMS}/claim-table.ts`, 'if (!queues.leads(earlier.entry.claim.gid, claim.gid)) return earlier;', '']],
   },
   {
+    name: 'grants a scope between two rounds although another node holds it',
+    edits: [[`${CLAIMS}/claim-table.ts`, ' || request.conflicts.size > 0', '']],
+  },
+  {
     name: 'lets statements on two nodes wait for one stand-in',
     edits: [[`${CLAIMS}/passing.ts`, 'queues ? Infinity :', 'queues ? 0 :']],
   },

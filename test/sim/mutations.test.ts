@@ -21,6 +21,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['keeps the migration of a dead node pending', 'liveness'],
   ['lets statements on two nodes wait for one stand-in', 'lease', 13],
   ['gives up a new key for stand-ins', 'lease', 2],
+  ['grants a scope between two rounds although another node holds it', 'lease', 2],
   ['salvages without naming what is in doubt', 'salvage'],
   ['counts the vote of a removed node', 'liveness', 4],
   ['excludes every member when one has stopped', 'blame'],

@@ -17,7 +17,7 @@ export interface SimSettings {
   readonly everywhere: number;
   /** Share of transactions that wait for the write lease. */
   readonly leased: number;
-  readonly lease: { readonly slice: number; readonly patience: number };
+  readonly lease: { readonly slice: number; readonly patience: number; readonly pairCost?: number };
   /** Share of SERIALIZABLE transactions. */
   readonly serializable: number;
   /** Share of transactions that their sessions hold, as PostgreSQL does not prepare them. */
@@ -88,6 +88,6 @@ export function drawSettings(rng: Rng): SimSettings {
     held: rng.pick([0, 0.05, 0.3]),
     twoPhase: rng.pick([0, 0, 0.05, 0.3]),
     leased: rng.pick([0, 0, 0.5, 1]),
-    lease: { slice: rng.pick([5, 40]), patience: rng.pick([100, 200]) },
+    lease: { slice: rng.pick([5, 40]), ...rng.pick([{ patience: 100 }, { patience: 200, pairCost: 4 }]) },
   };
 }

@@ -91,7 +91,7 @@ export class Arbiter {
       const members = this.#view.members();
       for (const node of this.#reporters.keys()) if (!members.has(node)) this.#forget(node, now);
       const reporters = [...members.keys()].map((node) => this.#reporter(node, now));
-      if (reporters.every(({ isKnown }) => isKnown)) this.#table.decide(this.#view.waits(), now);
+      if (reporters.every(({ isKnown }) => isKnown)) this.#table.decide(this.#view.waits, now);
       if (this.#table.hasRequests) for (const node of members.keys()) this.#refresh(node, now);
     }
     for (const [to, { rulings, wantsAll }] of this.#outbox) {

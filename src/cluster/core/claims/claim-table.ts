@@ -19,6 +19,13 @@ export interface ClaimSettings extends LongSettings {
 }
 
 const MOST_BLOCKERS = 8;
+/**
+ * Milliseconds that rounds are charged for each pair of transactions that they compare. That is several times what a
+ * comparison takes, so the thread has time for heartbeats and commits however many transactions wait.
+ */
+const PAIR_COST = 0.004;
+/** Milliseconds of such charges that delay no round. */
+const CREDIT = 10;
 
 interface Entry extends Holder {
   readonly node: NodeId;
@@ -59,6 +66,9 @@ export class ClaimTable {
   readonly #rule: (node: NodeId, ruling: Ruling) => void;
   readonly #entries = new Map<Gid, Entry>();
   readonly #requests = new Map<Entry, Request>();
+  /** The requests since the last call of `decide`. */
+  readonly #arrivals: Request[] = [];
+  #nextRoundAt = -Infinity;
   #isPressing = false;
 
   constructor(settings: ClaimSettings, rule: (node: NodeId, ruling: Ruling) => void) {
@@ -70,7 +80,7 @@ export class ClaimTable {
     return this.#requests.size > 0;
   }
 
-  /** True if the last round has left a request that may be granted within milliseconds, without any message. */
+  /** True if a request may be granted within milliseconds, without any message. */
   get isPressing(): boolean {
     return this.#isPressing && this.hasRequests;
   }
@@ -83,6 +93,7 @@ export class ClaimTable {
     const claim = { ...reported };
     const known = this.#entries.get(claim.gid);
     const entry = known ?? { node, claim, times, changedAt: now, granted: undefined, orderedAt: -Infinity };
+    const holdsSame = known !== undefined && areSame(known.claim.held, claim.held);
     if (entry.claim.request !== claim.request || claim.wanted === undefined) this.#requests.delete(entry);
     this.#entries.set(claim.gid, entry);
     entry.claim = claim;
@@ -95,13 +106,14 @@ export class ClaimTable {
       entry.times.asked = times.asked;
       this.#enqueue(entry, claim.wanted, now);
     }
-    for (const request of this.#requests.values()) compare(request, entry, now);
+    if (!holdsSame) for (const request of this.#requests.values()) compare(request, entry, now);
   }
 
   #enqueue(entry: Entry, wanted: readonly Scope[], now: number): void {
     const explainedAt = entry.times.asked;
     const request: Request = { entry, wanted, conflicts: new Map(), rival: undefined, stuckAt: [], explainedAt };
     this.#requests.set(entry, request);
+    this.#arrivals.push(request);
     for (const holder of this.#entries.values()) compare(request, holder, now);
   }
 
@@ -118,8 +130,24 @@ export class ClaimTable {
     }
   }
 
-  /** `onServers`: the waits that the nodes have reported. */
-  decide(onServers: readonly Wait[], now: number): void {
+  /** `onServers` returns the waits that the nodes have reported. */
+  decide(onServers: () => readonly Wait[], now: number): void {
+    const arrivals = this.#arrivals.splice(0);
+    if (now >= this.#nextRoundAt) return this.#considerAll(onServers(), now);
+    this.#isPressing = true;
+    for (const request of arrivals) if (this.#isUnrelated(request)) this.#grant(request.entry, now);
+  }
+
+  /** True if the request is open, and other nodes neither hold nor want its scopes. It then needs no round. */
+  #isUnrelated(request: Request): boolean {
+    if (this.#requests.get(request.entry) !== request || request.conflicts.size > 0) return false;
+    return [...this.#requests.values()].every(
+      (other) => other.entry.node === request.entry.node || meeting(other, request) === Overlap.none,
+    );
+  }
+
+  #considerAll(onServers: readonly Wait[], now: number): void {
+    this.#nextRoundAt = Math.max(this.#nextRoundAt, now - CREDIT);
     const requests = [...this.#requests.values()].sort((a, b) => a.entry.times.asked - b.entry.times.asked);
     const round: Round = {
       now,
@@ -131,6 +159,10 @@ export class ClaimTable {
     };
     this.#isPressing = false;
     for (const request of requests) this.#consider(request, round);
+  }
+
+  #charge(pairs: number): void {
+    this.#nextRoundAt += pairs * (this.#settings.lease.pairCost ?? PAIR_COST);
   }
 
   *#waits(onServers: readonly Wait[], withRivals: boolean): Iterable<Wait> {
@@ -147,10 +179,12 @@ export class ClaimTable {
     const { slice, patience } = this.#settings.lease;
     const { gid, isUrgent } = entry.claim;
     const open = new Map<Entry, Verdict>();
+    const holders = conflicts.size;
+    this.#charge(holders + 1);
     for (const [holder, conflict] of conflicts) {
       const isBlocked = round.blocked.has(holder.claim.gid);
       const isCycle = (isBlocked || this.#requests.has(holder)) && round.waits.leads(holder.claim.gid, gid);
-      const verdict = judge(conflict, holder, { now, slice, patience, isUrgent, isCycle, isBlocked });
+      const verdict = judge(conflict, holder, { now, slice, patience, holders, isUrgent, isCycle, isBlocked });
       if (verdict !== 'pass') open.set(holder, verdict);
       if (verdict === 'early') this.#isPressing ||= conflict.locks === Overlap.possible || isOfQueue(conflict);
       else if (verdict === 'wait') this.#isPressing ||= now - holder.changedAt < slice;
@@ -199,6 +233,7 @@ export class ClaimTable {
     let isFirst = true;
     for (const earlier of requests) {
       if (earlier === request) break;
+      if (earlier.entry.node !== node) this.#charge(1);
       if (!this.#requests.has(earlier.entry) || !this.#precedes(earlier, request, now)) continue;
       if (!queues.leads(earlier.entry.claim.gid, claim.gid)) return earlier;
       isFirst = false;
@@ -244,6 +279,9 @@ function compare({ entry, wanted, conflicts }: Request, holder: Entry, now: numb
   if (conflict === undefined) conflicts.delete(holder);
   else conflicts.set(holder, conflict);
 }
+
+const areSame = (a: readonly Scope[], b: readonly Scope[]): boolean =>
+  a === b || JSON.stringify(a) === JSON.stringify(b);
 
 const meeting = (a: Request, b: Request): Overlap =>
   a.entry.claim.database === b.entry.claim.database ? overlapOfAll(a.wanted, b.wanted) : Overlap.none;

@@ -94,6 +94,8 @@ export interface LeaseSettings {
   readonly slice: number;
   /** How long a transaction that makes no progress keeps it then. */
   readonly patience: number;
+  /** Replaces PAIR_COST (claim-table.ts), so that the simulator's few transactions delay rounds too. */
+  readonly pairCost?: number;
 }
 
 /** The patience is this many times shorter where waiting is unlikely to be of use. */

@@ -37,6 +37,8 @@ export interface Holder {
 
 export interface Circumstances extends LeaseSettings {
   readonly now: number;
+  /** How many transactions the request conflicts with. */
+  readonly holders: number;
   readonly isUrgent: boolean;
   /** The holder waits for the requester, directly or through others. */
   readonly isCycle: boolean;
@@ -82,7 +84,11 @@ function isDue(conflict: Conflict, { claim, times }: Holder, circumstances: Circ
   const { now, slice, patience, isUrgent } = circumstances;
   const { locks, keys, since } = conflict;
   const idle = now - times.active;
-  if (isOfQueue(conflict)) return idle >= PAUSE * slice || now - since >= patience / HASTE;
+  if (isOfQueue(conflict)) {
+    // Many workers take longer to finish, and so do their stand-ins.
+    const workers = isUrgent ? 1 : circumstances.holders;
+    return idle >= workers * PAUSE * slice || now - since >= patience * Math.min(workers / HASTE, 1);
+  }
   // Stand-ins will hardly end such a wait, and would slow a cluster that is merely busy.
   if (locks === Overlap.certain && !isUrgent)
     return (claim.wanted === undefined && idle >= patience) || now - since >= ENDURANCE * patience;

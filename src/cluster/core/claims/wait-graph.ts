@@ -1,34 +1,59 @@
 import type { Wait } from '../long-transactions.ts';
 
-/** Tells who waits for whom through any number of others. It reads the waits when it is first asked. */
+/** A set of transactions, with one bit for each. */
+type Bits = Int32Array;
+
+const add = (bits: Bits, index: number): void => void (bits[index >> 5] |= 1 << index);
+const has = (bits: Bits, index: number): boolean => (bits[index >> 5] & (1 << index)) !== 0;
+
+/**
+ * Tells who waits for whom through any number of others. It reads the waits when it is first asked. In a queue, every
+ * worker may wait for every worker of the other nodes, so a search follows 32 waits at a time.
+ */
 export class WaitGraph {
   readonly #waits: Iterable<Wait>;
-  #holders: Map<string, Wait[]> | undefined;
-  readonly #reached = new Map<string, Set<string>>();
+  readonly #indexes = new Map<string, number>();
+  #holders: readonly Bits[] | undefined;
+  readonly #reached: (Bits | undefined)[] = [];
 
   constructor(waits: Iterable<Wait>) {
     this.#waits = waits;
   }
 
   leads(waiter: string, holder: string): boolean {
-    return (this.#reached.get(waiter) ?? this.#search(waiter)).has(holder);
-  }
-
-  #search(start: string): Set<string> {
     this.#holders ??= this.#read();
-    const reached = new Set([start]);
-    for (const waiter of reached) for (const [, holder] of this.#holders.get(waiter) ?? []) reached.add(holder);
-    this.#reached.set(start, reached);
-    return reached;
+    const from = this.#indexes.get(waiter);
+    const to = this.#indexes.get(holder);
+    if (from === undefined || to === undefined) return waiter === holder;
+    return has((this.#reached[from] ??= search(this.#holders, from)), to);
   }
 
-  #read(): Map<string, Wait[]> {
-    const byWaiter = new Map<string, Wait[]>();
-    for (const wait of this.#waits) {
-      const known = byWaiter.get(wait[0]);
-      if (known === undefined) byWaiter.set(wait[0], [wait]);
-      else known.push(wait);
-    }
-    return byWaiter;
+  #read(): Bits[] {
+    const lists: number[][] = [];
+    const indexOf = (name: string): number => {
+      const index = this.#indexes.get(name) ?? lists.push([]) - 1;
+      this.#indexes.set(name, index);
+      return index;
+    };
+    for (const [waiter, holder] of this.#waits) lists[indexOf(waiter)].push(indexOf(holder));
+    return lists.map((holders) => {
+      const bits = new Int32Array(Math.ceil(lists.length / 32));
+      for (const holder of holders) add(bits, holder);
+      return bits;
+    });
   }
+}
+
+function search(holders: readonly Bits[], start: number): Bits {
+  const reached = new Int32Array(holders[start].length);
+  const waiters = [start];
+  add(reached, start);
+  for (const waiter of waiters) {
+    for (let word = 0; word < reached.length; word++) {
+      let found = holders[waiter][word] & ~reached[word];
+      reached[word] |= found;
+      for (; found !== 0; found &= found - 1) waiters.push(32 * word + 31 - Math.clz32(found & -found));
+    }
+  }
+  return reached;
 }

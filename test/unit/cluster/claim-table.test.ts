@@ -1,0 +1,89 @@
+import fc from 'fast-check';
+import { describe, expect, it } from 'vitest';
+import { ClaimTable } from '../../../src/cluster/core/claims/claim-table.ts';
+import type { Claim, Ruling } from '../../../src/cluster/core/claims/claim.ts';
+import { WaitGraph } from '../../../src/cluster/core/claims/wait-graph.ts';
+import type { Gid, NodeId } from '../../../src/runtime/ids.ts';
+import type { Scope } from '../../../src/sql/core/scopes.ts';
+
+const SETTINGS = { self: 1 as NodeId, resendAfter: 500, heartbeatTimeout: 2000, lease: { slice: 40, patience: 1000 } };
+const IDLE = { database: '', backend: 1, request: 1, running: undefined, isLong: false, isUrgent: false };
+const queue = (table: string): Scope => ({
+  table,
+  mode: 'update',
+  equalities: [],
+  isExact: false,
+  policy: 'skip locked',
+});
+
+/** A queue in which so many workers of node 1 have a job, and as many of node 2 want one. */
+function queueOf(workers: number) {
+  const rulings: Ruling[] = [];
+  const table = new ClaimTable(SETTINGS, (_node, ruling) => rulings.push(ruling));
+  const report = (node: number, gid: string, held: Scope[], wanted?: Scope[]): void => {
+    const claim: Claim = { ...IDLE, gid: gid as Gid, held, wanted, standIns: 'none' };
+    table.update(node as NodeId, claim, { began: 0, asked: 0, active: 0 }, 0);
+  };
+  for (let at = 0; at < workers; at++) report(1, `holder ${at}`, [queue('job')]);
+  for (let at = 0; at < workers; at++) report(2, `waiter ${at}`, [], [queue('job')]);
+  let rounds = 0;
+  const waits = () => {
+    rounds++;
+    return [];
+  };
+  /** Decides once in each millisecond, and returns the number of rounds so far. */
+  const run = (from: number, until: number): number => {
+    for (let now = from; now < until; now++) table.decide(waits, now);
+    return rounds;
+  };
+  const told = (type: Ruling['type']) => rulings.filter((ruling) => ruling.type === type).map(({ gid }) => gid);
+  return { table, report, run, told };
+}
+
+describe('the table of claims', () => {
+  it('makes fewer rounds the more transactions wait for each other', () => {
+    expect([10, 100, 300].map((workers) => queueOf(workers).run(0, 500))).toEqual([500, 13, 2]);
+  });
+
+  it('grants between two rounds only what other nodes neither hold nor want', () => {
+    const { report, run, told } = queueOf(100);
+    run(0, 1);
+    report(1, 'wanted', [], [queue('job')]);
+    report(2, 'unrelated', [], [queue('other')]);
+    report(1, 'sender', [queue('mail')]);
+    report(2, 'held', [], [queue('mail')]);
+    expect([run(1, 2), told('grant')]).toEqual([1, ['unrelated']]);
+  });
+
+  it('makes up for a delayed round without another message', () => {
+    const { table, run, told } = queueOf(100);
+    run(0, 1);
+    for (const gid of table.gidsOf(1 as NodeId)) table.end(gid, 1);
+    expect([run(1, 2), table.isPressing]).toEqual([1, true]);
+    run(2, 50);
+    expect(told('grant')).toHaveLength(100);
+  });
+
+  it.each([1, 8])('gives %i workers a quarter of a slice each before it recalls them', (workers) => {
+    const { run, told } = queueOf(workers);
+    run(0, 10 * workers);
+    expect(told('recall')).toEqual([]);
+    run(10 * workers, 10 * workers + 1);
+    expect(told('recall')).toHaveLength(workers);
+  });
+});
+
+describe('a graph of waits', () => {
+  it('leads to exactly the transactions that a chain of waits reaches', () => {
+    const names = Array.from({ length: 80 }, (_, at) => String(at));
+    const name = fc.constantFrom(...names);
+    fc.assert(
+      fc.property(fc.array(fc.tuple(name, name), { maxLength: 200, size: 'max' }), name, (waits, start) => {
+        const reached = new Set([start]);
+        for (const one of reached) for (const [waiter, holder] of waits) if (waiter === one) reached.add(holder);
+        const graph = new WaitGraph(waits);
+        expect(new Set(names.filter((other) => graph.leads(start, other)))).toEqual(reached);
+      }),
+    );
+  });
+});
