@@ -109,6 +109,19 @@ describe('stand-ins', () => {
     expect([await pids(HOLDING), await locked()]).toEqual([[pid], [2]]);
   });
 
+  it('keep all sessions of a burst, and then use only some of them', async () => {
+    const sessions = pool.standInSessions;
+    const burst = await Promise.all(Array.from({ length: 12 }, () => sessions.take()));
+    for (const session of burst) sessions.keep(session);
+    const used = new Set<number>();
+    for (let round = 0; round < 24; round++) {
+      const session = await sessions.take();
+      used.add(session.pid);
+      sessions.keep(session);
+    }
+    expect([burst.filter(({ isClosed }) => isClosed).length, used.size]).toEqual([0, 8]);
+  });
+
   it.each(['job', 'owned'])('change places with the apply session, across schema changes of %s', async (table) => {
     const seen = new Set<number>();
     for (let round = 0; round < 4; round++) {

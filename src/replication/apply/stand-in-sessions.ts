@@ -1,7 +1,8 @@
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { ApplySession } from './apply-session.ts';
 
-const MOST_SPARES = 8;
+/** Only so many of the newest spare sessions take turns, so that the others are closed after a burst. */
+const ROTATION = 8;
 /** Milliseconds after which a spare session is closed. */
 const IDLE = 3000;
 
@@ -18,7 +19,7 @@ export async function roomForStandIns(control: ControlClient): Promise<number> {
   return (await control.ask<{ room: number }>(ROOM)).rows[0].room;
 }
 
-/** Opens the sessions of one database's stand-ins, and keeps a few for the next ones. */
+/** Opens the sessions of one database's stand-ins, and keeps them for the next ones. */
 export class StandInSessions {
   readonly #connect: () => Promise<ApplySession>;
   readonly #room: () => Promise<number>;
@@ -36,7 +37,7 @@ export class StandInSessions {
   /** Rejects if there is no spare session, and the server has too few free connections. */
   async take(): Promise<ApplySession> {
     // The oldest comes first, because a query for lock waits may just have seen the newest in its former transaction.
-    for (const [session, idle] of this.#spares) {
+    for (const [session, idle] of [...this.#spares].slice(-ROTATION)) {
       clearTimeout(idle);
       this.#spares.delete(session);
       if (!session.isClosed) return session;
@@ -54,7 +55,6 @@ export class StandInSessions {
 
   /** Takes a session that has neither an origin nor a transaction. */
   keep(session: ApplySession): void {
-    if (this.#spares.size >= MOST_SPARES) return session.end();
     const close = (): void => {
       this.#spares.delete(session);
       session.end();
