@@ -58,6 +58,7 @@ import { ENSURE_SECRET, SEAL } from './sql/seal.ts';
 import { SECOND_RUN } from './sql/second-run.ts';
 import { SEQUENCE_BLOCKS } from './sql/sequence-blocks.ts';
 import { SEQUENCE_BOUNDS } from './sql/sequence-bounds.ts';
+import { SEQUENCE_CONVERSION } from './sql/sequence-conversion.ts';
 import { SEQUENCE_DUMP } from './sql/sequence-dump.ts';
 import { INSTALLING, SEQUENCE_MOVES } from './sql/sequence-moves.ts';
 import { SEQUENCE_ORDER } from './sql/sequence-order.ts';
@@ -67,6 +68,7 @@ import { SETVAL } from './sql/setval.ts';
 import { SESSION_STATE } from './sql/session-state.ts';
 import { SHARED_OBJECTS } from './sql/shared-objects.ts';
 import { SUBSCRIPTIONS } from './sql/subscriptions.ts';
+import { TABLE_INFO } from './sql/table-info.ts';
 import { TABLE_OWNER } from './sql/table-owner.ts';
 import { TEMPORARY_FUNCTIONS } from './sql/temporary-functions.ts';
 import { TEMPORARY_TABLES } from './sql/temporary-tables.ts';
@@ -104,6 +106,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SETVAL,
   SEQUENCES,
   SEQUENCE_BLOCKS,
+  SEQUENCE_CONVERSION,
   SEQUENCE_BOUNDS,
   SEQUENCE_MOVES,
   SEQUENCE_RENEWAL,
@@ -131,6 +134,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SUBSCRIPTIONS,
   WAIVED_CHECKS,
   REPLAY_AS,
+  TABLE_INFO,
   PARTITION_MOVES,
   SECOND_RUN,
   WRITING_FUNCTIONS,

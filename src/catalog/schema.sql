@@ -994,6 +994,15 @@ BEGIN
 END
 $function$;
 
+-- Not those that were made before all nodes could read of blocks. The session that makes one says how, also for the other nodes.
+CREATE OR REPLACE FUNCTION multimaster.is_in_blocks(relation regclass) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (
+    coalesce(current_setting('multimaster.sequences', true), '') = 'blocks'
+    OR EXISTS (SELECT FROM multimaster.sequence_run v WHERE v.sequence = relation))
+$function$;
+
+-- ==== SEQUENCE_CONVERSION: install
 -- A sequence that counted in steps (sequences.ts) is again as its owner declared it.
 CREATE OR REPLACE FUNCTION multimaster.leave_steps(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -1009,9 +1018,8 @@ BEGIN
 END
 $function$;
 
--- Takes sequences over that count in steps, one node after the other. First each node says how far it goes with its own steps, which is as far as it has come
--- and some more. When all have, any of them begins the sequence anew behind that, in blocks. Answers what the other nodes have to be told; null where
--- there is nothing to do for now.
+-- Each node first reports a limit for its steps, a little beyond its position. When all have, any node restarts the
+-- sequence in blocks beyond the highest limit. Returns the message for the other nodes, or null if there is none.
 CREATE OR REPLACE FUNCTION multimaster.take_over_steps(nodes integer[]) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $function$
 DECLARE
@@ -1056,18 +1064,12 @@ BEGIN
   ON CONFLICT (sequence, node) DO UPDATE SET held = excluded.held;
   PERFORM multimaster.note_run(relation, lowest);
   UPDATE multimaster.sequence_run k
-  SET (quiet_low, quiet_high) = (CASE WHEN now.sign > 0 THEN lowest ELSE 1 - until END, CASE WHEN now.sign > 0 THEN until - 1 ELSE -lowest END)
+  SET (quiet_low, quiet_high) = (
+    CASE WHEN now.sign > 0 THEN lowest ELSE 1 - until END,
+    CASE WHEN now.sign > 0 THEN until - 1 ELSE -lowest END)
   WHERE k.sequence = relation;
   RETURN multimaster.told_values(relation, ARRAY[own], false);
 END
-$function$;
-
--- Not those that were made before all nodes could read of blocks. The session that makes one says how, also for the other nodes.
-CREATE OR REPLACE FUNCTION multimaster.is_in_blocks(relation regclass) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (
-    coalesce(current_setting('multimaster.sequences', true), '') = 'blocks'
-    OR EXISTS (SELECT FROM multimaster.sequence_run v WHERE v.sequence = relation))
 $function$;
 
 -- ==== SEQUENCE_BOUNDS: install
@@ -3916,6 +3918,173 @@ BEGIN
   PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE TRIGGER %I', relation, t.tgname))
   FROM pg_trigger t
   WHERE t.tgrelid = relation AND t.tgenabled = 'A' AND t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc;
+END
+$function$;
+
+-- ==== TABLE_INFO: install
+-- Returns null if there is no such table. "inserted" are the columns that an INSERT will name, or null.
+CREATE OR REPLACE FUNCTION multimaster.table_info(schema_name name, table_name name, inserted name[]) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+DECLARE
+  relation oid := (
+    SELECT c.oid FROM pg_class c
+    WHERE c.relname = table_name AND c.relnamespace = (SELECT n.oid FROM pg_namespace n WHERE n.nspname = schema_name));
+  keys json;
+BEGIN
+  IF EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'f') THEN
+    keys := (
+  SELECT json_agg(json_build_object(
+    'oid', k.oid,
+    'name', k.conname,
+    'columns', (
+  SELECT json_agg(a.attname ORDER BY u.n) FROM unnest(k.conkey) WITH ORDINALITY u(attnum, n)
+  JOIN pg_attribute a ON a.attrelid = k.conrelid AND a.attnum = u.attnum),
+    'parentSchema', pn.nspname,
+    'parent', p.relname,
+    'parentPartitioned', p.relkind = 'p',
+    'parentAccess', (
+  SELECT json_build_object(
+    'name', '"' || replace(s.nspname, '"', '""') || '"' || '.' || '"' || replace(p.relname, '"', '""') || '"',
+    'owner', r.rolname,
+    'ownerId', r.oid,
+    'isOfSuperuser', r.rolsuper,
+    'superusers', ARRAY(SELECT u.oid FROM pg_authid u WHERE u.rolsuper ORDER BY u.oid),
+    'hasCode', multimaster.has_user_code(p.oid, NULL::name[]),
+    'needsView', NOT multimaster.may_write(r.rolname, p.oid, '{SELECT,INSERT,UPDATE,DELETE}'),
+    'columns', NULL::name[],
+    'types', multimaster.type_names_of(p.oid))
+  FROM pg_authid r, pg_namespace s
+  WHERE r.oid = p.relowner AND s.oid = p.relnamespace),
+    'parentColumns', (
+  SELECT json_agg(a.attname ORDER BY u.n) FROM unnest(k.confkey) WITH ORDINALITY u(attnum, n)
+  JOIN pg_attribute a ON a.attrelid = k.confrelid AND a.attnum = u.attnum),
+    'parentOperators', (
+  SELECT json_agg((
+  SELECT format('OPERATOR(%I.%s)', n.nspname, o.oprname)
+  FROM pg_operator o JOIN pg_namespace n ON n.oid = o.oprnamespace WHERE o.oid = u.op) ORDER BY u.n) FROM unnest(k.conpfeqop) WITH ORDINALITY u(op, n)),
+    'childOperators', (
+  SELECT json_agg((
+  SELECT format('OPERATOR(%I.%s)', n.nspname, o.oprname)
+  FROM pg_operator o JOIN pg_namespace n ON n.oid = o.oprnamespace WHERE o.oid = u.op) ORDER BY u.n) FROM unnest(k.conffeqop) WITH ORDINALITY u(op, n)),
+    'period', to_jsonb(k) @> '{"conperiod": true}'
+  ))
+  FROM pg_constraint k
+  JOIN pg_class p ON p.oid = k.confrelid
+  JOIN pg_namespace pn ON pn.oid = p.relnamespace
+  -- A partitioned parent has one more constraint per partition, of the same child: the root's is enough.
+  LEFT JOIN pg_constraint root ON root.oid = k.conparentid AND root.conrelid = k.conrelid
+  WHERE k.conrelid = relation AND k.contype = 'f' AND root.oid IS NULL AND NOT to_jsonb(k) @> '{"conenforced": false}'
+    -- ALTER TABLE ... DISABLE TRIGGER ALL
+    AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
+      AND t.tgenabled = 'D' AND t.tgfoid = '"RI_FKey_check_ins"'::regproc));
+  END IF;
+  RETURN (SELECT json_build_object(
+    'oid', c.oid,
+    'access', (
+  SELECT json_build_object(
+    'name', '"' || replace(s.nspname, '"', '""') || '"' || '.' || '"' || replace(c.relname, '"', '""') || '"',
+    'owner', r.rolname,
+    'ownerId', r.oid,
+    'isOfSuperuser', r.rolsuper,
+    'superusers', ARRAY(SELECT u.oid FROM pg_authid u WHERE u.rolsuper ORDER BY u.oid),
+    'hasCode', multimaster.has_user_code(c.oid, inserted),
+    'needsView', NOT multimaster.may_write(r.rolname, c.oid, '{SELECT,INSERT,UPDATE,DELETE}'),
+    'columns', inserted,
+    'types', multimaster.type_names_of(c.oid))
+  FROM pg_authid r, pg_namespace s
+  WHERE r.oid = c.relowner AND s.oid = c.relnamespace),
+    'columns', (
+  SELECT json_agg(json_build_object(
+    'name', a.attname,
+    'type', format_type(a.atttypid, a.atttypmod),
+    'base', CASE WHEN t.typtype = 'd' THEN (
+  WITH RECURSIVE below (type, modifier, domain) AS (
+    SELECT a.atttypid, a.atttypmod, NULL::oid
+    UNION ALL SELECT t.typbasetype, t.typtypmod, t.oid FROM below b JOIN pg_type t ON t.oid = b.type
+    WHERE t.typtype = 'd'
+  )
+  SELECT format_type(b.type, b.modifier) FROM below b JOIN pg_type t ON t.oid = b.type
+  WHERE t.typtype <> 'd' AND EXISTS (
+      SELECT FROM below d JOIN pg_constraint k ON k.contypid = d.domain WHERE (NOT k.convalidated OR k.conbin::pg_catalog.text ~ '[{](SQLVALUEFUNCTION|COERCEVIAIO) ' OR EXISTS (
+  SELECT FROM pg_catalog.regexp_matches(k.conbin::pg_catalog.text, ':(?:op)?funcid ([0-9]+)', 'g') m
+  JOIN pg_catalog.pg_proc p ON p.oid = m[1]::pg_catalog.oid WHERE p.provolatile <> 'i' OR p.oid >= 16384)))) END,
+    'bare', CASE WHEN t.typtype = 'd' THEN (
+  WITH RECURSIVE below (type, modifier, domain) AS (
+    SELECT a.atttypid, a.atttypmod, NULL::oid
+    UNION ALL SELECT t.typbasetype, t.typtypmod, t.oid FROM below b JOIN pg_type t ON t.oid = b.type
+    WHERE t.typtype = 'd'
+  )
+  SELECT format_type(b.type, b.modifier) FROM below b JOIN pg_type t ON t.oid = b.type
+  WHERE t.typtype <> 'd') END,
+    'generated', a.attgenerated <> '',
+    'computed', (
+      SELECT json_build_object('expression', pg_get_expr(g.adbin, g.adrelid), 'from', (
+        SELECT coalesce(json_agg(f.attname ORDER BY f.attnum), '[]') FROM pg_attribute f
+        WHERE f.attrelid = g.adrelid AND f.attnum <> g.adnum AND EXISTS (
+          SELECT FROM pg_depend d WHERE d.classid = 'pg_attrdef'::regclass AND d.objid = g.oid
+            AND d.refclassid = 'pg_class'::regclass AND d.refobjid = f.attrelid AND d.refobjsubid = f.attnum)))
+      FROM pg_attrdef g WHERE a.attgenerated = 's' AND g.adrelid = a.attrelid AND g.adnum = a.attnum),
+    'identityAlways', a.attidentity = 'a',
+    'unique', EXISTS (
+      SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique AND i.indexprs IS NULL
+        AND i.indpred IS NULL AND a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1])),
+    'indexed', EXISTS (SELECT FROM (
+  SELECT u.attnum, u.n, u.opclass, i.indisreplident, i.indisprimary
+  FROM pg_index i
+  JOIN pg_class ic ON ic.oid = i.indexrelid
+  JOIN pg_am am ON am.oid = ic.relam AND am.amname = 'btree',
+  ROWS FROM (unnest(i.indkey::int2[]), unnest(i.indclass::oid[]))
+    WITH ORDINALITY u(attnum, opclass, n)
+  WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL AND u.opclass IS NOT NULL) x WHERE x.attnum = a.attnum AND x.n = 1),
+    'equals', (
+      SELECT (
+  SELECT format('OPERATOR(%I.%s)', n.nspname, o.oprname)
+  FROM pg_operator o JOIN pg_namespace n ON n.oid = o.oprnamespace WHERE o.oid = ao.amopopr)
+      FROM (
+  SELECT u.attnum, u.n, u.opclass, i.indisreplident, i.indisprimary
+  FROM pg_index i
+  JOIN pg_class ic ON ic.oid = i.indexrelid
+  JOIN pg_am am ON am.oid = ic.relam AND am.amname = 'btree',
+  ROWS FROM (unnest(i.indkey::int2[]), unnest(i.indclass::oid[]))
+    WITH ORDINALITY u(attnum, opclass, n)
+  WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL AND u.opclass IS NOT NULL) x
+      JOIN pg_opclass oc ON oc.oid = x.opclass
+      JOIN pg_amop ao ON ao.amopfamily = oc.opcfamily AND ao.amopstrategy = 3
+        AND ao.amoplefttype = oc.opcintype AND ao.amoprighttype = oc.opcintype
+      WHERE x.attnum = a.attnum ORDER BY x.indisreplident DESC, x.indisprimary DESC, x.n LIMIT 1),
+    'array', CASE WHEN t.typtype IN ('b', 'e', 'r', 'm') AND t.typdelim = ',' AND t.typarray <> 0
+      THEN format_type(t.typarray, -1) END
+  ) ORDER BY a.attnum)
+  FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+  WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped),
+    'foreignKeys', keys,
+    'uncheckedConstraint', (
+      SELECT min(k.conname::text) 
+  FROM pg_constraint k JOIN pg_trigger t ON t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
+  WHERE k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x') AND k.condeferrable AND t.tgenabled NOT IN ('A', 'R')),
+    'deferrable', EXISTS (SELECT 
+  FROM pg_constraint k JOIN pg_trigger t ON t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
+  WHERE k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x') AND k.condeferrable),
+    'isView', c.relkind = 'm',
+    'isPartitioned', c.relkind = 'p',
+    'root', CASE WHEN c.relispartition THEN pg_partition_root(c.oid)::oid END,
+    'beforeInsert', EXISTS (
+    SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgtype & 7 = 7
+      AND NOT (t.tgfoid = 'multimaster.on_identity'::pg_catalog.regproc)),
+    'beforeUpdate', EXISTS (
+    SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgtype & 19 = 19
+      AND NOT (t.tgfoid = 'multimaster.on_identity'::pg_catalog.regproc)),
+    'hasTriggers', EXISTS (
+      SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal AND t.tgenabled IN ('A', 'R')
+        AND NOT coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false)),
+    'hasChecksums', EXISTS (
+      SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND (t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.on_generated'))),
+    'callsFunctions', c.relchecks > 0
+  OR EXISTS (SELECT FROM pg_attribute a
+    WHERE a.attrelid = c.oid AND (a.attgenerated <> '' OR a.atttypid >= 16384))
+  OR EXISTS (SELECT FROM pg_index i
+    WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
+  )::text FROM pg_class c WHERE c.oid = relation);
 END
 $function$;
 

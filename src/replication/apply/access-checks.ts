@@ -1,8 +1,9 @@
+import { reachesAllRows } from '../../catalog/sql/table-info.ts';
 import { isSuperuser } from '../../catalog/sql/superuser.ts';
 import { SCHEMA_NAMES, TYPE_NAMES } from '../../catalog/sql/user-code.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Statement } from './statements.ts';
-import { nameArray, needsOwner, reachesAllRows, type TableAccess } from './table-access.ts';
+import { nameArray, needsOwner, type TableAccess } from './table-access.ts';
 
 /** ROW SHARE is for queries, and ROW EXCLUSIVE for writes. */
 export type TableLock = 'ROW SHARE' | 'ROW EXCLUSIVE';

@@ -23,27 +23,3 @@ export const needsOwner = ({ hasCode, isOfSuperuser }: TableAccess): boolean => 
 
 export const nameArray = (columns: readonly string[] | null): string =>
   `${columns === null ? 'NULL' : `ARRAY[${columns.map(literal).join(', ')}]`}::pg_catalog.name[]`;
-
-/** SQL: whether a role can read and write all rows of a table. */
-export const reachesAllRows = (role: string, table: string): string =>
-  `multimaster.may_write(${role}, ${table}, '{SELECT,INSERT,UPDATE,DELETE}')`;
-
-/** Both names are expressions. Every name is quoted, as in statements.ts. */
-const quoted = (name: string): string => `'"' || pg_catalog.replace(${name}, '"', '""') || '"'`;
-
-/** SQL: the TableAccess of `pg_class` row `table`, as JSON. */
-export function accessSql(table: string, columns: readonly string[] | null): string {
-  return `(
-  SELECT pg_catalog.json_build_object(
-    'name', ${quoted('s.nspname')} || '.' || ${quoted(`${table}.relname`)},
-    'owner', r.rolname,
-    'ownerId', r.oid,
-    'isOfSuperuser', r.rolsuper,
-    'superusers', ARRAY(SELECT u.oid FROM pg_catalog.pg_authid u WHERE u.rolsuper ORDER BY u.oid),
-    'hasCode', multimaster.has_user_code(${table}.oid, ${nameArray(columns)}),
-    'needsView', NOT ${reachesAllRows('r.rolname', `${table}.oid`)},
-    'columns', ${nameArray(columns)},
-    'types', multimaster.type_names_of(${table}.oid))
-  FROM pg_catalog.pg_authid r, pg_catalog.pg_namespace s
-  WHERE r.oid = ${table}.relowner AND s.oid = ${table}.relnamespace)`;
-}
