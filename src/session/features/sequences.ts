@@ -40,7 +40,13 @@ export function* settleClaims(context: Context, style: Style, claims: SequenceCl
  */
 export function* renewBlocks(context: Context, { due, apart }: SequenceClaims): Procedure {
   const relations = [...due, ...apart.map((claim) => claim.apart)];
-  if (relations.length > 0) yield* awaited(context, withTimeout(extend(context, relations), RENEWAL_WAIT, undefined));
+  if (relations.length === 0) return;
+  const renewal = extend(context, relations).then(() => true);
+  if (yield* awaited(context, withTimeout(renewal, RENEWAL_WAIT, false))) return;
+  context.hooks.log.warn(
+    { database: context.database, sequences: relations },
+    `a commit has stopped waiting for more sequence values after ${RENEWAL_WAIT} ms`,
+  );
 }
 
 /** Has the proxy claim the values that the transaction cannot claim itself. */
