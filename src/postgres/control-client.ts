@@ -30,11 +30,11 @@ export class ControlClient extends pg.Client {
     });
     // If an idle connection breaks, the next query fails. A caller that needs to know sooner adds its own listener.
     this.on('error', () => undefined);
-    // When that fails the connection is lost, which the next question is answered with.
-    this.once('connect', () => void beginOwnSession(this).catch(() => undefined));
-    if (keepalive === undefined) return;
     const { connection } = this as unknown as { connection: { stream: Socket } & NodeJS.EventEmitter };
-    connection.once('connect', () => tuneSocket(connection.stream, keepalive));
+    // A session without its pinned settings must not be used.
+    const fail = (error: unknown): void => void connection.stream.destroy(asPgError(error));
+    this.once('connect', () => void beginOwnSession(this).catch(fail));
+    if (keepalive !== undefined) connection.once('connect', () => tuneSocket(connection.stream, keepalive));
   }
 
   /** Connects with the first question. A failure is an `error` of the connection, too. */

@@ -87,3 +87,13 @@ it('simultaneous queries of a control connection run in turn, without a warning 
   await control.end();
   expect(warn).not.toHaveBeenCalled();
 });
+
+it('a control connection that cannot pin its settings fails with the cause', async () => {
+  const server = await startPostgres();
+  onTestFinished(() => server.stop());
+  const { host, port } = server;
+  await (await server.connect()).query('CREATE ROLE app LOGIN; REVOKE EXECUTE ON FUNCTION set_config FROM PUBLIC');
+  const control = new ControlClient({ host, port, user: 'app', database: 'postgres', applicationName: 'test' });
+  control.defer();
+  await expect(control.ask('SELECT')).rejects.toMatchObject({ sqlstate: '42501' });
+});
