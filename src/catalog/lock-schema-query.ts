@@ -1,5 +1,5 @@
 import type { Role } from '../sql/scopes/schema.ts';
-import { HARMLESS_LIBRARIES } from './reach.ts';
+import { HARMLESS_LIBRARIES, IS_VOLATILE } from './reach.ts';
 
 /** The rows of a query as JSON, in which an oid would be a string and an int8 is a number. */
 const rows = (query: string): string => `(SELECT coalesce(pg_catalog.json_agg(r), '[]') FROM (${query}) r)`;
@@ -89,7 +89,7 @@ ${rows(`
   SELECT p.oid::int8, n.nspname AS schema, proname AS name, l.lanname AS language,
     CASE WHEN l.lanname IN ('sql', 'plpgsql') THEN prosrc ELSE '' END AS body, prokind = 'a' AS "isAggregate",
     l.lanname IN ('c', 'internal') AND prokind <> 'a' AND prorettype <> 'pg_catalog.trigger'::regtype
-      AND (provolatile <> 'v' OR coalesce(probin, '') = ANY ('{${HARMLESS_LIBRARIES}}')) AS "isHarmless",
+      AND (NOT ${IS_VOLATILE} OR coalesce(probin, '') = ANY ('{${HARMLESS_LIBRARIES}}')) AS "isHarmless",
     coalesce((SELECT typtype IN ('c', 'p') FROM pg_catalog.pg_type t WHERE t.oid = proargtypes[0]), false)
       AS "takesRow",
     pg_catalog.concat(prosqlbody, proargdefaults, (

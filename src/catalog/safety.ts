@@ -2,6 +2,7 @@ import type { ClientBase } from 'pg';
 import { mayNameByOid, mentionsLocks, releasesWhatItTakes, wordsOf, type HiddenLocks } from '../sql/advisory.ts';
 import { migrates, type Routine } from '../sql/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
+import { IS_VOLATILE } from './reach.ts';
 import { RememberedAnswers } from './remembered-answers.ts';
 import { DEFERRED_MAKERS } from './sql/held.ts';
 import { DEFERS_TRIGGERS } from './sql/last-look.ts';
@@ -58,7 +59,7 @@ SELECT p.oid::int8::float8 AS oid, p.proname AS name,
     SELECT FROM pg_catalog.pg_aggregate a JOIN pg_catalog.pg_proc f
       ON f.oid IN (a.aggtransfn, a.aggfinalfn, a.aggcombinefn, a.aggserialfn, a.aggdeserialfn, a.aggmtransfn, a.aggminvtransfn, a.aggmfinalfn)
     WHERE a.aggfnoid = p.oid AND f.provolatile = 'v' AND f.oid >= 16384
-  ) ELSE p.provolatile = 'v' END AS volatile,
+  ) ELSE ${IS_VOLATILE} END AS volatile,
   CASE WHEN p.provolatile <> 'v' AND l.lanname NOT IN ('c', 'internal') THEN
     pg_catalog.concat(${CALLED}, ' ', p.prosrc) END AS body
 FROM pg_catalog.pg_proc p

@@ -21,6 +21,7 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
       CREATE FUNCTION s.slyer() RETURNS int LANGUAGE sql STABLE AS 'SELECT s.sly(1)';
       CREATE FUNCTION s.modern() RETURNS bigint LANGUAGE sql STABLE RETURN nextval('q');
       CREATE FUNCTION s.dynamic(c text) RETURNS int LANGUAGE plpgsql STABLE AS 'DECLARE r int; BEGIN EXECUTE c INTO r; RETURN r; END';
+      CREATE FUNCTION effect() RETURNS void LANGUAGE internal STABLE AS 'pg_stat_reset';
       CREATE FUNCTION "Quoted"() RETURNS int LANGUAGE sql AS 'SELECT 1';
       CREATE FUNCTION mixed(int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT $1';
       CREATE FUNCTION mixed(text) RETURNS int LANGUAGE sql VOLATILE AS 'SELECT 1';
@@ -81,7 +82,7 @@ describe.each(BOTH_VERSIONS)('function safety on $name', ({ postgresBin: bin }) 
     const safety = await loadSafety(client);
     const sorted = (names: ReadonlySet<string>): string[] => [...names].sort();
     expect(sorted(safety.volatileNames)).toEqual([
-      ...['Quoted', 'agg', 'dynamic', 'mixed', 'modern', 'sly', 'slyer', 'step', 'wild', 'wild2'],
+      ...['Quoted', 'agg', 'dynamic', 'effect', 'mixed', 'modern', 'sly', 'slyer', 'step', 'wild', 'wild2'],
     ]);
     expect(sorted(safety.volatileOperators)).toEqual(['###']);
     expect(sorted(safety.volatileTypes)).toEqual(['checked']);
