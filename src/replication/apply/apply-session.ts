@@ -19,6 +19,7 @@ import { ReplayRole } from './role.ts';
 import { scanForSessions, sessionsOf } from './session-messages.ts';
 import type { SignedStatements } from './signed-statements.ts';
 import type { TableCache } from './statements.ts';
+import { PLAN_LOOKUP } from './table-info.ts';
 import { divergence, TransactionReplay } from './transaction-replay.ts';
 import { WaivedChecks } from './waived-checks.ts';
 
@@ -137,10 +138,16 @@ export class ApplySession {
     // The script of an extension may read the value that search_path would be reset to, as that of PostGIS does.
     const settings = { ...APPLY_SETTINGS, [SLOT]: slotOf(undefined), search_path: undefined };
     const connection = await connectForText({ ...options.connection, settings });
-    if (origin !== undefined) {
-      await options.holdOrigin(connection, origin);
-      // The slot moves with the origin, so RESET ALL in such a script must not bring it back.
-      await connection.query(`SET ${SLOT} = ${slotOf(origin)}`);
+    try {
+      if (origin === undefined) await connection.query(PLAN_LOOKUP);
+      else {
+        await options.holdOrigin(connection, origin);
+        // The slot moves with the origin, so RESET ALL in such a script must not bring it back.
+        await connection.query(`SET ${SLOT} = ${slotOf(origin)}`);
+      }
+    } catch (error) {
+      connection.end();
+      throw error;
     }
     return new ApplySession(options, connection, origin);
   }

@@ -1,3 +1,4 @@
+import { availableParallelism } from 'node:os';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { ApplySession } from './apply-session.ts';
 
@@ -19,7 +20,10 @@ export async function roomForStandIns(control: ControlClient): Promise<number> {
   return (await control.ask<{ room: number }>(ROOM)).rows[0].room;
 }
 
-/** Opens the sessions of one database's stand-ins, and keeps them for the next ones. */
+/**
+ * Opens the sessions of one database's stand-ins, and keeps them for the next ones. Starting a session takes much
+ * processor time, and dozens that start together would leave none for the proxy. So only `atOnce` start together.
+ */
 export class StandInSessions {
   readonly #connect: () => Promise<ApplySession>;
   readonly #room: () => Promise<number>;
@@ -28,20 +32,39 @@ export class StandInSessions {
   /** The requests of a burst share one query. */
   #asking: Promise<{ left: number }> | undefined;
   #opening = 0;
+  #freeTurns: number;
+  readonly #waiting: (() => void)[] = [];
 
-  constructor(connect: () => Promise<ApplySession>, room: () => Promise<number>) {
+  constructor(connect: () => Promise<ApplySession>, room: () => Promise<number>, atOnce = 2 * availableParallelism()) {
+    this.#freeTurns = atOnce;
     this.#connect = connect;
     this.#room = room;
   }
 
   /** Rejects if there is no spare session, and the server has too few free connections. */
   async take(): Promise<ApplySession> {
+    const spare = this.#takeSpare();
+    if (spare !== undefined) return spare;
+    if (this.#freeTurns-- <= 0) await new Promise<void>((resolve) => this.#waiting.push(resolve));
+    try {
+      return this.#takeSpare() ?? (await this.#open());
+    } finally {
+      this.#freeTurns += 1;
+      this.#waiting.shift()?.();
+    }
+  }
+
+  #takeSpare(): ApplySession | undefined {
     // The oldest comes first, because a query for lock waits may just have seen the newest in its former transaction.
     for (const [session, idle] of [...this.#spares].slice(-ROTATION)) {
       clearTimeout(idle);
       this.#spares.delete(session);
       if (!session.isClosed) return session;
     }
+    return undefined;
+  }
+
+  async #open(): Promise<ApplySession> {
     const room = await (this.#asking ??= this.#ask().finally(() => (this.#asking = undefined)));
     if (room.left-- <= 0) throw new Error('the remaining connections of PostgreSQL are reserved for clients');
     this.#opening += 1;

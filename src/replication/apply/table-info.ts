@@ -99,6 +99,9 @@ async function loadWriters(connection: ServerConnection, schema: string, name: s
   return { ofCheck, other };
 }
 
+/** A session's first lookup makes the plans, which is most of its cost. This one does that, and locks no user table. */
+export const PLAN_LOOKUP = `SELECT multimaster.table_info('pg_catalog', 'pg_am', NULL)`;
+
 /**
  * Looks a table up over the apply session's own connection, so that DDL of the transaction in progress is seen.
  * `columns` are those that an INSERT will name, if there can be one.
