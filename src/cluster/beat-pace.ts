@@ -46,6 +46,11 @@ export class BeatPace {
     return this.isAsleep && now - this.#at >= this.#longest * NEARLY;
   }
 
+  /** True if the timer should have sent a beat by now. A long turn of the event loop delays every timer. */
+  isOverdue(now: number): boolean {
+    return now - this.#at >= this.#longest + this.#interval;
+  }
+
   /** Something has happened, which may have to be followed up soon. */
   wake(): void {
     this.#quiet = 0;

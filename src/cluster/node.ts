@@ -132,9 +132,15 @@ export class ClusterNode implements LocalNode {
   }
 
   #tick(): void {
-    const { core } = this;
-    const { raft, links, data, commits } = this.#options;
     const now = performance.now();
+    this.#beat(now);
+    this.step({ type: 'tick', now, wall: Date.now() });
+    this.#options.commits?.tick(now);
+  }
+
+  #beat(now: number): void {
+    const { core } = this;
+    const { raft, links, data } = this.#options;
     const state = {
       committed: core.committed,
       epoch: core.epoch,
@@ -149,8 +155,6 @@ export class ClusterNode implements LocalNode {
       voters: nodeNames(this.#options.countedVoters?.() ?? this.#options.settings.voters),
     };
     if (this.#beats.isDue(state, now)) links.broadcast({ t: 'beat', clock: this.clock.next(), ...state });
-    this.step({ type: 'tick', now, wall: Date.now() });
-    commits?.tick(now);
   }
 
   /** This node's messages reach the peer from now on, which knows nothing of it yet. */
@@ -168,8 +172,10 @@ export class ClusterNode implements LocalNode {
     try {
       let next: NodeEvent | undefined;
       while ((next = this.#events.shift()) !== undefined) {
+        const now = performance.now();
+        if (this.#ticker !== undefined && this.#beats.isOverdue(now)) this.#beat(now);
         let isRefused = false;
-        for (const effect of this.core.step(next, performance.now())) {
+        for (const effect of this.core.step(next, now)) {
           if (effect.type !== 'append') this.#perform(effect);
           else if (!isRefused) isRefused = !this.#append(effect);
         }

@@ -80,6 +80,7 @@ export interface LocalNode {
 
 export interface PeerSender {
   send(to: NodeId, message: PeerMessage): boolean;
+  /** Writes at once, whereas `send` waits for the end of the event loop's turn. */
   broadcast(message: PeerMessage): void;
   sendBulk(to: NodeId, message: BulkMessage): Promise<boolean>;
 }

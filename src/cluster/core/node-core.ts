@@ -555,7 +555,7 @@ export class NodeCore {
   #onMessage(from: NodeId, message: PeerMessage): void {
     switch (message.t) {
       case 'beat':
-        this.#proposals.duties?.onBeat(from, message, this.#now);
+        this.#proposals.duties?.onBeat(from, message, this.#instant);
         return this.#onCommittedElsewhere(from, message.committed);
       case 'announce': {
         const { gid, members, database, dependsOn } = message;

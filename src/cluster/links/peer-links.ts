@@ -239,6 +239,10 @@ class Outgoing {
     return true;
   }
 
+  sendNow(message: PeerMessage): void {
+    if (this.send(message)) this.#writer?.flush();
+  }
+
   /**
    * Sends and waits until the kernel has room again. False when the link is down, or broke meanwhile; never rejects for
    * that.
@@ -363,7 +367,7 @@ export class PeerLinks {
   }
 
   broadcast(message: PeerMessage): void {
-    for (const link of this.#control.values()) link.send(message);
+    for (const link of this.#control.values()) link.sendNow(message);
   }
 
   sendBulk(to: NodeId, message: BulkMessage): Promise<boolean> {

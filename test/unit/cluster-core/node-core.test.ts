@@ -163,6 +163,17 @@ test('a snapshot that hides commits keeps the node out until a donor has told of
   expect(story.core.committed).toBe(4);
 });
 
+test("a member's silence begins when its heartbeat arrives, not at the leader's last tick", () => {
+  const story = new Story().join();
+  story.admit(2);
+  story.step({ type: 'leadership', leader: one, term: 2, ready: true });
+  const beat = { t: 'beat', clock: 1, committed: logIndex(0), epoch: epoch(2), postgres: true } as const;
+  story.core.step({ type: 'message', from: two, message: { ...beat, bypassed: false } }, 400);
+  const excludes = (after: number) =>
+    story.tick(after).some((effect) => effect.type === 'append' && effect.command.type === 'exclude');
+  expect([300, 300, 300, 300, 100].map(excludes)).toEqual([false, false, false, false, true]);
+});
+
 test('a leader whose entry Raft refused takes proposals again', () => {
   const story = new Story().join();
   story.step({ type: 'leadership', leader: one, term: 2, ready: true });

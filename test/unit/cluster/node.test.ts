@@ -1,5 +1,5 @@
 import pino from 'pino';
-import { describe, expect, it } from 'vitest';
+import { describe, expect, it, onTestFinished, vi } from 'vitest';
 import { Donor } from '../../../src/cluster/donor.ts';
 import { LocalData } from '../../../src/cluster/local-data.ts';
 import { ClusterNode } from '../../../src/cluster/node.ts';
@@ -47,9 +47,10 @@ function setUp({ isBulkUp = true } = {}) {
     readHistory: () => Promise.resolve({ pieces: [], end: true }),
     forgetHistory: note('forget'),
   };
+  const broadcast = vi.fn();
   const links = {
     send: () => true,
-    broadcast: () => undefined,
+    broadcast,
     sendBulk: (to: NodeId, message: BulkMessage) => {
       note('bulk')(to, message);
       return Promise.resolve(isBulkUp);
@@ -94,7 +95,7 @@ function setUp({ isBulkUp = true } = {}) {
       needed: () => undefined,
     }),
   });
-  return { node, done };
+  return { node, done, broadcast };
 }
 
 /** Lets promises that are settled already have their effect. */
@@ -121,6 +122,23 @@ describe('a node to which a transaction is announced', () => {
     expect(node.core.state).toBe('joining');
     node.onMessage(peer, announce('while it joins'));
     expect(done).toEqual([['apply', gid, 'app', { type: 'inline', data: Buffer.from('while it joins') }]]);
+  });
+});
+
+describe('a node whose timers are late', () => {
+  it('sends heartbeats while it handles events, until it is stopped', () => {
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(0);
+    onTestFinished(() => clock.mockRestore());
+    const { node, broadcast } = setUp();
+    const beatsAt = (now: number) => {
+      clock.mockReturnValue(now);
+      node.step({ type: 'wake' });
+      return broadcast.mock.calls.length;
+    };
+    node.start();
+    const running = [1999, 2000, 2001, 4000].map(beatsAt);
+    node.stop();
+    expect([...running, beatsAt(9000)]).toEqual([1, 2, 2, 3, 3]);
   });
 });
 

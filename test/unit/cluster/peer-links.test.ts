@@ -1,7 +1,7 @@
 import net from 'node:net';
 import { once } from 'node:events';
 import pino from 'pino';
-import { afterEach, describe, expect, it, vi } from 'vitest';
+import { afterEach, describe, expect, it, onTestFinished, vi } from 'vitest';
 import { greet, receive, type LinkKind } from '../../../src/cluster/links/handshake.ts';
 import { PeerLinks, type Address } from '../../../src/cluster/links/peer-links.ts';
 import { PeerLogs, type ShownLog } from '../../../src/cluster/identity/peer-logs.ts';
@@ -83,6 +83,18 @@ describe('the links between two nodes', () => {
     await waitFor('node 2 hears node 1', () => second.heard.includes('committed'));
     expect(first.heard).toEqual([]);
     expect(first.wentBack).toEqual([]);
+  });
+
+  it('write a broadcast before the turn of the event loop ends', async () => {
+    const start = await pair();
+    const first = await start(1, { name: 'a', last: logIndex(0) }, new PeerLogs());
+    const second = await start(2, { name: 'b', last: logIndex(0) }, new PeerLogs());
+    await waitFor('both links are up', () => first.links.isUp(two) && second.links.isUp(one));
+    vi.useFakeTimers({ toFake: ['setImmediate'] });
+    onTestFinished(() => void vi.useRealTimers());
+    first.links.broadcast({ t: 'committed', index: logIndex(1) });
+    await waitFor('node 2 hears node 1', () => second.heard.length > 0);
+    expect(second.heard).toEqual(['committed']);
   });
 
   it('report a peer as stopped only when its connection has ended and its port refuses', async () => {
