@@ -119,19 +119,35 @@ export async function loadSafety(client: ClientBase, known = new RememberedAnswe
   const functions = await known.ask<FunctionRow>(FUNCTIONS, 'functions');
   const volatileNames = closeOverBodies(functions);
   const calls = await known.ask<CallRow>(CALLS, 'callers');
-  const unsafe = await unsafeFunctions(client, functions, volatileNames, calls);
-  const tainted = closeOverViews(calls, unsafe);
+  const called = await loadCalled(client, calls);
+  const tainted = closeOverViews(calls, unsafeFunctions(functions, volatileNames, called));
   return {
     volatileNames,
     volatileOperators: await namesOf(client, tainted, 'operator'),
     volatileTypes: await namesOf(client, tainted, 'type'),
     taintedRelations: await namesOf(client, tainted, 'relation'),
-    hiddenAdvisory: await loadHiddenAdvisory(client, known, calls),
+    hiddenAdvisory: await loadHiddenAdvisory(client, known, calls, called),
     migrating: (await known.ask<Routine>(LOCKING_FUNCTIONS, 'functions')).filter(migrates),
     hidesLocks: (await known.ask<{ hides: boolean }>(HIDES_LOCKS, 'functions', 'callers'))[0].hides,
     dependsOnSession: await known.sessionDependence(),
     defersTriggers: await loadDefersTriggers(client),
   };
+}
+
+interface CalledFunction {
+  readonly oid: number;
+  readonly name: string;
+  /** Decided by its schema, because the proxy replaces some built-in functions. */
+  readonly isBuiltIn: boolean;
+}
+
+const FUNCTIONS_BY_OID = `
+SELECT oid::int8::float8 AS oid, proname AS name, pronamespace = 'pg_catalog'::pg_catalog.regnamespace AS "isBuiltIn"
+FROM pg_catalog.pg_proc WHERE oid = ANY ($1::oid[])`;
+
+async function loadCalled(client: ClientBase, calls: readonly CallRow[]): Promise<CalledFunction[]> {
+  const oids = new Set(calls.filter(({ kind }) => kind !== 'relid' && kind !== 'opno').map(({ oid }) => oid));
+  return oids.size === 0 ? [] : (await client.query<CalledFunction>(FUNCTIONS_BY_OID, [[...oids]])).rows;
 }
 
 async function loadDefersTriggers(client: ClientBase): Promise<DefersTriggers> {
@@ -163,17 +179,14 @@ async function loadHiddenAdvisory(
   client: ClientBase,
   known: RememberedAnswers,
   calls: readonly CallRow[],
+  called: readonly CalledFunction[],
 ): Promise<HiddenLocks> {
   const rows = await known.ask<Routine>(LOCKING_FUNCTIONS, 'functions');
   const functions = closeOverNames(rows);
   const bodies = wholeBodies(rows, functions);
   const those = (which: (body: string) => boolean): Set<string> =>
     new Set([...bodies].filter(([, body]) => which(body)).map(([name]) => name));
-  const called = await client.query<{ oid: number; name: string }>(
-    'SELECT oid::int8::float8 AS oid, proname AS name FROM pg_catalog.pg_proc WHERE oid = ANY ($1::oid[])',
-    [[...new Set(calls.filter(({ kind }) => kind !== 'relid' && kind !== 'opno').map(({ oid }) => oid))]],
-  );
-  const locking = called.rows.filter(({ name }) => mentionsLocks(name) || functions.has(name));
+  const locking = called.filter(({ name }) => mentionsLocks(name) || functions.has(name));
   const tainted = closeOverViews(calls, new Set(locking.map(({ oid }) => `function ${oid}`)));
   return {
     functions,
@@ -254,22 +267,14 @@ function closeOverBodies(functions: readonly FunctionRow[]): Set<string> {
 }
 
 /** The object ids of functions that are unsafe, and of built-in operators in front of unsafe ones. */
-async function unsafeFunctions(
-  client: ClientBase,
+function unsafeFunctions(
   functions: readonly FunctionRow[],
   volatileNames: ReadonlySet<string>,
-  calls: readonly CallRow[],
-): Promise<Set<string>> {
-  const unsafe = new Set(functions.filter(({ name }) => volatileNames.has(name)).map(({ oid }) => `function ${oid}`));
-  const called = calls.filter(({ kind }) => kind !== 'relid' && kind !== 'opno');
-  // By schema, because the proxy replaces some built-in functions.
-  const { rows } = await client.query<{ oid: number; name: string }>(
-    `SELECT oid::int8::float8 AS oid, proname AS name FROM pg_catalog.pg_proc
-     WHERE oid = ANY ($1::oid[]) AND pronamespace = 'pg_catalog'::pg_catalog.regnamespace`,
-    [[...new Set(called.map(({ oid }) => oid))]],
-  );
-  for (const { oid, name } of rows) if (isUnsafeBuiltin(name)) unsafe.add(`function ${oid}`);
-  return unsafe;
+  called: readonly CalledFunction[],
+): Set<string> {
+  const ofUsers = functions.filter(({ name }) => volatileNames.has(name));
+  const builtIn = called.filter(({ name, isBuiltIn }) => isBuiltIn && isUnsafeBuiltin(name));
+  return new Set([...ofUsers, ...builtIn].map(({ oid }) => `function ${oid}`));
 }
 
 /** `relation 16400`, `operator …`, `type …`: whatever calls an unsafe function, or a tainted view or operator. */

@@ -17,7 +17,7 @@ const QUALIFIED = `pg_catalog.format('%I.%I', n.nspname, c.relname)`;
 
 /**
  * This reads only catalogs, so it waits for no lock. It leaves out what the role may not lock, and a name that a
- * relation in a temporary schema may hide.
+ * relation in a temporary schema may hide. OFFSET 0 keeps the plan from reading all of pg_class.
  */
 const RESOLVE = `
 WITH RECURSIVE wanted AS (
@@ -27,14 +27,14 @@ WITH RECURSIVE wanted AS (
   SELECT w.*, c.oid, c.relkind, c.relowner,
     pg_catalog.rank() OVER (PARTITION BY w.ordinality ORDER BY pg_catalog.array_position($2::name[], n.nspname))
   FROM wanted w, LATERAL (
-    SELECT * FROM pg_catalog.pg_class WHERE relname = w.name
-    UNION ALL SELECT * FROM pg_catalog.pg_class WHERE w.name = ''
+    SELECT oid, relkind, relowner, relnamespace FROM pg_catalog.pg_class WHERE relname = w.name
+    UNION ALL SELECT oid, relkind, relowner, relnamespace FROM pg_catalog.pg_class WHERE w.name = '' OFFSET 0
   ) c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
   WHERE n.nspname = w.schema OR w.schema = '' AND n.nspname = ANY ($2)
     AND pg_catalog.has_schema_privilege((SELECT oid FROM pg_catalog.pg_roles WHERE rolname = $3), n.oid, 'USAGE')
     AND NOT EXISTS (
       SELECT FROM pg_catalog.pg_class t
-      WHERE t.relname = w.name AND t.relnamespace::pg_catalog.regnamespace::text LIKE 'pg\\_temp\\_%')
+      WHERE t.relname = w.name AND t.relnamespace::pg_catalog.regnamespace::text LIKE 'pg\\_temp\\_%' OFFSET 0)
 ), locked (oid, mode, recurses, related, "constraint", place) AS (
   SELECT f.oid, f.mode, f.recurses, f.related, f."constraint", CASE WHEN f.name <> '' THEN f.ordinality END
   FROM found f JOIN pg_catalog.pg_roles r ON r.rolname = $3
@@ -55,7 +55,8 @@ WITH RECURSIVE wanted AS (
 ), held AS MATERIALIZED (SELECT locktype, relation, mode FROM pg_catalog.pg_locks WHERE pid = $4 AND granted)
 SELECT ${QUALIFIED} AS relation, l.mode, pg_catalog.min(l.place) IS NOT NULL AND c.relkind IN ('r', 'p') AS is_named,
   EXISTS (SELECT FROM held WHERE locktype <> 'virtualxid') AS holds_locks
-FROM locked l JOIN pg_catalog.pg_class c ON c.oid = l.oid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+FROM locked l, LATERAL (SELECT * FROM pg_catalog.pg_class WHERE oid = l.oid OFFSET 0) c
+JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND n.nspname NOT LIKE 'pg\\_%' AND NOT EXISTS (
   SELECT FROM held h WHERE h.relation = c.oid
     AND h.mode IN ('AccessExclusiveLock', pg_catalog.replace(pg_catalog.initcap(l.mode), ' ', '') || 'Lock'))
