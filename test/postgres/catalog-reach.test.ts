@@ -48,6 +48,7 @@ describe.each(BOTH_VERSIONS)('what statements can reach, on $name', ({ postgresB
     `${WITH_CHILD('ON UPDATE CASCADE')}; CREATE TRIGGER g ${FIRES}`,
     `${WITH_CHILD('ON DELETE SET NULL')}; CREATE TRIGGER g ${FIRES}`,
     WITH_CHILD('ON DELETE SET DEFAULT'),
+    `CREATE FUNCTION t() RETURNS void LANGUAGE internal STABLE AS 'pg_stat_reset'`,
     'CREATE AGGREGATE t(int) (SFUNC = int4pl, STYPE = int)',
   ])('is anything by a name behind which code may run: %s', async (sql) => {
     expect((await reachAfter(sql))?.unbounded).toContain('t');

@@ -8,6 +8,7 @@ import { checkWorkers } from '../../src/cli/check/extensions.ts';
 import type { Config } from '../../src/config/schema.ts';
 import { DEBIAN_BIN, has } from '../support/programs.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
+import { waitFor } from '../support/wait-for.ts';
 
 const PACKAGES = ['cron', 'partman', 'postgis-3', 'repack'] as const;
 /** pg_cron starts a job once a minute. */
@@ -111,6 +112,12 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
   it('a swap of files from C does not commit', async () => {
     const [{ id }] = (await c.on(1, `SELECT 'bloated_pkey'::regclass::oid AS id`)).rows;
     await c.on(1, `CREATE UNIQUE INDEX index_${Number(id)} ON bloated (id)`);
+    // Until the proxy has read the catalogs again, it coordinates every call.
+    await waitFor('a stable function runs as a read', async () => {
+      const before = await c.cluster.intercepted(1, 'wrapped');
+      await c.on(1, 'SELECT repack.version()');
+      return (await c.cluster.intercepted(1, 'wrapped')) === before;
+    });
     const refusal = await c.refusal(1, `SELECT repack.repack_index_swap(${Number(id)})`);
     expect(refusal).toMatchObject({ code: '0A000', message: expect.stringContaining('change of the files') as string });
   });

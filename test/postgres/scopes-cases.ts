@@ -41,6 +41,7 @@ export const SCHEMA = `
     EXCEPTION WHEN no_data_found OR SQLSTATE '22012' THEN RAISE;
     END $$;
   CREATE FUNCTION bump(int) RETURNS int LANGUAGE sql AS 'UPDATE t SET n = $1 WHERE id = 1 RETURNING n';
+  CREATE FUNCTION effect() RETURNS void LANGUAGE internal STABLE AS 'pg_stat_reset';
   CREATE FUNCTION standard() RETURNS int RETURN bump(1);
   CREATE FUNCTION wipe() RETURNS void BEGIN ATOMIC DELETE FROM kinds; END;
   CREATE FUNCTION bumped(log) RETURNS int LANGUAGE sql AS 'SELECT bump(1)';
@@ -95,6 +96,7 @@ export const CASES: readonly (readonly [sql: string, ...scopes: string[]])[] = [
     'LOCK t',
     'TRUNCATE t',
     'EXECUTE p',
+    'SELECT effect()',
     'EXPLAIN EXECUTE p (bump(1))',
     'SELECT 1 INTO x',
     'SELECT lo_unlink(1)',

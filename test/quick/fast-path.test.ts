@@ -33,10 +33,7 @@ describe('confined transactions', () => {
     await cluster.stop();
   });
 
-  async function counted(node: number, kind: string): Promise<number> {
-    const page = await (await fetch(cluster.node(node).metrics)).text();
-    return Number(new RegExp(`intercepted_statements_total\\{kind="${kind}"\\} (\\d+)`).exec(page)?.[1] ?? 0);
-  }
+  const counted = (node: number, kind: string) => cluster.intercepted(node, kind);
 
   /** A worker reports its counts periodically: when a refusal is counted, all earlier statements of the session are. */
   async function confinedSoFar(node: number): Promise<number> {

@@ -59,6 +59,12 @@ export abstract class RunningCluster {
     return new URL('/status', witnesses[0].metrics);
   }
 
+  /** A node's value of pgmm_intercepted_statements_total. */
+  async intercepted(node: number, kind: string): Promise<number> {
+    const page = await (await fetch(this.node(node).metrics)).text();
+    return Number(new RegExp(`intercepted_statements_total\\{kind="${kind}"\\} (\\d+)`).exec(page)?.[1] ?? 0);
+  }
+
   /** What a node's proxy or PostgreSQL has logged. */
   log(id: number, of: 'proxy' | 'postgres'): string {
     const { proxyLog, postgresLog } = new PlaygroundDirectory(this.dir).node(id);
