@@ -175,7 +175,7 @@ export class ClusterNode implements LocalNode {
         const now = performance.now();
         if (this.#ticker !== undefined && this.#beats.isOverdue(now)) this.#beat(now);
         let isRefused = false;
-        for (const effect of this.core.step(next, now)) {
+        for (const effect of this.core.step(next, now, performance.nodeTiming.idleTime)) {
           if (effect.type !== 'append') this.#perform(effect);
           else if (!isRefused) isRefused = !this.#append(effect);
         }

@@ -629,6 +629,10 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [[RETURNING, 'if (!haveCome && now < awaited.until) {', 'if (!haveCome) {']],
   },
   {
+    name: 'a group waits for as long as its proxy is busy',
+    edits: [[RETURNING, 'at: now + this.#longest,', 'at: Infinity,']],
+  },
+  {
     name: 'takes a member that it has voted for for a copy',
     edits: [[PARTICIPANT, 'if (isOver || isDissolved ||', 'if (isOver ||']],
     because: 'the announcement of a group has to be overtaken by those of its members, and by a vote',

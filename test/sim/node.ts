@@ -324,7 +324,9 @@ export class SimNode implements Endpoint {
     while ((next = this.#events.shift()) !== undefined) {
       if (next.type !== 'tick') this.world.noteEvent(this, next);
       let refused = false;
-      for (const effect of this.core.step(next, this.now)) {
+      // In some runs the proxies always have other work.
+      const idle = this.world.seed % 11 === 10 ? 0 : this.now;
+      for (const effect of this.core.step(next, this.now, idle)) {
         if (effect.type !== 'append') this.#perform(effect);
         else if (!refused) refused = !this.#append(effect);
       }

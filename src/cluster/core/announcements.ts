@@ -97,16 +97,16 @@ export class Announcements {
 
   /**
    * What goes to the members next, as one; undefined when nothing is ready, or what is has to wait. `canJoin`: whether
-   * a transaction may go with others; undefined: none may. `now` in monotonic milliseconds.
+   * a transaction may go with others; undefined: none may. `now` and `idle` are those of `NodeCore.step`.
    */
-  next(canJoin: ((gid: Gid) => boolean) | undefined, now: number): readonly Gid[] | undefined {
+  next(canJoin: ((gid: Gid) => boolean) | undefined, now: number, idle = now): readonly Gid[] | undefined {
     this.#waitsUntil = undefined;
     if (this.#ready.length === 0) return undefined;
     if (canJoin === undefined || this.#hasManyConflicts) return [this.#ready.shift()!];
     const alone = this.#ready.findIndex((gid) => this.#own.get(gid)?.alone === true || !canJoin(gid));
     if (alone !== -1) return this.#ready.splice(alone, 1);
     if (this.#isHeldBack(now)) return undefined;
-    this.#waitsUntil = this.#returning.waitUntil(this.#ready.length, now);
+    this.#waitsUntil = this.#returning.waitUntil(this.#ready.length, now, idle);
     return this.#waitsUntil === undefined ? this.#takeGroup() : undefined;
   }
 
@@ -189,10 +189,10 @@ export class Announcements {
   }
 
   /** All entries up to this one are committed here. */
-  committed(index: LogIndex, now: number): void {
+  committed(index: LogIndex, now: number, idle = now): void {
     if (this.#undone.size === 0) return;
     for (const one of this.#undone) if (one <= index) this.#undone.delete(one);
-    if (this.#undone.size === 0) this.#returning.committed(now);
+    if (this.#undone.size === 0) this.#returning.committed(now, idle);
   }
 
   get(gid: Gid): Announcement | undefined {

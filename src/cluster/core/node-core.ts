@@ -79,6 +79,7 @@ export class NodeCore {
   #now = 0;
   /** Of the event in progress. */
   #instant = 0;
+  #idle = 0;
   /** For when a `wake` was asked last. */
   #wakeAt: number | undefined;
   #wall = 0;
@@ -283,10 +284,14 @@ export class NodeCore {
     );
   }
 
-  /** `now`: the clock of the ticks, read for this event, as groups are formed in less than a tick. */
-  step(event: NodeEvent, now = event.type === 'tick' ? event.now : this.#now): readonly NodeEffect[] {
+  /**
+   * `now` is the clock of the ticks, read for this event, because groups are formed in less than a tick. `idle` is a
+   * clock that runs only while the process has no work.
+   */
+  step(event: NodeEvent, now = event.type === 'tick' ? event.now : this.#now, idle = now): readonly NodeEffect[] {
     this.#effects = [];
     this.#instant = now;
+    this.#idle = idle;
     this.#leases.setTime(now);
     this.#dispatch(event);
     this.#announceReady();
@@ -658,7 +663,7 @@ export class NodeCore {
     const now = this.#instant;
     const canJoin = this.#logState.version >= GROUPS_SINCE ? (gid: Gid) => this.#coordinator.canJoin(gid) : undefined;
     let unit: readonly Gid[] | undefined;
-    while ((unit = this.#announcements.next(canJoin, now)) !== undefined) {
+    while ((unit = this.#announcements.next(canJoin, now, this.#idle)) !== undefined) {
       if (unit.length === 1) {
         this.#announcements.send(unit[0], now);
         this.#announceToAll(unit[0]);
@@ -745,7 +750,7 @@ export class NodeCore {
   #onProgress(): void {
     if (this.#state === 'recovering') return;
     const index = this.#queue.committed;
-    this.#announcements.committed(index, this.#instant);
+    this.#announcements.committed(index, this.#instant, this.#idle);
     this.#participate({ type: 'committed', index });
     this.#coordinate({ type: 'committed', node: this.#settings.self, index });
     for (const node of this.#reports.due(index)) this.#send(node, { t: 'committed', index });

@@ -1,6 +1,6 @@
 /**
  * The clients of a group are awaited for so many times as long as their group took, from its announcement to its
- * commit.
+ * commit. Only the proxy's idle time counts: clients with many statements need longer, and keep it busy meanwhile.
  */
 const WAIT = 2;
 /** Groups that go without waiting after waits in vain, at the most. */
@@ -13,6 +13,15 @@ const STREAK = 8;
 /** Of so many that are awaited, one need not come. It then loses a whole turn, as it goes with the group after. */
 const STRAGGLER = 16;
 
+interface Awaited {
+  readonly count: number;
+  readonly sentAt: number;
+  /** The earliest time at which the wait can be over. */
+  until: number;
+  /** Set when the group is committed. The wait is over at this time, or at this total idle time. */
+  end?: { readonly at: number; readonly idle: number };
+}
+
 /**
  * Clients that write without a pause come back as soon as they are answered. If the next group went without them, they
  * would take turns with it for good: each half would wait for the other's decision, and every node would do twice as
@@ -24,7 +33,7 @@ const STRAGGLER = 16;
 export class ReturningClients {
   /** Milliseconds. */
   readonly #longest: number;
-  #awaited: { readonly count: number; readonly sentAt: number; isCommitted: boolean; until: number } | undefined;
+  #awaited: Awaited | undefined;
   #hasWaited = false;
   #rest = 0;
   #resting = 0;
@@ -37,22 +46,24 @@ export class ReturningClients {
   /** What was sent at `sentAt` is decided. `count`: its transactions, and those that have been prepared since. */
   decided(count: number, sentAt: number, now: number): void {
     this.#hasWaited = false;
-    this.#awaited = this.#resting > 0 ? undefined : { count, sentAt, isCommitted: false, until: now + this.#longest };
+    this.#awaited = this.#resting > 0 ? undefined : { count, sentAt, until: now + this.#longest };
     if (this.#resting > 0) this.#resting -= 1;
   }
 
-  /** Its clients are answered. */
-  committed(now: number): void {
+  /** Its clients are answered. `idle` is the total time in which the proxy has had no work. */
+  committed(now: number, idle = now): void {
     const awaited = this.#awaited;
-    if (awaited === undefined || awaited.isCommitted) return;
-    awaited.isCommitted = true;
-    awaited.until = now + Math.min(WAIT * (now - awaited.sentAt), this.#longest);
+    if (awaited === undefined || awaited.end !== undefined) return;
+    awaited.end = { at: now + this.#longest, idle: idle + WAIT * (now - awaited.sentAt) };
+    awaited.until = now;
   }
 
   /** Until when so many transactions that are ready wait for more; undefined: they go now. */
-  waitUntil(ready: number, now: number): number | undefined {
+  waitUntil(ready: number, now: number, idle = now): number | undefined {
     const awaited = this.#awaited;
     if (awaited === undefined) return undefined;
+    const { end } = awaited;
+    if (end !== undefined && now >= awaited.until) awaited.until = Math.min(end.at, end.idle + (now - idle));
     const haveCome = ready >= awaited.count - Math.round(awaited.count / STRAGGLER);
     if (!haveCome && now < awaited.until) {
       this.#hasWaited = true;

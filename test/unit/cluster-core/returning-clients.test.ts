@@ -53,3 +53,16 @@ test('nobody is awaited for longer than the limit, whether the commit is slow or
   clients.committed(450);
   expect(clients.waitUntil(1, 450)).toBe(550);
 });
+
+test.each([
+  [1, 30],
+  [0.5, 50],
+  [0, 110],
+])('a proxy that is idle for %d of the time waits until %i ms', (share, end) => {
+  const clients = new ReturningClients(100);
+  clients.decided(2, 0, 5);
+  clients.committed(10, 10 * share);
+  let now = 10;
+  while (now < 1000 && clients.waitUntil(1, now, now * share) !== undefined) now += 1;
+  expect(now).toBe(end);
+});
