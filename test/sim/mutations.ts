@@ -633,6 +633,12 @@ export const MUTATIONS: readonly Mutation[] = [
     edits: [[RETURNING, 'at: now + this.#longest,', 'at: Infinity,']],
   },
   {
+    name: 'counts on a holder that has not confirmed its epoch',
+    edits: [[DUTIES, 'new Map(confirmed)', 'this.#overlay.members']],
+    because: 'all holders have to be recloned while a request for admission is on its way',
+    noticedBy: 'test/unit/cluster-core/leader-duties.test.ts',
+  },
+  {
     name: 'takes a member that it has voted for for a copy',
     edits: [[PARTICIPANT, 'if (isOver || isDissolved ||', 'if (isOver ||']],
     because: 'the announcement of a group has to be overtaken by those of its members, and by a vote',

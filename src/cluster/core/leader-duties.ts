@@ -1,8 +1,9 @@
 import type { LogState, Votes } from '../../commit/core/log-state.ts';
+import { hasHolderAmong, holdersAway } from '../../commit/core/parked.ts';
 import { FIRST_VERSION, PROTOCOL_VERSION } from '../../commit/core/protocol-version.ts';
 import type { LogCommand, Rejection } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
-import type { Epoch, LogIndex, NodeId } from '../../runtime/ids.ts';
+import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Beat } from '../messages.ts';
 
 /** A node that is further behind is not let in: all commits would wait until it has caught up. */
@@ -46,6 +47,8 @@ export class LeaderDuties {
   readonly #proposed: Map<string, { readonly epoch: Epoch; readonly attempt: number }>;
   /** When each member was last seen taking part properly; monotonic milliseconds. */
   readonly #lastGood: Map<NodeId, number>;
+  /** The last epoch in which each node has reported to be a member. */
+  readonly #confirmed: Map<NodeId, Epoch>;
   /** The protocol that each node said it can read, since this leader leads. */
   readonly #versions: Map<NodeId, number>;
   #born: number;
@@ -66,6 +69,7 @@ export class LeaderDuties {
     this.#checked = former === undefined ? now : former.#checked;
     this.#proposed = former === undefined ? new Map<string, never>() : former.#proposed;
     this.#lastGood = former === undefined ? new Map<NodeId, number>() : former.#lastGood;
+    this.#confirmed = former === undefined ? new Map<NodeId, Epoch>() : former.#confirmed;
     this.#versions =
       former === undefined ? new Map([[settings.self, settings.version ?? PROTOCOL_VERSION]]) : former.#versions;
   }
@@ -73,7 +77,19 @@ export class LeaderDuties {
   /** Why this command must not be appended now; undefined if it may. */
   check(command: LogCommand, votes: Votes, asOf: LogIndex): Rejection | undefined {
     if (command.type === 'admit' && this.#overlay.index - asOf > ADMIT_WITHIN) return { type: 'behind' };
-    return this.#overlay.check(command, votes, asOf, this.#settings.minimumMembers);
+    const rejection = this.#overlay.check(command, votes, asOf, this.#settings.minimumMembers);
+    return rejection ?? (command.type === 'commit' ? this.#checkHolders(command.gid) : undefined);
+  }
+
+  /**
+   * A request for admission can arrive after its node's data were replaced, and the node then ignores that epoch. So
+   * the COMMIT of a parked transaction, which has no votes, needs a holder that has confirmed its epoch.
+   */
+  #checkHolders(gid: Gid): Rejection | undefined {
+    const parked = this.#overlay.parked.get(gid);
+    if (parked === undefined) return undefined;
+    const confirmed = [...this.#overlay.members].filter(([node, epoch]) => this.#confirmed.get(node) === epoch);
+    return hasHolderAmong(parked, new Map(confirmed)) ? undefined : holdersAway(parked);
   }
 
   /**
@@ -125,12 +141,18 @@ export class LeaderDuties {
 
   onBeat(from: NodeId, beat: Beat, now: number): void {
     this.onVersion(from, beat.version);
-    if (beat.postgres && beat.epoch === this.#overlay.members.get(from)) this.#lastGood.set(from, now);
+    if (beat.postgres) this.#takesPart(from, beat.epoch, now);
   }
 
   /** This node is a working member under this epoch: nobody sends itself a beat. */
   onOwnTick(epoch: Epoch, now: number): void {
-    if (epoch === this.#overlay.members.get(this.#settings.self)) this.#lastGood.set(this.#settings.self, now);
+    this.#takesPart(this.#settings.self, epoch, now);
+  }
+
+  #takesPart(node: NodeId, epoch: Epoch, now: number): void {
+    if (epoch !== this.#overlay.members.get(node)) return;
+    this.#lastGood.set(node, now);
+    this.#confirmed.set(node, epoch);
   }
 
   /**
