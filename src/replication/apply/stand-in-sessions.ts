@@ -20,6 +20,12 @@ export async function roomForStandIns(control: ControlClient): Promise<number> {
   return (await control.ask<{ room: number }>(ROOM)).rows[0].room;
 }
 
+interface Room {
+  left: number;
+  /** The sessions that were starting. They are subtracted from `left`, although the server may have counted them. */
+  readonly opening: readonly Promise<unknown>[];
+}
+
 /**
  * Opens the sessions of one database's stand-ins, and keeps them for the next ones. Starting a session takes much
  * processor time, and dozens that start together would leave none for the proxy. So only `atOnce` start together.
@@ -30,8 +36,8 @@ export class StandInSessions {
   /** Each with the timer that closes it. */
   readonly #spares = new Map<ApplySession, NodeJS.Timeout>();
   /** The requests of a burst share one query. */
-  #asking: Promise<{ left: number }> | undefined;
-  #opening = 0;
+  #asking: Promise<Room> | undefined;
+  readonly #opening = new Set<Promise<ApplySession>>();
   #freeTurns: number;
   readonly #waiting: (() => void)[] = [];
 
@@ -66,14 +72,19 @@ export class StandInSessions {
 
   async #open(): Promise<ApplySession> {
     const room = await (this.#asking ??= this.#ask().finally(() => (this.#asking = undefined)));
-    if (room.left-- <= 0) throw new Error('the remaining connections of PostgreSQL are reserved for clients');
-    this.#opening += 1;
-    return await this.#connect().finally(() => (this.#opening -= 1));
+    if (room.left-- > 0) {
+      const session = this.#connect();
+      this.#opening.add(session);
+      return await session.finally(() => this.#opening.delete(session));
+    }
+    if (room.opening.length === 0) throw new Error('the remaining connections of PostgreSQL are reserved for clients');
+    await Promise.allSettled(room.opening);
+    return await this.#open();
   }
 
-  async #ask(): Promise<{ left: number }> {
-    const opening = this.#opening;
-    return { left: (await this.#room()) - opening };
+  async #ask(): Promise<Room> {
+    const opening = [...this.#opening];
+    return { left: (await this.#room()) - opening.length, opening };
   }
 
   /** Takes a session that has neither an origin nor a transaction. */

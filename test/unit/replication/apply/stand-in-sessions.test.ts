@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import type { ApplySession } from '../../../../src/replication/apply/apply-session.ts';
 import { StandInSessions } from '../../../../src/replication/apply/stand-in-sessions.ts';
 
-const session = (pid: number) => ({ pid, isClosed: false, end: () => undefined }) as ApplySession;
+const session = (pid: number) => ({ pid, isClosed: false, end: () => undefined }) as unknown as ApplySession;
 
 /** Four stand-ins ask for a session, and two sessions may start together. */
 async function burst() {
