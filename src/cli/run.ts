@@ -5,7 +5,7 @@ import { ConfigError, loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
 import { deadline } from '../runtime/deadline.ts';
 import { lockDirectory } from '../runtime/directory-lock.ts';
-import { letHeapGrow } from '../runtime/heap-growth.ts';
+import { tuneV8 } from '../runtime/v8-flags.ts';
 import { createLogger, type Logger } from '../runtime/log.ts';
 import { examineAccess } from '../proxy/doorkeeper.ts';
 import { installCopy } from '../proxy/operations/install-copy.ts';
@@ -53,7 +53,7 @@ export function runCommand(): Command {
  * replaced by a copy; then another one begins.
  */
 async function run(config: Config, file: string, log: Logger): Promise<void> {
-  letHeapGrow();
+  tuneV8();
   let proxy: Proxy | Witness | undefined;
   const life = { isOver: false };
   const failed = (error: Error): void => {

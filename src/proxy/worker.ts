@@ -3,7 +3,7 @@
  */
 import type { Socket } from 'node:net';
 import { SequenceMessages } from '../catalog/sequence-message.ts';
-import { letHeapGrow } from '../runtime/heap-growth.ts';
+import { tuneV8 } from '../runtime/v8-flags.ts';
 import { createLogger } from '../runtime/log.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { SessionEvent } from '../session/context.ts';
@@ -136,6 +136,6 @@ class Worker {
 
 // A terminal and a service manager signal the whole group: the core decides when sessions end.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => undefined);
-letHeapGrow();
+tuneV8();
 await loadParser();
 new Worker().start();
