@@ -38,6 +38,11 @@ export interface ResponseHandler {
   done(error: PgError | undefined): void;
 }
 
+export interface NamedStatement {
+  readonly name: string;
+  readonly text: string;
+}
+
 /** Requests that have been answered, from which on they are forgotten. */
 const COMPACT_AT = 16;
 
@@ -55,6 +60,8 @@ export class ServerConnection {
   readonly serverVersion: number;
   readonly #socket: Socket;
   readonly #direct: DirectSocket;
+  /** The names of the statements whose last execution succeeded. */
+  readonly #prepared = new Set<string>();
   #handlers: ResponseHandler[] = [];
   #head = 0;
   #error: PgError | undefined;
@@ -172,9 +179,29 @@ export class ServerConnection {
 
   /** One simple query; all rows of all its statements, values as text. */
   query(sql: string): Promise<(string | null)[][]> {
+    return this.#rowsOf(new FrontendWriter(sql.length + 64).query(sql).take());
+  }
+
+  /** Like `query`, for one statement that the server keeps prepared under its name. */
+  async execute({ name, text }: NamedStatement, values: readonly string[]): Promise<(string | null)[][]> {
+    const writer = new FrontendWriter();
+    // A request that is in progress or has failed may have prepared it.
+    if (!this.#prepared.has(name)) writer.closeStatement(name).parse(name, text);
+    const parameters = values.map((value) => Buffer.from(value));
+    try {
+      const rows = await this.#rowsOf(writer.bind(name, parameters).execute().sync().take());
+      this.#prepared.add(name);
+      return rows;
+    } catch (error) {
+      this.#prepared.delete(name);
+      throw error;
+    }
+  }
+
+  #rowsOf(request: Buffer): Promise<(string | null)[][]> {
     return new Promise((resolve, reject) => {
       const rows: (string | null)[][] = [];
-      this.request(new FrontendWriter(sql.length + 64).query(sql).take(), {
+      this.request(request, {
         message: (type, bytes, start, end) => {
           if (type === Backend.dataRow) rows.push(readDataRow(bytes.subarray(start, end)));
         },

@@ -1,7 +1,9 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { Socket } from 'node:net';
 import pg from 'pg';
-import { afterAll, beforeAll, describe, expect, it } from 'vitest';
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
+import { ServerConnection } from '../../src/postgres/connection.ts';
+import { readFacts } from '../../src/session/access/server-rules.ts';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { startSessionProxy } from './session-proxy.ts';
 import type { SessionProxy } from './session-proxy.ts';
@@ -156,6 +158,21 @@ describe.each(BOTH_VERSIONS)('whom $name lets in', ({ postgresBin: bin }) => {
     await rule('local all all scram-sha-256', 'host "/^post(gres)?$" "/^a.n$" all scram-sha-256');
     const [ann] = await same({ user: 'ann', password: 'a' }, { user: 'bob', password: 'b' });
     expect(ann.startsWith('28000')).toBe(proxy.postgres.major < 16);
+  });
+
+  it('is found by a query that is not planned again for each client', async () => {
+    const { host, port } = proxy.postgres;
+    const options = { host, port, user: 'postgres', database: 'postgres', applicationName: 'pgmm test' };
+    const connection = await ServerConnection.connect(options);
+    onTestFinished(() => connection.end());
+    const rolesOf = async (user: string): Promise<string[]> =>
+      [...(await readFacts(connection, { user, database: 'postgres', physical: false }, [])).applicant.roles].sort();
+    const odd = `o'dd\\ "é" $1`;
+    await admin.query(`CREATE ROLE ${admin.escapeIdentifier(odd)} IN ROLE ann`);
+    const expected = [['ann', 'staff'], ['bob'], [], ['ann', odd, 'staff']];
+    for (let round = 0; round < 5; round++)
+      expect(await Promise.all(['ann', 'bob', 'nobody', odd].map(rolesOf))).toEqual(expected);
+    expect(await connection.query('SELECT generic_plans >= 10 FROM pg_prepared_statements')).toEqual([['t']]);
   });
 
   it('hears of a missing database from PostgreSQL, and of one that is not coordinated only when it is let in', async () => {

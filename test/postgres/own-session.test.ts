@@ -41,6 +41,22 @@ it('nothing that a server is set to ends a connection of the proxy for its age',
   }
 });
 
+it('a named statement can be executed after it has failed, or was deallocated', async () => {
+  const server = await startPostgres();
+  onTestFinished(() => server.stop());
+  const options = { host: server.host, port: server.port, user: 'postgres', database: 'postgres' };
+  const connection = await ServerConnection.connect({ ...options, applicationName: 'pgmm test' });
+  onTestFinished(() => connection.end());
+  const divide = (by: string) => connection.execute({ name: 'divide', text: 'SELECT n / $1 FROM public.t' }, [by]);
+  await expect(divide('2')).rejects.toMatchObject({ sqlstate: '42P01' });
+  await connection.query('CREATE TABLE public.t AS SELECT 6 AS n');
+  await expect(divide('0')).rejects.toMatchObject({ sqlstate: '22012' });
+  expect(await divide('2')).toEqual([['3']]);
+  await connection.query('DEALLOCATE ALL');
+  await expect(divide('2')).rejects.toMatchObject({ sqlstate: '26000' });
+  expect(await divide('3')).toEqual([['2']]);
+});
+
 it('both kinds of connection reject with a PgError', async () => {
   const server = await startPostgres();
   const { host, port } = server;

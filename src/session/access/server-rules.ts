@@ -1,6 +1,6 @@
 import { basename } from 'node:path';
+import type { NamedStatement } from '../../postgres/connection.ts';
 import { PgError } from '../../runtime/errors.ts';
-import { literal } from '../../runtime/sql-text.ts';
 import { readBoolean } from '../../sql/transactions.ts';
 import type { Applicant, HbaRule } from './rules.ts';
 
@@ -9,6 +9,7 @@ export interface Queries {
   /** As server_version_num. */
   readonly serverVersion: number;
   query(sql: string): Promise<(string | null)[][]>;
+  execute(statement: NamedStatement, values: readonly string[]): Promise<(string | null)[][]>;
 }
 
 /** What pg_hba.conf says, and how PostgreSQL sees the proxy that asked. */
@@ -74,14 +75,34 @@ export interface Facts {
   readonly serializable: boolean;
 }
 
+const [USER, DATABASE] = ['$1::pg_catalog.text', '$2::pg_catalog.text'];
+const ROLE = `SELECT oid FROM pg_catalog.pg_authid WHERE rolname = ${USER}::pg_catalog.name`;
+
 /** The most particular setting counts, as in PostgreSQL (process_settings in postinit.c). */
-const settingOf = (name: string, user: string, database: string): string =>
+const settingOf = (name: string): string =>
   `(SELECT pg_catalog.split_part(setting, '=', 2)
     FROM pg_catalog.pg_db_role_setting s, pg_catalog.unnest(s.setconfig) setting
-    WHERE s.setrole IN (0, (SELECT oid FROM pg_catalog.pg_authid WHERE rolname = ${literal(user)}))
-      AND s.setdatabase IN (0, (SELECT oid FROM pg_catalog.pg_database WHERE datname = ${literal(database)}))
+    WHERE s.setrole IN (0, (${ROLE}))
+      AND s.setdatabase IN (0, (SELECT oid FROM pg_catalog.pg_database WHERE datname = ${DATABASE}::pg_catalog.name))
       AND pg_catalog.starts_with(setting, '${name}=')
     ORDER BY s.setrole = 0, s.setdatabase = 0 LIMIT 1)`;
+
+/** The patterns of a JSON array that match a name. PostgreSQL's regular expressions differ from JavaScript's. */
+const matching = (patterns: string, name: string): string =>
+  `(SELECT pg_catalog.json_agg(p) FROM pg_catalog.json_array_elements_text(${patterns}::pg_catalog.json) p
+    WHERE ${name} COLLATE "C" ~ pg_catalog.substr(p, 2))`;
+
+/** It runs for every new client, and its planning takes several times as long as its execution. */
+const FACTS: NamedStatement = {
+  name: 'pgmm_client_facts',
+  text: `
+    WITH RECURSIVE held(oid) AS (
+      ${ROLE}
+      UNION SELECT m.roleid FROM pg_catalog.pg_auth_members m JOIN held ON m.member OPERATOR(pg_catalog.=) held.oid)
+    SELECT ${LOADED}, (SELECT pg_catalog.json_agg(rolname) FROM held JOIN pg_catalog.pg_authid USING (oid)),
+      ${matching('$3', DATABASE)}, ${matching('$4', USER)},
+      ${settingOf('default_transaction_read_only')}, ${settingOf('default_transaction_isolation')}`,
+};
 
 /** Everything of one client that only PostgreSQL knows, in one question. */
 export async function readFacts(
@@ -89,22 +110,14 @@ export async function readFacts(
   { user, database, physical }: Pick<Applicant, 'user' | 'database' | 'physical'>,
   rules: readonly HbaRule[],
 ): Promise<Facts> {
-  const patterns = (entries: readonly string[], name: string): string =>
-    connection.serverVersion < PATTERNS_SINCE ? `'[]'` : matching(entries, name);
-  const [[loaded, roles, databasePatterns, userPatterns, readOnly, isolation]] = await connection.query(
-    `WITH RECURSIVE held(oid) AS (
-       SELECT oid FROM pg_catalog.pg_authid WHERE rolname = ${literal(user)}::pg_catalog.name
-       UNION SELECT m.roleid FROM pg_catalog.pg_auth_members m JOIN held ON m.member OPERATOR(pg_catalog.=) held.oid)
-     SELECT ${LOADED},
-       (SELECT pg_catalog.json_agg(rolname) FROM held JOIN pg_catalog.pg_authid USING (oid)),
-       ${patterns(
-         rules.flatMap(({ databases }) => databases),
-         database,
-       )}, ${patterns(
-         rules.flatMap(({ users }) => users),
-         user,
-       )}, ${settingOf('default_transaction_read_only', user, database)},
-       ${settingOf('default_transaction_isolation', user, database)}`,
+  const patterns = (column: 'databases' | 'users'): string => {
+    const entries = connection.serverVersion < PATTERNS_SINCE ? [] : rules.flatMap((rule) => rule[column]);
+    return JSON.stringify([...new Set(entries.filter((entry) => entry.startsWith('/')))]);
+  };
+  const values = [user, database, patterns('databases'), patterns('users')];
+  const [[loaded, roles, databasePatterns, userPatterns, readOnly, isolation]] = await connection.execute(
+    FACTS,
+    values,
   );
   return {
     loaded: loaded ?? '',
@@ -122,11 +135,3 @@ export async function readFacts(
 }
 
 const namesIn = (json: string | null): ReadonlySet<string> => new Set(JSON.parse(json ?? '[]') as string[]);
-
-/** Those of the entries that are regular expressions and match: PostgreSQL's are not JavaScript's. */
-function matching(entries: readonly string[], name: string): string {
-  const patterns = [...new Set(entries.filter((entry) => entry.startsWith('/')))];
-  if (patterns.length === 0) return `'[]'`;
-  const list = patterns.map((pattern) => `(${literal(pattern)})`).join(', ');
-  return `(SELECT pg_catalog.json_agg(p) FROM (VALUES ${list}) v(p) WHERE ${literal(name)} COLLATE "C" ~ pg_catalog.substr(p, 2))`;
-}

@@ -24,11 +24,10 @@ function serverWith(...lines: string[]): Queries {
   const query = (sql: string): Promise<(string | null)[][]> => {
     if (sql.includes('pg_hba_file_rules')) return Promise.resolve(rules.map((rule) => [rule]));
     if (sql.includes('inet_client_addr')) return Promise.resolve([[null, null, 'f']]);
-    if (sql.includes('rolcanlogin')) return Promise.resolve([['app'], ['postgres']]);
-    const user = /rolname = '([^']+)'/.exec(sql)?.[1];
-    return Promise.resolve([['now', JSON.stringify([user]), '[]', '[]']]);
+    return Promise.resolve([['app'], ['postgres']]);
   };
-  return { serverVersion: 180_000, query };
+  const execute: Queries['execute'] = (_, [user]) => Promise.resolve([['now', JSON.stringify([user]), '[]', '[]']]);
+  return { serverVersion: 180_000, query, execute };
 }
 
 const advise = (...lines: string[]): Promise<Advice[]> => {
