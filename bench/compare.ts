@@ -11,7 +11,7 @@ import { markdownReport, ratioToPlain, replaceBetweenMarks, SERIES, textReport }
 import type { Report, Result, Series } from './report.ts';
 import { slowDisk } from './slow-disk.ts';
 import { startStandbys } from './standbys.ts';
-import { load, startPlain, startProxies } from './targets.ts';
+import { load, startPlain, startProxies, warmUpSeconds } from './targets.ts';
 import type { Target } from './targets.ts';
 import { inTwoPhases, workload } from './workloads.ts';
 import type { Workload, WorkloadName } from './workloads.ts';
@@ -77,12 +77,13 @@ export async function compare(options: CompareOptions): Promise<void> {
     }
     await warmUp(started, pgbench, options, interrupts);
     const idle = await idleCpu(cluster);
+    const leader = await cluster.leader();
     const results: Result[] = [];
     try {
       await measureAll({ plain, cluster, standbys }, pgbench, options, interrupts, results);
     } finally {
       // What was measured before a failure is told all the same.
-      const given = { nodes, scale, seconds, repeats, applySessions, workers, slowDisk: options.slowDisk };
+      const given = { nodes, scale, seconds, repeats, applySessions, workers, leader, slowDisk: options.slowDisk };
       if (results.length > 0) tell({ conditions: on, settings: given, idle, results }, options);
     }
   } finally {
@@ -112,12 +113,12 @@ async function measureAll(
 async function warmUp(
   targets: readonly Target[],
   pgbench: Pgbench,
-  { warmUp: seconds, scale, maxTries }: CompareOptions,
+  { warmUp, scale, maxTries }: CompareOptions,
   interrupts: Interrupts,
 ): Promise<void> {
   console.log('warming up');
-  const run = { placement: 'spread', seconds, scale, maxTries } as const;
   for (const target of targets) {
+    const run = { placement: 'spread', seconds: warmUpSeconds(target, warmUp), scale, maxTries } as const;
     // Many clients share few decisions, whose code would stay cold: one client on each node makes the most.
     const crowds = target.proxies.length > 0 ? [target.proxies.length, WARM_UP_CLIENTS] : [WARM_UP_CLIENTS];
     for (const clients of crowds) {

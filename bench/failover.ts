@@ -1,12 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { values } from './histograms.ts';
 import { Interrupts } from './interrupts.ts';
 import { median } from './latency.ts';
 import { measure } from './measure.ts';
-import { BenchError, Pgbench } from './pgbench.ts';
+import { Pgbench } from './pgbench.ts';
 import { aligned } from './report.ts';
 import { load, startProxies } from './targets.ts';
-import type { ClusterTarget } from './targets.ts';
 import { workload } from './workloads.ts';
 import type { WorkloadName } from './workloads.ts';
 
@@ -39,7 +37,7 @@ export async function failover(options: FailoverOptions): Promise<void> {
       let failures = 0;
       while (longest.length < repeats) {
         interrupts.check();
-        const leader = await leaderOf(cluster);
+        const leader = await cluster.leader();
         const node = role === 'leader' ? leader : (leader % NODES) + 1;
         const ports = cluster.ports.filter((_, index) => index + 1 !== node);
         const others = { ...cluster, ports, metrics: () => Promise.resolve([]), drain: () => Promise.resolve() };
@@ -61,10 +59,4 @@ export async function failover(options: FailoverOptions): Promise<void> {
     interrupts.end();
     await cluster.stop();
   }
-}
-
-async function leaderOf(cluster: ClusterTarget): Promise<number> {
-  const index = (await cluster.metrics()).findIndex((page) => values(page, 'pgmm_log_leader').includes(1));
-  if (index === -1) throw new BenchError('the cluster has no leader');
-  return index + 1;
 }

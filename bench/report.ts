@@ -25,6 +25,8 @@ export interface Report {
     readonly slowDisk?: number | undefined;
     readonly applySessions?: number | undefined;
     readonly workers?: number | undefined;
+    /** The node that leads the log. If it is not node 1, a commit there takes two more trips. */
+    readonly leader?: number | undefined;
   };
   /** Processor time per second that the idle cluster takes, in microseconds. */
   readonly idle: { readonly postgres: number; readonly proxies: number } | undefined;
@@ -138,6 +140,7 @@ function conditionLines({ conditions: on, settings, idle }: Report): string[] {
     ...(settings.slowDisk === undefined ? [] : [`Every flush is made ${settings.slowDisk} ms longer.`]),
     ...(settings.applySessions === undefined ? [] : [`apply.sessions is ${settings.applySessions}.`]),
     ...(settings.workers === undefined ? [] : [`session.workers is ${settings.workers}.`]),
+    ...(settings.leader === undefined ? [] : [`"one node" is node 1, and node ${settings.leader} leads the log.`]),
     ...(idle === undefined
       ? []
       : [

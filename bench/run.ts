@@ -14,6 +14,8 @@ import { failover } from './failover.ts';
 import type { FailoverOptions } from './failover.ts';
 import { loading, LOADING_NAMES } from './loading.ts';
 import { locks } from './locks.ts';
+import { migrate } from './migrate.ts';
+import type { MigrateOptions } from './migrate.ts';
 import { BenchError } from './pgbench.ts';
 import { pooler, POOLER_PARTS } from './pooler.ts';
 import type { PoolerOptions } from './pooler.ts';
@@ -21,6 +23,8 @@ import { profile } from './profile.ts';
 import { sysbench } from './sysbench.ts';
 import type { SysbenchOptions } from './sysbench.ts';
 import { ROOT } from './targets.ts';
+import { trips } from './trips.ts';
+import type { TripsOptions } from './trips.ts';
 import { versus } from './versus.ts';
 import type { VersusOptions } from './versus.ts';
 import { WORKLOAD_NAMES } from './workloads.ts';
@@ -246,6 +250,28 @@ function sysbenchCommand(): Command {
     });
 }
 
+function tripsCommand(): Command {
+  return common(new Command('trips'))
+    .description('the one-way trips between nodes that a commit waits for, on the leader and on a follower')
+    .option('--delay <ms>', 'what each trip is made to take', integer, 100)
+    .option('--seconds <n>', 'length of one run', integer, 4)
+    .action(async (flags: TripsOptions & CommonFlags) => {
+      if (flags.build) build();
+      await trips(flags);
+    });
+}
+
+function migrateCommand(): Command {
+  return common(new Command('migrate'))
+    .description("an application's migrations in an empty database, on plain PostgreSQL and on the cluster in turn")
+    .argument('<command>', 'a shell command that connects as PGHOST, PGPORT, PGUSER and PGDATABASE say')
+    .option('--repeats <n>', 'pairs of runs; the median counts', integer, 5)
+    .action(async (command: string, flags: Omit<MigrateOptions, 'command'> & CommonFlags) => {
+      if (flags.build) build();
+      await migrate({ ...flags, command });
+    });
+}
+
 /** Those of the settings that were not given on the command line. */
 function unlessGiven<T extends object>(command: Command, settings: T): Partial<T> {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli';
@@ -288,9 +314,11 @@ const program = new Command('bench')
   .addCommand(failoverCommand())
   .addCommand(loadingCommand())
   .addCommand(locksCommand())
+  .addCommand(migrateCommand())
   .addCommand(poolerCommand())
   .addCommand(profileCommand())
   .addCommand(sysbenchCommand())
+  .addCommand(tripsCommand())
   .addCommand(versusCommand());
 try {
   await program.parseAsync();

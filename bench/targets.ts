@@ -17,6 +17,7 @@ const MAIN = fileURLToPath(new URL('../dist/main.js', import.meta.url));
 const SAMPLE_INTERVAL_MS = 600;
 const READY_TIMEOUT_MS = 60_000;
 const DRAIN_TIMEOUT_MS = 30_000;
+const SERVER_WARM_UP_SECONDS = 10;
 
 /** One PostgreSQL, or a cluster of them behind proxies. */
 export interface Target {
@@ -43,6 +44,8 @@ export interface TargetOptions {
   readonly settings?: Readonly<Record<string, unknown>> | undefined;
   /** The program of another build. */
   readonly main?: string;
+  /** True if the nodes connect through relays, which can delay their traffic. */
+  readonly relays?: boolean;
 }
 
 export interface ClusterTarget extends Target {
@@ -50,6 +53,8 @@ export interface ClusterTarget extends Target {
   dev(...words: string[]): Promise<string>;
   /** Waits until every node takes writes. */
   writable(): Promise<void>;
+  /** The ID of the node that leads the decision log. */
+  leader(): Promise<number>;
 }
 
 /** Beyond those of a test's server: as a node's. */
@@ -79,10 +84,10 @@ export async function startPlain({
 
 /** The proxies run the build: what tsx makes of the sources is slower. */
 export async function startProxies(options: TargetOptions): Promise<ClusterTarget> {
-  const { nodes, postgresBin, env, settings, main = MAIN } = options;
+  const { nodes, postgresBin, env, settings, main = MAIN, relays = false } = options;
   if (!existsSync(main)) throw new BenchError(`${main} is missing, so there is nothing to measure: npm run build`);
   const ids = Array.from({ length: nodes }, (_, index) => index + 1);
-  const cluster = await startCluster({ asSuperuser: true, nodes, postgresBin, relays: false, env, settings, main });
+  const cluster = await startCluster({ asSuperuser: true, nodes, postgresBin, relays, env, settings, main });
   const metrics = async (): Promise<string[]> => Promise.all(ids.map((id) => page(cluster.node(id).metrics)));
   const areWritable = async (): Promise<boolean> =>
     (await metrics()).every((text) => values(text, 'pgmm_writable').includes(1));
@@ -109,6 +114,11 @@ export async function startProxies(options: TargetOptions): Promise<ClusterTarge
     servers: all.map((node) => node.postgresUri),
     metrics,
     writable,
+    leader: async () => {
+      const index = (await metrics()).findIndex((text) => values(text, 'pgmm_log_leader').includes(1));
+      if (index === -1) throw new BenchError('the cluster has no leader');
+      return index + 1;
+    },
     dev: (...words) => cluster.dev(...words),
     drain: async () => {
       await sleep(SAMPLE_INTERVAL_MS);
@@ -128,10 +138,18 @@ async function page(url: string): Promise<string> {
 /** Makes and fills the tables, through the front door, and leaves nothing for autovacuum or a checkpoint to do. */
 export async function load(target: Target, pgbench: Pgbench, scale: number): Promise<void> {
   await pgbench.load(target.ports[0], scale);
-  await execute(`postgresql://postgres@127.0.0.1:${target.ports[0]}/postgres`, [EXTRA_TABLES]);
+  await executeOn(target, [EXTRA_TABLES]);
   await target.drain();
   for (const server of target.servers) await execute(server, ['VACUUM ANALYZE', 'CHECKPOINT']);
 }
+
+/** Runs statements as a client of the first node. */
+export const executeOn = ({ ports }: Target, statements: readonly string[]): Promise<void> =>
+  execute(`postgresql://postgres@127.0.0.1:${ports[0]}/postgres`, statements);
+
+/** Only a proxy compiles its code as it runs. A server needs no more than to fill its caches. */
+export const warmUpSeconds = ({ proxies }: Pick<Target, 'proxies'>, seconds: number): number =>
+  proxies.length > 0 ? seconds : Math.min(seconds, SERVER_WARM_UP_SECONDS);
 
 async function execute(uri: string, statements: readonly string[]): Promise<void> {
   const client = new pg.Client({ connectionString: uri });
