@@ -21,6 +21,8 @@ const NODES = 3;
 /** The length of a run, and the time in it at which the node is killed. */
 const SECONDS = 4;
 const KILL_AFTER_MS = 1000;
+/** A killed node has neither processor times nor metrics, and returns with other process IDs. */
+const UNOBSERVED = { postgres: [], proxies: [], metrics: () => Promise.resolve([]), drain: () => Promise.resolve() };
 
 /** `npm run bench -- failover`: the longest write on the other nodes while one node's processes are killed. */
 export async function failover(options: FailoverOptions): Promise<void> {
@@ -40,7 +42,7 @@ export async function failover(options: FailoverOptions): Promise<void> {
         const leader = await cluster.leader();
         const node = role === 'leader' ? leader : (leader % NODES) + 1;
         const ports = cluster.ports.filter((_, index) => index + 1 !== node);
-        const others = { ...cluster, ports, metrics: () => Promise.resolve([]), drain: () => Promise.resolve() };
+        const others = { ...cluster, ...UNOBSERVED, ports };
         const [{ latency, failed, errors }] = await Promise.all([
           measure(others, pgbench, { ...work, placement: 'spread' }),
           sleep(KILL_AFTER_MS).then(() => cluster.dev('kill', String(node))),
