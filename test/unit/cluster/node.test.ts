@@ -142,6 +142,18 @@ describe('a node whose timers are late', () => {
   });
 });
 
+describe('a node that takes an event', () => {
+  it('gives its core the time, and the time for which the event loop has been idle', () => {
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(700);
+    const timing = vi.spyOn(performance, 'nodeTiming', 'get').mockReturnValue({ idleTime: 300 } as never);
+    onTestFinished(() => [clock, timing].forEach((spy) => spy.mockRestore()));
+    const { node } = setUp();
+    const step = vi.spyOn(node.core, 'step');
+    node.step({ type: 'wake' });
+    expect(step.mock.calls).toEqual([[{ type: 'wake' }, 700, 300]]);
+  });
+});
+
 describe('a node that reads the log', () => {
   it('tells who was admitted and excluded, and why', () => {
     const { node, done } = setUp();
