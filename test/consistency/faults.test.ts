@@ -5,7 +5,7 @@ import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { later, Nemesis } from '../faults/nemesis.ts';
 import { Rng } from '../sim/rng.ts';
 import { startCluster, type TestCluster } from '../support/cluster.ts';
-import { isReady } from '../support/ready.ts';
+import { WriteProbe } from '../support/ready.ts';
 import { numberFrom, seedFrom } from '../support/seed.ts';
 import { waitFor } from '../support/wait-for.ts';
 import type { Level } from './levels.ts';
@@ -51,6 +51,7 @@ const PLANTED: Record<string, readonly [sql: string, kind: string]> = {
 
 describe(`consistency under faults, seed ${SEED}`, () => {
   let cluster: TestCluster;
+  let probe: WriteProbe;
   let target: Target;
   let last: RunResult[] = [];
   /** What the cluster said of transactions whose clients had not been told, at all levels. */
@@ -58,6 +59,7 @@ describe(`consistency under faults, seed ${SEED}`, () => {
 
   beforeAll(async () => {
     cluster = await (await startCluster()).ready();
+    probe = await WriteProbe.create(cluster);
     target = {
       name: 'cluster',
       // The clients of node 3 do without the write lease, so that both modes meet the faults, and each other.
@@ -68,9 +70,6 @@ describe(`consistency under faults, seed ${SEED}`, () => {
   });
   afterAll(() => cluster.stop());
 
-  const whole = async (): Promise<boolean> =>
-    (await Promise.all(NODES.map((node) => isReady(cluster, node)))).every(Boolean);
-
   async function faults(nemesis: Nemesis, rng: Rng): Promise<void> {
     for (let round = 1; round <= ROUNDS; round++) {
       const fault = nemesis.draw();
@@ -78,7 +77,9 @@ describe(`consistency under faults, seed ${SEED}`, () => {
       await fault.begin();
       await later(rng.between(500, 3500));
       await fault.end();
-      await waitFor(`all nodes take writes after "${fault.kind}"`, whole, { timeoutMs: HEAL_TIMEOUT });
+      await waitFor(`all nodes take writes after "${fault.kind}"`, () => probe.commitOn(NODES), {
+        timeoutMs: HEAL_TIMEOUT,
+      });
     }
   }
 

@@ -57,11 +57,14 @@ export async function runWorkloads(
   const running = kinds.map((kind) => start(target, kind, options));
   await work(running, options);
   const nodes = await Promise.all(target.uris().map(connect));
-  await fence(nodes);
-  const results = [];
-  for (const one of running) results.push(await finish(one, nodes, target, options));
-  await Promise.all(nodes.map((node) => node.end()));
-  return results;
+  try {
+    await fence(nodes);
+    const results = [];
+    for (const one of running) results.push(await finish(one, nodes, target, options));
+    return results;
+  } finally {
+    await Promise.all(nodes.map((node) => node.end()));
+  }
 }
 
 function start(target: Target, kind: WorkloadKind, { level, seed, losses, sessions = 6 }: RunOptions): Running {

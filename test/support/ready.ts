@@ -1,3 +1,4 @@
+import pg from 'pg';
 import type { TestCluster } from './cluster.ts';
 
 /** Whether the node's proxy says that it takes writes. */
@@ -6,4 +7,35 @@ export async function isReady(cluster: TestCluster, node: number): Promise<boole
   // A proxy that is stopped takes the connection and says nothing.
   const response = await fetch(url, { signal: AbortSignal.timeout(2000) }).catch(() => undefined);
   return response?.status === 200;
+}
+
+/** Checks with a write that nodes are members. `isReady` is still true of a node that has not read its exclusion yet. */
+export class WriteProbe {
+  readonly #cluster: TestCluster;
+
+  private constructor(cluster: TestCluster) {
+    this.#cluster = cluster;
+  }
+
+  static async create(cluster: TestCluster): Promise<WriteProbe> {
+    const probe = new WriteProbe(cluster);
+    await probe.#run(1, 'CREATE TABLE write_probe (node int)');
+    return probe;
+  }
+
+  /** Commits a write on each of the nodes in turn, or rejects with the first error. */
+  async commitOn(nodes: readonly number[]): Promise<true> {
+    for (const node of nodes) await this.#run(node, `INSERT INTO write_probe VALUES (${node})`);
+    return true;
+  }
+
+  async #run(node: number, sql: string): Promise<void> {
+    const client = new pg.Client({ connectionString: this.#cluster.node(node).uri });
+    const disconnected = new Promise<never>((_, reject) => client.on('error', reject));
+    try {
+      await Promise.race([client.connect().then(() => client.query(sql)), disconnected]);
+    } finally {
+      await client.end();
+    }
+  }
 }
