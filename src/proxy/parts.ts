@@ -110,7 +110,7 @@ function linkTls(config: Config, log: Logger): LinkTlsOptions | undefined {
 export function createLinks(config: Config, log: Logger, parts: LinkParts): PeerLinks {
   const { peerLogs, node, raft, ownLog, wentBack } = parts;
   const { nodes, cluster, peerListen, keepalive, heartbeat } = config;
-  return new PeerLinks({
+  const links = new PeerLinks({
     self: config.node,
     cluster: cluster.name,
     supersedes: cluster.supersedes,
@@ -125,6 +125,9 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
     ownLog: () => ({ name: ownLog, last: raft().status.durableIndex }),
     onWentBack: wentBack,
     onMessage: (from, message) => {
+      // A leader sends no more entries to a node that cannot answer. Its heartbeats would keep that node accepting
+      // writes after its exclusion.
+      if (message.t === 'raft' && !links.isUp(from)) return;
       if (message.t === 'beat' && message.decided !== undefined)
         peerLogs.heard(from, message.decided, message.votes === true);
       node().onMessage(from, message);
@@ -145,6 +148,7 @@ export function createLinks(config: Config, log: Logger, parts: LinkParts): Peer
       node().onLinkDown(peer);
     },
   });
+  return links;
 }
 
 export interface RaftParts {
