@@ -17,7 +17,7 @@ import {
   readStreamXid,
 } from '../pgoutput/messages.ts';
 import { ReplicationStream } from './replication-stream.ts';
-import { firmLength, hasGid, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
+import { firmLength, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
 import { TransactionRecords } from './transaction-records.ts';
 
@@ -266,7 +266,7 @@ export class Decoder {
       return this.#onHeld(streamed, bytes.subarray(start, end));
     if (bytes[start] === Message.message && isDdl(bytes, start, end)) streamed.hasDdl = true;
     streamed.records.add(bytes, start, end);
-    if (this.#count(end - start) && !hasGid(streamed) && firmLength(streamed) >= WORTH_OFFERING)
+    if (this.#count(end - start) && !streamed.hasGid && firmLength(streamed) >= WORTH_OFFERING)
       this.#options.handlers.large(streamed.xid);
   }
 

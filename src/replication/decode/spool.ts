@@ -99,6 +99,16 @@ export class TransactionSpool {
     });
   }
 
+  /**
+   * Begins a transaction whose gid is not known yet, and returns a provisional name that no other caller gets. A
+   * transaction ID is no such name: PostgreSQL 15 sends empty blocks of a transaction to the decoders of all databases.
+   */
+  beginUnnamed(): Gid {
+    const name = `streamed:${++this.#count}` as Gid;
+    this.begin(name);
+    return name;
+  }
+
   /** Gives what came in under a provisional name its own. */
   rename(from: Gid, to: Gid): void {
     const t = this.#transactions.get(from);

@@ -5,6 +5,8 @@ import { TransactionRecords, type RecordsMark } from './transaction-records.ts';
 /** Where the changes of transactions are kept whose gid is not known yet. */
 export interface StreamStore {
   begin(name: Gid): void;
+  /** Returns a name that is unique among the decoders of all databases. */
+  beginUnnamed(): Gid;
   truncate(name: Gid, length: number): void;
   rename(from: Gid, to: Gid): void;
   release(name: Gid): void;
@@ -27,13 +29,12 @@ interface Turn {
 /** Subtransactions get their ids in the order in which they begin, and ids wrap around. */
 const isBefore = ({ writer }: Turn, xid: number): boolean => typeof writer === 'number' && ((writer - xid) | 0) < 0;
 
-const provisionalName = (xid: number): Gid => `streamed:${xid}` as Gid;
-
 /** A large transaction that has not come to its end. */
 export interface Streamed {
   readonly xid: number;
   /** What its changes are kept under: its gid, where that is known before its end. */
   name: Gid;
+  hasGid: boolean;
   /** Bytes that come before the last turn, and that no savepoint can take back. */
   firm: number;
   readonly records: TransactionRecords;
@@ -42,8 +43,6 @@ export interface Streamed {
   hasNestedDdl: boolean;
   hasOrigin: boolean;
 }
-
-export const hasGid = ({ xid, name }: Streamed): boolean => name !== provisionalName(xid);
 
 /**
  * Bytes of it that stay if it is committed: when the transaction itself writes, each savepoint before has come to its
@@ -83,16 +82,13 @@ export class StreamedTransactions {
   }
 
   stop(): void {
-    if (this.#current !== undefined && hasGid(this.#current))
-      this.#store.offer(this.#current.name, firmLength(this.#current));
+    if (this.#current?.hasGid === true) this.#store.offer(this.#current.name, firmLength(this.#current));
     // Such as what a held transaction changes in the catalog at its COMMIT, of which PostgreSQL may tell nothing more.
     if (this.#current?.turns.length === 0 && !this.#isKnown) this.#forget(this.#current);
     this.#current = undefined;
   }
 
   #begin(xid: number): Streamed {
-    const name = provisionalName(xid);
-    this.#store.begin(name);
     const records = new TransactionRecords(
       (bytes) => this.#handOver(streamed.name, bytes),
       () => (streamed.hasNestedDdl = true),
@@ -100,7 +96,8 @@ export class StreamedTransactions {
     records.begin(true);
     const streamed: Streamed = {
       xid,
-      name,
+      name: this.#store.beginUnnamed(),
+      hasGid: false,
       records,
       turns: [],
       firm: 0,
@@ -118,6 +115,7 @@ export class StreamedTransactions {
     if (streamed === undefined || !wants(gid)) return false;
     this.#store.rename(streamed.name, gid);
     streamed.name = gid;
+    streamed.hasGid = true;
     this.#store.offer(gid, firmLength(streamed));
     return true;
   }

@@ -25,9 +25,14 @@ const unasked = (): never => {
 describe('transactions that are decoded while they run', () => {
   const kept = new Map<string, Buffer>();
   const offered = new Map<string, number>();
+  let names = 0;
   const streams = new StreamedTransactions(
     {
       begin: (name) => kept.set(name, Buffer.alloc(0)),
+      beginUnnamed: () => {
+        kept.set(`streamed:${++names}`, Buffer.alloc(0));
+        return `streamed:${names}` as Gid;
+      },
       truncate: (name, length) => kept.set(name, kept.get(name)!.subarray(0, length)),
       rename: (from, to) => kept.set(to, kept.get(from)!),
       offer: (name, length) => offered.set(name, length),
@@ -45,6 +50,7 @@ describe('transactions that are decoded while they run', () => {
       current.records.add(message, start, message.length);
     }
     streams.stop();
+    return current.name;
   };
   const end = (xid: number) => {
     const streamed = streams.end(xid)!;
@@ -58,8 +64,14 @@ describe('transactions that are decoded while they run', () => {
     const large = 'x'.repeat(40_000);
     piece(10, within(10, relation), within(10, row('1')));
     piece(20, within(20, relation), within(20, row('other')));
-    piece(10, within(11, row('2')), within(12, row(large)), within(12, row(large)), within(12, row(large)));
-    expect(kept.get('streamed:10')!.length).toBeGreaterThan(0);
+    const name = piece(
+      10,
+      within(11, row('2')),
+      within(12, row(large)),
+      within(12, row(large)),
+      within(12, row(large)),
+    );
+    expect(kept.get(name)!.length).toBeGreaterThan(0);
     void streams.abort(control('A', 10, 12), 0, unasked);
     piece(10, within(10, row('3')));
     void streams.abort(control('A', 10, 99), 0, unasked);
@@ -85,9 +97,10 @@ describe('transactions that are decoded while they run', () => {
   });
 
   it('leave nothing when they are rolled back', () => {
-    piece(30, within(30, relation), within(30, row('1')));
+    const name = piece(30, within(30, relation), within(30, row('1')));
+    expect(kept.has(name)).toBe(true);
     void streams.abort(control('A', 30, 30), 0, unasked);
     expect(streams.end(30)).toBeUndefined();
-    expect([...kept.keys()].includes('streamed:30')).toBe(false);
+    expect(kept.has(name)).toBe(false);
   });
 });

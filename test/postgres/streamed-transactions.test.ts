@@ -1,0 +1,68 @@
+/** Transactions that PostgreSQL decodes while they run, on a server whose other databases are in use. */
+import pg from 'pg';
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { PATIENT } from '../support/cluster.ts';
+import { BOTH_VERSIONS } from '../support/postgres.ts';
+import { ReplayCluster } from '../support/replay-cluster.ts';
+import { waitFor } from '../support/wait-for.ts';
+
+const documents = (first: number, last: number, bytes = 96_000): string =>
+  `INSERT INTO t SELECT i, repeat('x', ${bytes}) FROM generate_series(${first}, ${last}) i`;
+
+const tables = (kind: string, prefix: string, length = 10): string =>
+  Array.from({ length }, (_, i) => `CREATE ${kind} ${prefix}${i} (id serial PRIMARY KEY, s text UNIQUE)`).join(';');
+
+describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
+  let c: ReplayCluster;
+  /** Both are on node 1: a client of another database, and a direct connection. */
+  let other: pg.Client;
+  let server: pg.Client;
+
+  beforeAll(async () => {
+    c = await ReplayCluster.start({ postgresBin, asSuperuser: true, settings: PATIENT });
+    await c.on(1, 'CREATE DATABASE other');
+    other = new pg.Client(new URL('/other', c.cluster.node(1).uri).href);
+    server = new pg.Client(c.cluster.node(1).postgresUri);
+    await Promise.all([other.connect(), server.connect()]);
+    for (const client of [c.client(1), other])
+      await client.query('CREATE TABLE t (id int PRIMARY KEY, s text); ALTER TABLE t ALTER s SET STORAGE EXTERNAL');
+  });
+  afterAll(async () => {
+    await Promise.all([other.end(), server.end()]);
+    await c.stop();
+  });
+  beforeEach(async () => {
+    // The write also starts the decoder of an idle database.
+    for (const client of [c.client(1), other]) await client.query('TRUNCATE t');
+  });
+
+  /** Waits until the walsenders of node 1 have decoded all that was written, by open transactions too. */
+  async function decoded(): Promise<void> {
+    const { rows } = await server.query<{ lsn: string }>(`SELECT pg_logical_emit_message(true, 'test', '') AS lsn`);
+    const behind = `SELECT FROM pg_stat_replication WHERE application_name LIKE '%decoder' AND sent_lsn < $1`;
+    await waitFor('the WAL is decoded', async () => (await server.query(behind, [rows[0].lsn])).rowCount === 0);
+  }
+
+  it.each([
+    ['creates temporary tables', (i: number) => tables('TEMP TABLE', `a${i}_`)],
+    ['creates tables', (i: number) => tables('TABLE', `b${i}_`)],
+    ['creates and drops schemas', () => `CREATE SCHEMA s; ${tables('TABLE', 's.c')}; DROP SCHEMA s CASCADE`],
+  ])('a transaction keeps its rows while another database %s', async (_name, sql) => {
+    await c.on(1, `BEGIN; ${documents(1, 20)}`);
+    await decoded();
+    // Each commit adds its invalidation messages to the open transaction, in every decoder.
+    for (let i = 0; i < 8; i++) await other.query(sql(i));
+    await decoded();
+    await c.on(1, `${documents(21, 21, 1)}; COMMIT`);
+    expect(await c.rows('SELECT count(*) FROM t')).toEqual([['21']]);
+  });
+
+  it('migrations of two databases keep their own rows', async () => {
+    for (const sql of ['BEGIN', documents(1, 20), tables('TABLE', 'd', 40), documents(21, 30), 'COMMIT']) {
+      for (const client of [c.client(1), other]) await client.query(sql);
+      await decoded();
+    }
+    expect(await c.rows('SELECT count(*) FROM t')).toEqual([['30']]);
+    await c.expectSame();
+  });
+});
