@@ -34,7 +34,7 @@ import { APPLICATION_NAME, applyOrigins, endWriters, holdOrigin } from './commit
 import type { LockSchema } from '../sql/scopes/schema.ts';
 import { KnownSchema } from './databases/known-schema.ts';
 import { settleLentOrigins } from './commit/lent-origins.ts';
-import { readWriters } from './decode/message-writers.ts';
+import { subtransactionsOf } from './decode/subtransactions.ts';
 import { LiveReader } from './decode/live-reader.ts';
 import type { Notifications } from './notifications.ts';
 import { OpenJobs } from './databases/open-jobs.ts';
@@ -106,7 +106,7 @@ export class DatabaseReplica {
   readonly surveys: SurveyPool;
   readonly #options: DatabaseReplicaOptions;
   readonly #control: ControlClient;
-  /** For LockQueries, which must not wait behind other queries. */
+  /** For LockQueries and the decoder, which must not wait behind other queries. */
   readonly #watch: ControlClient;
   /** Moves the history slot, which takes as long as the WAL is large. */
   readonly #keeper: ControlClient;
@@ -419,7 +419,7 @@ export class DatabaseReplica {
           events,
           closed,
           secret: this.#options.secret,
-          readWriters: (messages) => readWriters(this.#control, messages),
+          subtransactions: subtransactionsOf(this.#watch),
           control: this.#control,
           schema: this.#schema,
           locks: this.#locks,

@@ -6,7 +6,7 @@ import { runsScript } from '../../src/replication/apply/extension-scripts.ts';
 import type { ApplyResult, ApplySessionOptions, RecordSource } from '../../src/replication/apply/apply-session.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
 import { Decoder } from '../../src/replication/decode/decoder.ts';
-import { readWriters } from '../../src/replication/decode/message-writers.ts';
+import { subtransactionsOf } from '../../src/replication/decode/subtransactions.ts';
 import { holdOrigin } from '../../src/replication/commit/origins.ts';
 import { TransactionSpool } from '../../src/replication/decode/spool.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
@@ -145,11 +145,13 @@ export class ReplicationPair {
       statusInterval: 200,
       streams: spool,
       secret: 'none is held here',
-      readWriters: async (messages) => {
-        const control = new ControlClient(this.connection(this.origin));
-        await control.connect();
-        return readWriters(control, messages).finally(() => control.end());
-      },
+      subtransactions: subtransactionsOf({
+        ask: async <Row extends pg.QueryResultRow>(sql: string | pg.QueryConfig, values?: unknown[]) => {
+          const control = new ControlClient(this.connection(this.origin));
+          await control.connect();
+          return control.ask<Row>(sql, values).finally(() => control.end());
+        },
+      }),
       handlers: {
         wants: (gid) => gid.startsWith('pgmm:'),
         large: () => undefined,

@@ -65,4 +65,49 @@ describe.each(BOTH_VERSIONS)('on $name', ({ postgresBin }) => {
     expect(await c.rows('SELECT count(*) FROM t')).toEqual([['30']]);
     await c.expectSame();
   });
+
+  // PostgreSQL does not report the abort of a subtransaction that has spilled more than 4,096 changes to disk. The
+  // TOAST chunks of this value are that many.
+  const spilled = (id: number): string => documents(id, id, 9_000_000);
+  const small = (id: number): string => documents(id, id, 1);
+  const ids = async (): Promise<unknown> => (await c.rows('SELECT id FROM t ORDER BY id')).flat().map(Number);
+
+  it.each([
+    ['before another row', [`SAVEPOINT a; ${spilled(2)}`, `ROLLBACK TO a; ${small(3)}`], [1, 3]],
+    ['before COMMIT', [`SAVEPOINT a; ${spilled(2)}`, 'ROLLBACK TO a'], [1]],
+    ['with its parent', [`SAVEPOINT a; SAVEPOINT b; ${spilled(2)}; RELEASE b`, `ROLLBACK TO a; ${small(3)}`], [1, 3]],
+    ['without its parent', [`SAVEPOINT a; ${small(2)}; SAVEPOINT b; ${spilled(3)}`, 'ROLLBACK TO b'], [1, 2]],
+    ['with a child', [`SAVEPOINT a; ${spilled(2)}`, `SAVEPOINT b; ${spilled(3)}`, 'ROLLBACK TO a'], [1]],
+    ['and written again', [`SAVEPOINT a; ${spilled(2)}`, `ROLLBACK TO a; ${spilled(2)}`, 'RELEASE a'], [1, 2]],
+  ])('no node gets a large value that is rolled back %s', async (_name, steps, kept) => {
+    for (const sql of [`BEGIN; ${small(1)}`, ...steps, 'COMMIT']) {
+      await c.on(1, sql);
+      await decoded();
+    }
+    expect(await ids()).toEqual(kept);
+  });
+
+  it('no node gets a large value that a deferred trigger rolls back during COMMIT', async () => {
+    await c.on(
+      1,
+      'CREATE TABLE gate ()',
+      'CREATE TABLE deferring (id int PRIMARY KEY)',
+      `CREATE FUNCTION write_and_fail() RETURNS trigger LANGUAGE plpgsql AS $$
+       BEGIN ${spilled(2)}; PERFORM FROM gate; RAISE 'undone'; EXCEPTION WHEN raise_exception THEN RETURN NULL; END $$`,
+      `CREATE CONSTRAINT TRIGGER late AFTER INSERT ON deferring INITIALLY DEFERRED
+       FOR EACH ROW EXECUTE FUNCTION write_and_fail()`,
+    );
+    await c.on(1, `BEGIN; ${small(1)}; INSERT INTO deferring VALUES (1)`);
+    const holder = new pg.Client(c.cluster.node(1).postgresUri);
+    await holder.connect();
+    await holder.query('BEGIN; LOCK gate');
+    const commit = c.on(1, 'COMMIT');
+    const waiting = `SELECT FROM pg_locks WHERE relation = 'gate'::regclass AND NOT granted AND pid IN (
+      SELECT pid FROM pg_stat_activity WHERE backend_xid IS NOT NULL)`;
+    await waitFor('the trigger has written', async () => (await server.query(waiting)).rowCount === 1);
+    await decoded();
+    await holder.end();
+    await commit;
+    expect(await ids()).toEqual([1]);
+  });
 });

@@ -18,6 +18,7 @@ import {
 } from '../pgoutput/messages.ts';
 import { ReplicationStream } from './replication-stream.ts';
 import { firmLength, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
+import type { Subtransactions } from './subtransactions.ts';
 import { connectForText } from '../../postgres/text-settings.ts';
 import { TransactionRecords } from './transaction-records.ts';
 
@@ -62,8 +63,7 @@ export interface DecoderOptions {
   readonly handlers: DecoderHandlers;
   /** Where `changes` puts what comes of transactions that still run. */
   readonly streams: StreamStore;
-  /** See message-writers.ts. */
-  readonly readWriters: (messages: readonly Lsn[]) => Promise<number[]>;
+  readonly subtransactions: Subtransactions;
   /** The cluster's, by which held transactions are signed. */
   readonly secret: string;
 }
@@ -108,15 +108,19 @@ export class Decoder {
   readonly #streamed: StreamedTransactions;
   /** A transaction that was not prepared. */
   #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
-  /** What has come while the WAL is asked about a savepoint. */
+  /** What has come while the server is asked about a savepoint. */
   #postponed: Buffer[] | undefined;
   #isOver = false;
 
   constructor(options: DecoderOptions) {
     this.#options = options;
-    this.#streamed = new StreamedTransactions(options.streams, (name, records) => {
-      if (!options.handlers.changes(name, records)) this.#stream?.pause();
-    });
+    this.#streamed = new StreamedTransactions(
+      options.streams,
+      (name, records) => {
+        if (!options.handlers.changes(name, records)) this.#stream?.pause();
+      },
+      options.subtransactions,
+    );
     this.#records = new TransactionRecords(
       (records) => {
         if (this.#gid !== undefined && !options.handlers.changes(this.#gid, records)) this.#stream?.pause();
@@ -183,7 +187,7 @@ export class Decoder {
 
   /** Goes on after `changes` said false. */
   resume(): void {
-    this.#stream?.resume();
+    if (this.#postponed === undefined) this.#stream?.resume();
   }
 
   /** All that the WAL has before this has been looked at. */
@@ -213,10 +217,12 @@ export class Decoder {
     if (current !== undefined) return this.#onStreamedMessage(current, bytes, at, end);
     switch (bytes[at]) {
       case Message.streamStart:
+        if (this.#awaitsCheck(readStreamXid(bytes, at), bytes.subarray(at, end))) return;
         return this.#streamed.start(bytes, at);
       case Message.streamAbort:
         return this.#onStreamAbort(bytes, at);
       case Message.streamPrepare:
+        if (this.#awaitsCheck(readStreamPrepare(bytes, at).xid, bytes.subarray(at, end))) return;
         this.#onStreamPrepare(bytes, at);
         return this.#advance(readLsn(bytes, at + 10));
       case Message.streamCommit:
@@ -287,9 +293,19 @@ export class Decoder {
   }
 
   #onStreamAbort(bytes: Buffer, at: number): void {
-    const asked = this.#streamed.abort(bytes, at, this.#options.readWriters);
-    if (asked === undefined) return;
-    const postponed: Buffer[] = (this.#postponed = []);
+    const asked = this.#streamed.abort(bytes, at);
+    if (asked !== undefined) this.#postponeUntil(asked, []);
+  }
+
+  /** True if the message is handled again after the transaction's subtransactions have been checked. */
+  #awaitsCheck(xid: number, message: Buffer): boolean {
+    const asked = this.#streamed.dropAborted(xid);
+    if (asked !== undefined) this.#postponeUntil(asked, [Buffer.from(message)]);
+    return asked !== undefined;
+  }
+
+  #postponeUntil(asked: Promise<void>, postponed: Buffer[]): void {
+    this.#postponed = postponed;
     this.#stream?.pause();
     asked
       .then(() => {
@@ -301,7 +317,7 @@ export class Decoder {
       .catch((error: unknown) => {
         this.stop();
         this.#options.handlers.closed(
-          new PgError('58030', `could not read the WAL of a savepoint: ${(error as Error).message}`),
+          new PgError('58030', `could not determine the outcome of a subtransaction: ${(error as Error).message}`),
         );
       });
   }

@@ -14,7 +14,7 @@ import type { OwnTransactions } from './own-transactions.ts';
 import type { TransactionSpool } from './spool.ts';
 
 /** See DatabaseReplicaOptions for what is not explained here. */
-export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'readWriters' | 'secret'> {
+export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransactions' | 'secret'> {
   readonly connection: ConnectionOptions;
   readonly slot: string;
   readonly control: ControlClient;
@@ -56,7 +56,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     publication: PUBLICATION,
     statusInterval: 1000,
     streams: spool,
-    readWriters: options.readWriters,
+    subtransactions: options.subtransactions,
     secret: options.secret,
     handlers: {
       wants: (gid) => own.wants(gid, key),

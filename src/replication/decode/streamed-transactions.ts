@@ -1,5 +1,7 @@
+import { GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import type { Gid, Lsn } from '../../runtime/ids.ts';
-import { Message, readAbortedXid, readLsn, readStreamXid } from '../pgoutput/messages.ts';
+import { hasPrefix, Message, readAbortedXid, readLsn, readStreamXid } from '../pgoutput/messages.ts';
+import type { Subtransactions } from './subtransactions.ts';
 import { TransactionRecords, type RecordsMark } from './transaction-records.ts';
 
 /** Where the changes of transactions are kept whose gid is not known yet. */
@@ -29,6 +31,9 @@ interface Turn {
 /** Subtransactions get their ids in the order in which they begin, and ids wrap around. */
 const isBefore = ({ writer }: Turn, xid: number): boolean => typeof writer === 'number' && ((writer - xid) | 0) < 0;
 
+/** The most turns whose subtransactions one query checks. */
+const MAX_CHECKED = 4096;
+
 /** A large transaction that has not come to its end. */
 export interface Streamed {
   readonly xid: number;
@@ -39,6 +44,8 @@ export interface Streamed {
   firm: number;
   readonly records: TransactionRecords;
   readonly turns: Turn[];
+  /** True if `dropAborted` has run since the last block. */
+  isChecked: boolean;
   hasDdl: boolean;
   hasNestedDdl: boolean;
   hasOrigin: boolean;
@@ -49,7 +56,7 @@ export interface Streamed {
  * end.
  */
 export function firmLength({ xid, turns, records, firm }: Streamed): number {
-  return turns.at(-1)?.writer === xid ? records.mark.length : firm;
+  return turns.at(-1)?.writer === xid ? records.length : firm;
 }
 
 /**
@@ -60,13 +67,15 @@ export function firmLength({ xid, turns, records, firm }: Streamed): number {
 export class StreamedTransactions {
   readonly #store: StreamStore;
   readonly #handOver: (name: Gid, records: Buffer) => void;
+  readonly #subtransactions: Subtransactions;
   readonly #streamed = new Map<number, Streamed>();
   #current: Streamed | undefined;
   /** The current one is known from its beginning. */
   #isKnown = false;
 
-  constructor(store: StreamStore, handOver: (name: Gid, records: Buffer) => void) {
+  constructor(store: StreamStore, handOver: (name: Gid, records: Buffer) => void, subtransactions: Subtransactions) {
     this.#store = store;
+    this.#subtransactions = subtransactions;
     this.#handOver = handOver;
   }
 
@@ -79,6 +88,7 @@ export class StreamedTransactions {
     const xid = readStreamXid(bytes, at);
     this.#isKnown = bytes[at + 5] === 1 || this.#streamed.has(xid);
     this.#current = this.#streamed.get(xid) ?? this.#begin(xid);
+    this.#current.isChecked = false;
   }
 
   stop(): void {
@@ -100,6 +110,7 @@ export class StreamedTransactions {
       hasGid: false,
       records,
       turns: [],
+      isChecked: false,
       firm: 0,
       hasDdl: false,
       hasNestedDdl: false,
@@ -125,7 +136,9 @@ export class StreamedTransactions {
     const type = bytes[at];
     if (type === Message.origin) return at;
     const writer = type === Message.message ? readLsn(bytes, at + 6) : readStreamXid(bytes, at);
-    if (streamed.turns.at(-1)?.writer !== writer) {
+    // Every transaction has a message with its gid. It changes nothing, so its writer is not worth a query.
+    const joinsTurn = type === Message.message && streamed.turns.length > 0 && hasPrefix(bytes, at + 4, GID_PREFIX);
+    if (!joinsTurn && streamed.turns.at(-1)?.writer !== writer) {
       streamed.firm = firmLength(streamed);
       streamed.turns.push({ writer, mark: streamed.records.mark });
     }
@@ -133,15 +146,8 @@ export class StreamedTransactions {
     return at + 4;
   }
 
-  /**
-   * A promise means that the WAL is being asked, by `readWriters`, whose the last messages are: nothing more may be
-   * taken in until then.
-   */
-  abort(
-    bytes: Buffer,
-    at: number,
-    readWriters: (messages: readonly Lsn[]) => Promise<number[]>,
-  ): Promise<void> | undefined {
+  /** A promise means that the server is being asked: no further message may be passed in until it resolves. */
+  abort(bytes: Buffer, at: number): Promise<void> | undefined {
     const [top, xid] = [readStreamXid(bytes, at), readAbortedXid(bytes, at)];
     const streamed = this.#streamed.get(top);
     if (streamed === undefined) return undefined;
@@ -150,25 +156,57 @@ export class StreamedTransactions {
       return undefined;
     }
     const { turns } = streamed;
-    const doubtful: Lsn[] = [];
-    const first = turns.findLastIndex((turn) => isBefore(turn, xid)) + 1;
-    for (const { writer } of turns.slice(first)) {
-      if (typeof writer === 'number') break;
-      doubtful.push(writer);
-    }
-    if (doubtful.length === 0) {
-      this.#takeBack(streamed, xid);
-      return undefined;
-    }
-    return readWriters(doubtful).then((writers) => {
-      writers.forEach((writer, i) => (turns[first + i].writer = writer));
-      if (this.#streamed.has(top)) this.#takeBack(streamed, xid);
-    });
+    const earlier = (): number => turns.findLastIndex((turn) => isBefore(turn, xid)) + 1;
+    const later = turns.slice(earlier());
+    const firstKnown = later.findIndex(({ writer }) => typeof writer === 'number');
+    const doubtful = firstKnown === -1 ? later : later.slice(0, firstKnown);
+    if (doubtful.length > 0) return this.#findWriters(doubtful).then(() => this.#keepTurns(streamed, earlier()));
+    this.#keepTurns(streamed, earlier());
+    return undefined;
   }
 
-  #takeBack({ name, turns, records }: Streamed, xid: number): void {
-    const undone = turns.splice(turns.findLastIndex((turn) => isBefore(turn, xid)) + 1).at(0);
-    if (undone !== undefined && undone.mark.length < records.mark.length)
+  /**
+   * Drops the changes of subtransactions whose abort PostgreSQL has not reported. It reports none if it read more than
+   * 4,096 changes of the subtransaction back from disk, as it does for a value of 8 MB. An abort falls between two
+   * blocks, so a call before each block and before the end finds these changes in the last turns. A promise means the
+   * same as for `abort`.
+   */
+  dropAborted(xid: number): Promise<void> | undefined {
+    const streamed = this.#streamed.get(xid);
+    if (streamed === undefined || streamed.isChecked || firmLength(streamed) === streamed.records.length)
+      return undefined;
+    streamed.isChecked = true;
+    return this.#dropAborted(streamed);
+  }
+
+  async #dropAborted(streamed: Streamed): Promise<void> {
+    const { turns } = streamed;
+    let kept = turns.length;
+    for (let count = 1; kept > 0; count = Math.min(2 * count, MAX_CHECKED)) {
+      const first = Math.max(kept - count, 0);
+      const writers = await this.#findWriters(turns.slice(first, kept));
+      const aborted = await this.#subtransactions.abortedAmong(writers);
+      // The transaction's own turns stay in any case, because readers may have them already.
+      kept = first + writers.findLastIndex((xid) => xid === streamed.xid || !aborted.has(xid)) + 1;
+      if (kept > first) break;
+    }
+    this.#keepTurns(streamed, kept);
+  }
+
+  /** Returns the writer of each turn, and records those of logical messages. */
+  async #findWriters(turns: readonly Turn[]): Promise<number[]> {
+    const messages = turns.filter(({ writer }) => typeof writer !== 'number');
+    if (messages.length > 0) {
+      const writers = await this.#subtransactions.writersOf(messages.map(({ writer }) => writer as Lsn));
+      messages.forEach((turn, i) => (turn.writer = writers[i]));
+    }
+    return turns.map(({ writer }) => writer as number);
+  }
+
+  /** Drops the changes that follow the first `count` turns, unless the decoder was closed meanwhile. */
+  #keepTurns({ xid, name, turns, records }: Streamed, count: number): void {
+    const undone = turns.splice(count).at(0);
+    if (this.#streamed.has(xid) && undone !== undefined && undone.mark.length < records.length)
       this.#store.truncate(name, records.backTo(undone.mark));
   }
 

@@ -106,9 +106,14 @@ export class TransactionRecords {
     this.#lastNeeded = undefined;
   }
 
+  /** Bytes of the transaction's records so far. */
+  get length(): number {
+    return this.#handed + this.#length;
+  }
+
   get mark(): RecordsMark {
     const notifications = this.#notifications.length;
-    return { length: this.#handed + this.#length, changed: this.#changed.size, notifications };
+    return { length: this.length, changed: this.#changed.size, notifications };
   }
 
   /** Forgets what came since. Answers how many bytes of what was handed over still count. */

@@ -18,13 +18,12 @@ function control(type: string, ...xids: number[]): Buffer {
   return message;
 }
 
-const unasked = (): never => {
-  throw new Error('rows tell whose they are');
-};
-
 describe('transactions that are decoded while they run', () => {
   const kept = new Map<string, Buffer>();
   const offered = new Map<string, number>();
+  const aborted = new Set<number>();
+  /** The writers of the logical messages that the test expects a query for. */
+  const writers: number[] = [];
   let names = 0;
   const streams = new StreamedTransactions(
     {
@@ -40,6 +39,13 @@ describe('transactions that are decoded while they run', () => {
       release: (name) => kept.delete(name),
     },
     (name, records) => kept.set(name, Buffer.concat([kept.get(name)!, records])),
+    {
+      writersOf: ({ length }) => {
+        expect(writers.length).toBeGreaterThanOrEqual(length);
+        return Promise.resolve(writers.splice(0, length));
+      },
+      abortedAmong: (xids) => Promise.resolve(new Set(xids.filter((xid) => aborted.has(xid)))),
+    },
   );
   const piece = (xid: number, ...messages: Buffer[]) => {
     streams.start(control('S', xid), 0);
@@ -72,9 +78,9 @@ describe('transactions that are decoded while they run', () => {
       within(12, row(large)),
     );
     expect(kept.get(name)!.length).toBeGreaterThan(0);
-    void streams.abort(control('A', 10, 12), 0, unasked);
+    void streams.abort(control('A', 10, 12), 0);
     piece(10, within(10, row('3')));
-    void streams.abort(control('A', 10, 99), 0, unasked);
+    void streams.abort(control('A', 10, 99), 0);
     // Described once more: it could have been what was taken back.
     expect(end(10)).toEqual([relation, row('1'), row('2'), relation, row('3')].map(String));
     expect(end(20)).toEqual([relation, row('other')].map(String));
@@ -86,7 +92,7 @@ describe('transactions that are decoded while they run', () => {
     piece(40, within(40, relation), within(40, row('1')), within(41, row('2')), within(42, row('3')));
     expect(streams.offer(40, gid, () => true)).toBe(true);
     expect(offered.get(gid)).toBe(length(relation, row('1')));
-    void streams.abort(control('A', 40, 42), 0, unasked);
+    void streams.abort(control('A', 40, 42), 0);
     piece(40, within(43, row('4')));
     expect(offered.get(gid)).toBe(length(relation, row('1')));
     piece(40, within(40, row('5')));
@@ -96,10 +102,26 @@ describe('transactions that are decoded while they run', () => {
     expect(streams.offer(40, gid, () => true)).toBe(false);
   });
 
+  it('lose the rows and messages of subtransactions whose abort is not reported', async () => {
+    const children = Array.from({ length: 20 }, (_, i) => 53 + i);
+    const undone = [within(50, m.logical('app', 'undone')), ...children.map((xid) => within(xid, row('undone')))];
+    piece(50, within(50, relation), within(51, row('kept')), ...undone);
+    for (const xid of [52, ...children]) aborted.add(xid);
+    writers.push(52);
+    await streams.dropAborted(50);
+    expect(streams.dropAborted(50)).toBeUndefined();
+    expect(end(50)).toEqual([relation, row('kept')].map(String));
+  });
+
+  it('cause no query if they have no subtransaction', () => {
+    piece(80, within(80, relation), within(80, row('1')), within(80, m.logical('pgmm:gid', 'name')));
+    expect(streams.dropAborted(80)).toBeUndefined();
+  });
+
   it('leave nothing when they are rolled back', () => {
     const name = piece(30, within(30, relation), within(30, row('1')));
     expect(kept.has(name)).toBe(true);
-    void streams.abort(control('A', 30, 30), 0, unasked);
+    void streams.abort(control('A', 30, 30), 0);
     expect(streams.end(30)).toBeUndefined();
     expect(kept.has(name)).toBe(false);
   });

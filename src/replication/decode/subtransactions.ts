@@ -1,0 +1,52 @@
+import { formatLsn, lsn, type Lsn } from '../../runtime/ids.ts';
+import type { ControlClient } from '../../postgres/control-client.ts';
+import { LONG_HEADER, SHORT_HEADER, WAL_PAGE } from '../row-locks/wal-reader.ts';
+
+/** What pgoutput does not say about the subtransactions of a streamed transaction. */
+export interface Subtransactions {
+  /** Returns the ID of the transaction or subtransaction that wrote each of these logical messages. */
+  writersOf(messages: readonly Lsn[]): Promise<number[]>;
+  /** Returns those of these subtransactions that are rolled back by now. */
+  abortedAmong(xids: readonly number[]): Promise<ReadonlySet<number>>;
+}
+
+type Server = Pick<ControlClient, 'ask'>;
+
+export function subtransactionsOf(server: Server): Subtransactions {
+  return {
+    writersOf: (messages) => readWriters(server, messages),
+    abortedAmong: async (xids) => {
+      const { rows } = await server.ask<{ xid: string }>(ABORTED, [xids]);
+      return new Set(rows.map(({ xid }) => Number(xid)));
+    },
+  };
+}
+
+/** pgoutput sends 32 bits of an ID. The full ID is the one that is less than 2^31 away from the server's position. */
+const ABORTED = `
+SELECT xid FROM pg_catalog.unnest($1::pg_catalog.int8[]) xid,
+  CAST(pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())::pg_catalog.text AS pg_catalog.int8) next
+WHERE pg_catalog.pg_xact_status((next + (((xid - next) << 32) >> 32))::pg_catalog.text::pg_catalog.xid8) = 'aborted'`;
+
+const SEGMENT = `SELECT pg_catalog.pg_size_bytes(pg_catalog.current_setting('wal_segment_size')) AS bytes`;
+const WORDS = `
+SELECT pg_catalog.pg_read_binary_file('pg_wal/' || f.file_name, f.file_offset, 8) AS word
+FROM pg_catalog.unnest($1::pg_catalog.pg_lsn[]) WITH ORDINALITY p (position, n), pg_catalog.pg_walfile_name_offset(p.position) f
+ORDER BY p.n`;
+
+/**
+ * The ids of the transactions or subtransactions that wrote the WAL records which end at these positions. Another
+ * record must follow each: its second word (xl_prev) says where the one before begins, whose first word holds xl_xid.
+ */
+async function readWriters(server: Server, ends: readonly Lsn[]): Promise<number[]> {
+  const segment = BigInt((await server.ask<{ bytes: string }>(SEGMENT)).rows[0].bytes);
+  const behindHeader = (at: bigint): bigint =>
+    at + BigInt(at % segment === 0n ? LONG_HEADER : at % BigInt(WAL_PAGE) === 0n ? SHORT_HEADER : 0);
+  const words = async (positions: readonly bigint[]): Promise<Buffer[]> => {
+    const { rows } = await server.ask<{ word: Buffer }>(WORDS, [positions.map((at) => formatLsn(lsn(at)))]);
+    return rows.map(({ word }) => word);
+  };
+  const starts = await words(ends.map((end) => behindHeader(behindHeader(end) + 8n)));
+  const headers = await words(starts.map((word) => word.readBigUInt64LE()));
+  return headers.map((word) => word.readUInt32LE(4));
+}
