@@ -89,6 +89,7 @@ export class Metrics {
   readonly inDoubtSeconds: Gauge;
   readonly retentionWal: Gauge;
   readonly bypassed: Counter<'database'>;
+  readonly checksumFailures: Counter;
   readonly #differences: Gauge<'node' | 'database'>;
   readonly #compared: Gauge;
   /** 1 while the referee votes; `server` is set where there is one. */
@@ -208,6 +209,10 @@ export class Metrics {
       'database',
     ]);
     this.#compared = gauge('compared_timestamp_seconds', 'When the last comparison of all data ended; 0 before that.');
+    this.checksumFailures = counter(
+      'checksum_failures_total',
+      'Replays that this node refused because the changes did not match their checksum.',
+    );
     this.bypassed = counter(
       'bypassing_transactions_total',
       'Transactions that wrote directly to PostgreSQL, bypassing the proxy.',

@@ -1,4 +1,5 @@
 import { performance } from 'node:perf_hooks';
+import { isChecksumFailure } from '../commit/checksum.ts';
 import type { CommitProgress } from '../commit/core/commit-progress.ts';
 import { parseGid } from '../commit/gid.ts';
 import { tableOf } from '../commit/core/reports.ts';
@@ -6,7 +7,7 @@ import type { ErrorReport } from '../commit/core/types.ts';
 import type { Blocker, ReplicaEvents } from '../replication/events.ts';
 import type { UnseenWal } from '../replication/slots/slots.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
-import type { RecordSource } from '../replication/apply/apply-session.ts';
+import type { RecordSource } from '../replication/apply/pieces.ts';
 import { formatLsn, type Gid, type LogIndex, type NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import type { BypassRecord } from './bypass-record.ts';
@@ -22,6 +23,7 @@ import { RemoteChanges } from './remote-changes.ts';
 export interface DataObserver extends Pick<CommitObserver, 'conflict'> {
   replayed(rows: number, seconds: number): void;
   bypassed(database: string): void;
+  checksumFailed(): void;
 }
 
 /** The parts that are given as functions are created later, because they need the LocalData. */
@@ -223,8 +225,12 @@ export class LocalData implements ReplicaEvents {
   }
 
   applied(gid: Gid, error: ErrorReport | undefined): void {
-    const { catchUp, node, observer } = this.#options;
+    const { catchUp, node, observer, log } = this.#options;
     if (error === undefined) faultPoint('participant.replay.prepared');
+    else if (isChecksumFailure(error)) {
+      observer.checksumFailed();
+      log.error({ gid, detail: error.detail }, error.message);
+    }
     if (error?.sqlstate === '40P01') observer.conflict('replay_deadlock');
     else if (error?.sqlstate.startsWith('23') === true) observer.conflict('constraint');
     if (!catchUp.onApplied(gid, error)) node().step({ type: 'applied', gid, error });

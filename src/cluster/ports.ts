@@ -1,6 +1,6 @@
 import type { DueCommit } from '../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
-import type { RecordSource } from '../replication/apply/apply-session.ts';
+import type { RecordSource } from '../replication/apply/pieces.ts';
 import type { Migration, RelationLock, TableUser } from '../ports/migrations.ts';
 import type { ResolvedLocks } from '../replication/apply/table-users.ts';
 import type { StandIns } from '../replication/apply/stand-ins.ts';

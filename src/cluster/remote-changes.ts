@@ -1,4 +1,4 @@
-import type { RecordSource } from '../replication/apply/apply-session.ts';
+import type { RecordSource } from '../replication/apply/pieces.ts';
 import { PgError } from '../runtime/errors.ts';
 import type { Gid, NodeId } from '../runtime/ids.ts';
 import type { Chunk, PeerMessage } from './messages.ts';

@@ -193,5 +193,6 @@ export function createObserver(
       metrics.phases.replay.observe(seconds);
     },
     bypassed: (database) => metrics.bypassed.inc({ database }),
+    checksumFailed: () => metrics.checksumFailures.inc(),
   };
 }

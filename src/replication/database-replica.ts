@@ -1,5 +1,6 @@
 import { fixGuard, switchGuard } from '../catalog/guard.ts';
 import { forgetTemplate, installCatalog } from '../catalog/install.ts';
+import { CHECKSUMS_SINCE } from '../commit/core/protocol-version.ts';
 import { FLUSH_WAL } from '../postgres/flush-wal.ts';
 import type { SafetyNames } from '../sql/names.ts';
 import { loadParser } from '../sql/parser.ts';
@@ -358,6 +359,7 @@ export class DatabaseReplica {
       statements,
       notifications,
       events,
+      requiresChecksums: () => this.#options.protocolVersion() >= CHECKSUMS_SINCE,
       // What is said of jobs changes no schema.
       onDdl: (gid) => {
         if (!this.#jobs.has(gid)) this.#schema.add(gid);

@@ -5,7 +5,7 @@ import type { ErrorReport } from '../commit/core/types.ts';
 import { ZERO_LSN, type Gid, type LogIndex, type Lsn, type NodeId } from '../runtime/ids.ts';
 import type { HeldTransaction } from '../ports/commits.ts';
 import { deadline } from '../runtime/deadline.ts';
-import type { RecordSource } from './apply/apply-session.ts';
+import type { RecordSource } from './apply/pieces.ts';
 import { BackendsInTheWay } from './apply/backends-in-the-way.ts';
 import { CommitHolds, type HeldLook } from './commit/commit-holds.ts';
 import { Connector, type Created } from './databases/connector.ts';

@@ -96,6 +96,7 @@ it('its members are committed by idle apply sessions, all at the time of the dec
     notifications: { addReplayed: unused },
     events: { progress: unused },
     onDdl: unused,
+    requiresChecksums: () => true,
     onRoles: unused,
     applied: unused,
     cancelBackend: unused,

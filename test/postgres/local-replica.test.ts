@@ -1,6 +1,7 @@
 import { EventEmitter, once } from 'node:events';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
 import { DdlMessages } from '../../src/catalog/ddl-message.ts';
+import { checksumRecord, EMPTY_CHECKSUM } from '../../src/commit/checksum.ts';
 import { PROTOCOL_VERSION } from '../../src/commit/core/protocol-version.ts';
 import { formatGid, parseGid } from '../../src/commit/gid.ts';
 import { DDL_PREFIX } from '../../src/postgres/message-prefixes.ts';
@@ -206,7 +207,7 @@ describe('the local PostgreSQL', () => {
     await waitFor('it has noticed', () => !replica.isUp);
     commit(13);
     const other = formatGid({ cluster: 'test', node: nodeId(2), epoch: epoch(2), sequence: 1, clock: 1 });
-    replica.apply(other, 'postgres', { type: 'inline', data: new Uint8Array(0) });
+    replica.apply(other, 'postgres', { type: 'inline', data: checksumRecord(other, EMPTY_CHECKSUM) });
     await waitFor('all is done', () => committed.length === 3 && applied.length === 1);
     expect(committed).toEqual([11, 12, 13]);
     expect(applied).toEqual([[other, undefined]]);
@@ -241,7 +242,7 @@ describe('the local PostgreSQL', () => {
     await holder.query('BEGIN');
     await holder.query('UPDATE locked SET v = 2');
     const other = formatGid({ cluster: 'test', node: nodeId(2), epoch: epoch(2), sequence: 2, clock: 1 });
-    replica.apply(other, 'postgres', { type: 'inline', data: changes! });
+    replica.apply(other, 'postgres', { type: 'inline', members: [own], data: changes! });
     const waits = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND application_name = 'pgmm apply'";
     await waitFor('the replay waits', async () => (await client.query(waits)).rowCount === 1);
     await client.query(
@@ -371,7 +372,7 @@ describe('the local PostgreSQL', () => {
     await client.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name LIKE 'pgmm %'");
     await waitFor('it goes on', () => events.length > 1 || (replica.isUp && replica.database('postgres') !== lost));
     const gid = formatGid({ cluster: 'test', node: nodeId(2), epoch: epoch(5), sequence: 1, clock: 1 });
-    replica.apply(gid, 'second', { type: 'inline', data: new Uint8Array(0) });
+    replica.apply(gid, 'second', { type: 'inline', data: checksumRecord(gid, EMPTY_CHECKSUM) });
     await waitFor('it is replayed', () => events.length > 1);
     expect(events).toEqual(['up', 'applied']);
     expect((await client.query('SELECT database FROM pg_prepared_xacts')).rows).toEqual([{ database: 'second' }]);

@@ -376,6 +376,7 @@ describe.each(versions)('replay, PostgreSQL $name', ({ bin }) => {
         },
         notifications: { addReplayed: () => undefined },
         onDdl: () => undefined,
+        requiresChecksums: () => true,
         onRoles: () => undefined,
         events: { progress: () => undefined },
         cancelBackend: async (pid) => {

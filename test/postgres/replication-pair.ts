@@ -1,9 +1,11 @@
 import type pg from 'pg';
 import { createCatalog } from '../../src/catalog/install.ts';
+import { checksumRecord } from '../../src/commit/checksum.ts';
 import { formatGid } from '../../src/commit/gid.ts';
 import { ApplySession } from '../../src/replication/apply/apply-session.ts';
 import { runsScript } from '../../src/replication/apply/extension-scripts.ts';
-import type { ApplyResult, ApplySessionOptions, RecordSource } from '../../src/replication/apply/apply-session.ts';
+import type { ApplyResult, ApplySessionOptions } from '../../src/replication/apply/apply-session.ts';
+import type { RecordSource } from '../../src/replication/apply/pieces.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
 import { Decoder } from '../../src/replication/decode/decoder.ts';
 import { subtransactionsOf } from '../../src/replication/decode/subtransactions.ts';
@@ -130,6 +132,7 @@ export class ReplicationPair {
         },
       },
       notifications: { addReplayed: () => undefined },
+      requiresChecksums: () => true,
       onDdl: () => undefined,
       onRoles: () => undefined,
       events: { progress: () => undefined },
@@ -167,7 +170,10 @@ export class ReplicationPair {
         roles: () => undefined,
         firing: () => undefined,
         notifies: () => undefined,
-        prepared: (gid) => this.#onPrepared(gid, spool.complete(gid)),
+        prepared: (gid, checksum) => {
+          spool.append(gid, checksumRecord(gid, checksum));
+          this.#onPrepared(gid, spool.complete(gid));
+        },
         bypass: (_xid, relations) => this.bypasses.push([...relations].sort()),
         closed: () => undefined,
       },

@@ -23,6 +23,8 @@ export const RIGHTS_FILES: readonly string[] = [
 /** What the gate runs after `npm test`. */
 export const SAFETY_FILES: readonly string[] = [
   'test/faults/crash-matrix.test.ts',
+  'test/faults/checksums.test.ts',
+  'test/postgres/streamed-transactions.test.ts',
   'test/consistency/faults.test.ts',
   ...RIGHTS_FILES.filter((file) => !isInNpmTest(file)),
 ];

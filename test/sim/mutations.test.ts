@@ -25,6 +25,8 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['salvages without naming what is in doubt', 'salvage'],
   ['counts the vote of a removed node', 'liveness', 4],
   ['excludes every member when one has stopped', 'blame'],
+  ['replays changes whose CRC differs', 'equal data', 6],
+  ['replays changes that have lost their checksum', 'equal data', 6],
 ];
 
 test('every deliberate fault names text that is there, once', () => {

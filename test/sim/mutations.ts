@@ -31,12 +31,15 @@ const LEADER = 'src/consensus/core/leader.ts';
 const FOLLOWER = 'src/consensus/core/follower.ts';
 const SALVAGE = 'src/commit/core/salvage.ts';
 const GID = 'src/commit/gid.ts';
+const CHECKSUM = 'src/commit/checksum.ts';
 const HOME = 'src/cluster/clients/serializable-home.ts';
 
 /** Each must be caught by some seed, or explained: a fault that nothing notices is a gap in the checks. */
 export const MUTATIONS: readonly Mutation[] = [
   ...PARKED_MUTATIONS,
   ...LEASE_MUTATIONS,
+  { name: 'replays changes whose CRC differs', edits: [[CHECKSUM, 'found.crc !== decoded.crc', 'false']] },
+  { name: 'replays changes that have lost their checksum', edits: [[CHECKSUM, '!this.#expected.isRequired && ', '']] },
   {
     name: 'salvages without naming what is in doubt',
     edits: [[SALVAGE, "action: 'roll back', isInDoubt: true, name", "action: 'roll back', isInDoubt: false, name"]],

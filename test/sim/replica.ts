@@ -4,9 +4,11 @@ import { CommitProgress } from '../../src/commit/core/commit-progress.ts';
 import type { DecidedCommit, DueCommit } from '../../src/commit/core/commit-queue.ts';
 import type { Gid, LogIndex, NodeId } from '../../src/runtime/ids.ts';
 import { isAtWork, takeCopy } from './copies.ts';
+import type { Tx, Write } from './locks.ts';
 import type { SimNode } from './node.ts';
 import { DATABASE, type Backend, type HistoryEntry, type PostgresModel, type Reply } from './postgres.ts';
 import { Violation } from './trace.ts';
+import { damageInTransfer } from './transfers.ts';
 
 /** Parked transactions of one run's catch-up that take a donor long to find. */
 const SLOW_FETCHES = 20;
@@ -226,7 +228,7 @@ export class Replica {
     this.#replays.set(gid, backend);
     const replayWhenWhole: Parameters<typeof this.call>[1] = (reply) => {
       const due = world.oracle.partlyDecoded.get(gid);
-      if (due === undefined) return postgres.replay(backend, gid, world.oracle.payload(gid), reply);
+      if (due === undefined) return this.#replay(backend, gid, world.oracle.payload(gid), reply);
       if (world.loop.now > due) return reply({ ok: false, sqlstate: '58030' });
       world.loop.in(postgres.process, world.settings.voteTimeout / 20, () => {
         if (!backend.closed) replayWhenWhole(reply);
@@ -240,6 +242,13 @@ export class Replica {
       const error = { sqlstate: result.sqlstate, message: 'replay failed' };
       this.#node.feed({ type: 'applied', gid, error });
     });
+  }
+
+  #replay(backend: Backend, gid: Gid, decoded: readonly Write[], reply: Reply<Tx>): void {
+    const { world, postgres } = this.#node;
+    const writes = decoded.length > 0 && world.damagesTransfer() ? damageInTransfer(world.rng, gid, decoded) : decoded;
+    if (writes === undefined) reply({ ok: false, sqlstate: 'XX001' });
+    else postgres.replay(backend, gid, writes, reply);
   }
 
   cancelApply(gid: Gid): void {
@@ -537,7 +546,7 @@ export class Replica {
     one.backend = backend;
     this.call(
       backend,
-      (reply) => postgres.replay(backend, one.gid, writes, reply),
+      (reply) => this.#replay(backend, one.gid, writes, reply),
       (result) => {
         postgres.close(backend);
         one.backend = undefined;

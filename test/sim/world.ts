@@ -75,6 +75,11 @@ export class World {
     this.#heal();
   }
 
+  /** True if a transfer of changes is to be damaged now. One run in ten has this fault. */
+  damagesTransfer(): boolean {
+    return this.seed % 10 === 6 && this.#hasFaults && this.rng.chance(0.1);
+  }
+
   #step(): void {
     if (!this.loop.step()) throw new Violation('liveness', 'nothing is going to happen any more');
     for (const node of this.nodes) this.oracle.check(node);

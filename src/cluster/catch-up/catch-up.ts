@@ -1,6 +1,7 @@
+import { isChecksumFailure } from '../../commit/checksum.ts';
 import type { DecidedCommit } from '../../commit/core/commit-queue.ts';
 import type { ErrorReport } from '../../commit/core/types.ts';
-import type { RecordSource } from '../../replication/apply/apply-session.ts';
+import type { RecordSource } from '../../replication/apply/pieces.ts';
 import { CHECK_VIOLATION } from '../../replication/apply/waived-checks.ts';
 import type { HistoryPiece } from '../../replication/history/history-server.ts';
 import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
@@ -81,6 +82,9 @@ const IN_ORDER_DELAY = 3;
 const RETRY_DELAY = 500;
 const STALE_AFTER = 10_000;
 
+/** A replay reports this if it cannot read the spool. */
+const IO_ERROR = '58030';
+
 /**
  * Brings in what the others committed without this node: reads a donor's history, and replays each transaction when
  * the core asks for it, which it does as soon as all that the transaction depends on is committed. So independent
@@ -92,6 +96,8 @@ export class CatchUp {
   readonly #available = new Map<LogIndex, Available>();
   readonly #applying = new Map<Gid, LogIndex>();
   readonly #cursors = new Map<string, Cursor>();
+  /** The databases whose history has to be read again, because the spool has a damaged transaction. */
+  readonly #damaged = new Set<string>();
   readonly #running = new Set<string>();
   #postponed: NodeJS.Timeout | undefined;
   #stopped = false;
@@ -150,6 +156,10 @@ export class CatchUp {
       this.#wanted.delete(index);
       this.#release(index);
       this.#options.caughtUp(gid, index, wanted.database);
+    } else if (isChecksumFailure(error) || error.sqlstate === IO_ERROR) {
+      this.#options.log.warn({ gid, index, error }, 'reading a committed transaction again, from the next donor');
+      this.#release(index);
+      this.#damaged.add(wanted.database);
     } else if (error.sqlstate === CHECK_VIOLATION && wanted.awaitsTurn === undefined) {
       wanted.awaitsTurn = true;
       this.#postpone();
@@ -228,6 +238,12 @@ export class CatchUp {
     const isLeftOut = await this.#options.leaveOut(database);
     while (!this.#stopped && this.#isWanted(database)) {
       this.#forgetCommitted();
+      if (this.#damaged.delete(database)) {
+        history.changeDonor(database);
+        this.#beginAnew(cursor);
+        await pause(RETRY_DELAY);
+        continue;
+      }
       // Of all databases together. Their transactions are committed in one order: while the next one is still to be
       // read, none of the others' gets out of the way.
       if (this.#available.size > READ_AHEAD && !this.#isMissing(database)) {

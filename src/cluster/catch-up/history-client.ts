@@ -95,6 +95,14 @@ export class HistoryClient {
     throw new NoDonor(reasons.length === 0 ? 'no member of the cluster is reachable' : reasons.join('; '), gone);
   }
 
+  /** Makes the next donor the first to be asked for a database. The next request must be `fresh`. */
+  changeDonor(database: string): void {
+    const donors = this.#donors().toSorted((a, b) => a - b);
+    const current = this.#current.get(database) ?? 0;
+    const next = donors.find((donor) => donor > current) ?? donors.at(0);
+    if (next !== undefined) this.#current.set(database, next);
+  }
+
   /** Whether a donor says that the database does not exist any more. */
   async isDropped(database: string, after: LogIndex): Promise<boolean> {
     try {

@@ -5,7 +5,10 @@ import type { LogCommand } from './types.ts';
  * added; docs/how-to/upgrade.md names the first commit of each. Whoever adds a kind of entry or message raises it, and
  * says here what needs it.
  */
-export const PROTOCOL_VERSION = 11;
+export const PROTOCOL_VERSION = 12;
+
+/** Since when a node refuses changes that have no checksum (commit/checksum.ts). */
+export const CHECKSUMS_SINCE = 12;
 
 /** Since when transactions claim scopes of the write lease (cluster/core/claims/). */
 export const SCOPES_SINCE = 11;

@@ -4,7 +4,8 @@ import type { CommitHelper } from '../commit/commit-connection.ts';
 import type { Members } from '../commit/commit-statements.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { dropTemporaryLeftovers, hasDependents } from '../databases/temporary-leftovers.ts';
-import { ApplySession, type ApplyResult, type ApplySessionOptions, type RecordSource } from './apply-session.ts';
+import { ApplySession, type ApplyResult, type ApplySessionOptions } from './apply-session.ts';
+import type { RecordSource } from './pieces.ts';
 import { StandInSessions } from './stand-in-sessions.ts';
 import type { StandIns } from './stand-ins.ts';
 

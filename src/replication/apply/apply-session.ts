@@ -1,5 +1,6 @@
 import { SLOT } from '../../catalog/sql/replay-as.ts';
 import { ROLE_CHANGED } from '../../catalog/sql/user-code.ts';
+import { isChecksumFailure } from '../../commit/checksum.ts';
 import { namesText } from '../../commit/gid.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
@@ -10,9 +11,8 @@ import { connectForText } from '../../postgres/text-settings.ts';
 import type { ReplicaEvents } from '../events.ts';
 import type { Notifications } from '../notifications.ts';
 import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
-import { bufferOf, pieces, type RemoteSource } from './pieces.ts';
+import { bufferOf, pieces, type RecordSource } from './pieces.ts';
 import { StatementPipeline } from './pipeline.ts';
-import { RecordReader } from './record-reader.ts';
 import type { Manner } from './replay-context.ts';
 import { RolePipeline } from './role-pipeline.ts';
 import { ReplayRole } from './role.ts';
@@ -21,17 +21,8 @@ import type { SignedStatements } from './signed-statements.ts';
 import type { TableCache } from './statements.ts';
 import { PLAN_LOOKUP } from './table-info.ts';
 import { divergence, TransactionReplay } from './transaction-replay.ts';
+import { VerifiedChanges } from './verified-changes.ts';
 import { WaivedChecks } from './waived-checks.ts';
-
-/** Where a transaction's records come from; `read` may be called again from the start. */
-export type RecordSource = {
-  /** Of a group: its transactions, as this node's own WAL has to name them. */
-  readonly members?: readonly Gid[] | undefined;
-  /** The log has committed it: there is no vote to give. */
-  readonly isDecided?: boolean;
-  /** And all that comes before it there is committed here. */
-  readonly isNext?: boolean;
-} & ({ readonly type: 'inline'; readonly data: Uint8Array } | RemoteSource);
 
 export type ApplyResult =
   | { readonly type: 'prepared'; readonly rows: number }
@@ -55,6 +46,8 @@ export interface ApplySessionOptions {
   readonly statements: Pick<SignedStatements, 'ddl' | 'nestedDdl' | 'sequences'>;
   /** Takes what a transaction notifies, in every attempt again. */
   readonly notifications: Pick<Notifications, 'addReplayed'>;
+  /** False while a peer may be an older proxy, which sends none. */
+  readonly requiresChecksums: () => boolean;
   /** A replayed transaction changed the schema. */
   readonly onDdl: (gid: Gid) => void;
   /** It may have changed roles. */
@@ -179,7 +172,7 @@ export class ApplySession {
       replay.begin(hasLocks);
       if (hasLocks) role.asProxy.once('SAVEPOINT more');
       role.asProxy.once(`SET LOCAL lock_timeout = ${STAND_IN_LOCK_TIMEOUT}`);
-      await this.#feed(gid, replay, { type: 'inline', data: records });
+      await new VerifiedChanges(gid, { type: 'inline', data: records }, false).feed(replay, () => undefined);
       role.asProxy.once('SET LOCAL lock_timeout = 0');
       if (hasLocks) role.asProxy.once('RELEASE more');
       const error = await this.#pipeline.settle();
@@ -250,12 +243,16 @@ export class ApplySession {
     for (let at = 0; ;) {
       if (this.#slotChanges > 0) await this.#changeSlot();
       if (this.#stale) this.#forget();
-      const outcome = await this.#attempt(gid, source, ATTEMPTS[at], waived);
-      if (outcome.type !== 'again') return outcome;
-      if (outcome.retry === 'next') at += 1;
-      const cancelled = this.#cancellation();
-      if (cancelled !== undefined || at === ATTEMPTS.length)
-        return { type: 'failed', error: cancelled ?? outcome.error };
+      const changes = new VerifiedChanges(gid, source, this.#options.requiresChecksums());
+      const outcome = await this.#attempt(gid, changes, ATTEMPTS[at], waived);
+      if (outcome.type === 'prepared' || outcome.type === 'lost') return outcome;
+      if (outcome.type === 'again') {
+        if (outcome.retry === 'next') at += 1;
+        const cancelled = this.#cancellation();
+        if (cancelled !== undefined) return { type: 'failed', error: cancelled };
+        if (at < ATTEMPTS.length) continue;
+      }
+      return { type: 'failed', error: await changes.causeOf(outcome.error, () => this.#onPiece(gid)) };
     }
   }
 
@@ -275,12 +272,18 @@ export class ApplySession {
     this.#pipeline.forget();
   }
 
-  async #attempt(gid: Gid, source: RecordSource, attempt: Attempt, waived: WaivedChecks): Promise<ApplyResult | Again> {
+  async #attempt(
+    gid: Gid,
+    changes: VerifiedChanges,
+    attempt: Attempt,
+    waived: WaivedChecks,
+  ): Promise<ApplyResult | Again> {
+    const { source } = changes;
     const large = source.type === 'remote';
     const { careful } = attempt;
     const isBulk = source.type === 'remote' || source.data.length >= BULK_SIZE;
     const together = isBulk ? attempt.together : undefined;
-    const sessions = source.type === 'inline' ? sessionsOf(bufferOf(source.data)) : await this.#scanForSessions(source);
+    const sessions = await this.#scanForSessions(source);
     if (sessions instanceof PgError) return { type: 'failed', error: sessions };
     const role = this.#role;
     role.begin(sessions, attempt.writer);
@@ -289,7 +292,7 @@ export class ApplySession {
     try {
       replay.begin(this.#isHolding);
       this.#isHolding = false;
-      await this.#feed(gid, replay, source);
+      await changes.feed(replay, () => this.#onPiece(gid));
       await replay.finish(namesText(gid, source.members));
       if (this.#cancelled !== undefined) throw this.#cancelled;
       // A small transaction is one write and one answer; of others every result is checked before PREPARE.
@@ -310,6 +313,7 @@ export class ApplySession {
       error = failure instanceof PgError ? failure : (sent ?? new PgError('XX000', (failure as Error).message));
     }
     if (error === undefined) return this.#undo(ROLLBACK, divergence(replay.changes.doubt ?? 'nothing was prepared'));
+    if (isChecksumFailure(error)) return this.#failed(gid, error);
     if (error.sqlstate === ROLE_CHANGED) {
       this.#stale = true;
       return this.#undo(ROLLBACK, SCHEMA_CHANGED);
@@ -346,10 +350,10 @@ export class ApplySession {
   }
 
   /** Most large transactions have no session message, so one is scanned only if an earlier one had some. */
-  async #scanForSessions(source: RemoteSource): Promise<Buffer[] | PgError> {
-    if (!this.#expectsSessions) return [];
+  async #scanForSessions(source: RecordSource): Promise<Buffer[] | PgError> {
     try {
-      return await scanForSessions(pieces(source));
+      if (source.type === 'inline') return sessionsOf(bufferOf(source.data));
+      return this.#expectsSessions ? await scanForSessions(pieces(source)) : [];
     } catch (error) {
       return error instanceof PgError ? error : new PgError('XX000', (error as Error).message);
     }
@@ -391,19 +395,11 @@ export class ApplySession {
     return failure === undefined ? { type: 'again', error, retry } : { type: 'lost', error: failure };
   }
 
-  async #feed(gid: Gid, replay: TransactionReplay, source: RecordSource): Promise<void> {
-    const reader = new RecordReader();
-    if (source.type === 'inline') {
-      await replayAll(replay, reader.push(bufferOf(source.data), replay.takeRun));
-    } else {
-      for await (const bytes of pieces(source)) {
-        if (this.#cancelled !== undefined) throw this.#cancelled;
-        await replayAll(replay, reader.push(bytes, replay.takeRun));
-        if (this.#pipeline.error !== undefined) return;
-        this.#options.events.progress(gid);
-      }
-    }
-    reader.finish();
+  /** Called for each piece of a large transaction. */
+  #onPiece(gid: Gid): void {
+    const error = this.#cancelled ?? this.#pipeline.error;
+    if (error !== undefined) throw error;
+    this.#options.events.progress(gid);
   }
 
   async #failed(gid: Gid, error: PgError): Promise<ApplyResult> {
@@ -454,12 +450,5 @@ export class ApplySession {
   end(): void {
     this.#isEnded = true;
     this.#connection.end();
-  }
-}
-
-async function replayAll(replay: TransactionReplay, records: Iterable<Buffer>): Promise<void> {
-  for (const record of records) {
-    const wait = replay.record(record);
-    if (wait !== undefined) await wait;
   }
 }

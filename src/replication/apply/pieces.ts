@@ -1,10 +1,24 @@
 import { PgError } from '../../runtime/errors.ts';
+import type { Gid } from '../../runtime/ids.ts';
 
 /** The records of a large transaction, which are read piece by piece. */
 export interface RemoteSource {
   readonly type: 'remote';
   read(offset: number, limit: number): Promise<{ bytes: Uint8Array; last: boolean }>;
 }
+
+/** Where a transaction's records come from; `read` may be called again from the start. */
+export type RecordSource = {
+  /** Of a group: its transactions, as this node's own WAL has to name them. */
+  readonly members?: readonly Gid[] | undefined;
+  /** The log has committed it: there is no vote to give. */
+  readonly isDecided?: boolean;
+  /** And all that comes before it there is committed here. */
+  readonly isNext?: boolean;
+} & ({ readonly type: 'inline'; readonly data: Uint8Array } | RemoteSource);
+
+/** Catch-up commits a transaction without changes in place of one whose database is gone. */
+export const isPassedOver = (source: RecordSource): boolean => source.type === 'inline' && source.data.length === 0;
 
 /** Bytes. Large pieces cost both proxies less; over a slow link one could take longer than a vote may. */
 const PIECE = 256 * 1024;
@@ -16,7 +30,7 @@ export const bufferOf = ({ buffer, byteOffset, byteLength }: Uint8Array): Buffer
   Buffer.from(buffer, byteOffset, byteLength);
 
 /** While one piece is being replayed the next is on its way. */
-export async function* pieces(source: RemoteSource): AsyncIterable<Buffer> {
+export async function* pieces(source: RemoteSource, start = 0): AsyncIterable<Buffer> {
   let limit = PIECE;
   const read = async (offset: number): ReturnType<typeof source.read> => {
     const asked = performance.now();
@@ -24,9 +38,9 @@ export async function* pieces(source: RemoteSource): AsyncIterable<Buffer> {
     limit = performance.now() - asked < QUICK ? LARGE_PIECE : PIECE;
     return piece;
   };
-  let next = read(0);
+  let next = read(start);
   try {
-    for (let offset = 0, isLast = false; !isLast;) {
+    for (let offset = start, isLast = false; !isLast;) {
       const { bytes, last } = await next.catch(unreadable);
       offset += bytes.length;
       isLast = last;

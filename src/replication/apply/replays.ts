@@ -5,6 +5,7 @@ import type { DatabasesInUse } from '../databases/databases-in-use.ts';
 import { HotRows, type Clash } from './hot-rows.ts';
 import type { Replay } from '../commit/open-requests.ts';
 import type { LocalReplicaOptions } from '../replica-options.ts';
+import { isPassedOver } from './pieces.ts';
 import { ReplayWatch, type ReplayWatchOptions } from './replay-watch.ts';
 
 export interface ReplaysOptions extends Pick<LocalReplicaOptions, 'conflictCheckAfter' | 'victim' | 'events' | 'log'> {
@@ -93,8 +94,7 @@ export class Replays {
       });
       return;
     }
-    const isPassedOver = source.type === 'inline' && source.data.length === 0;
-    const replica = isPassedOver ? databases.getOrHome(database) : databases.get(database);
+    const replica = isPassedOver(source) ? databases.getOrHome(database) : databases.get(database);
     if (replica === undefined) {
       if (isUp()) this.#fail(gid, `database "${database}" is not replicated on this node`);
       return;

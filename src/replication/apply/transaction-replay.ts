@@ -89,6 +89,8 @@ export class TransactionReplay {
   /** The origin's digest of the objects that it has changed. */
   #digest: Buffer | undefined;
   rows = 0;
+  /** The number of records that it has taken, of all types. */
+  records = 0;
   /** It runs schema statements, whose tables only it can see until it commits. */
   changesSchema = false;
 
@@ -109,6 +111,7 @@ export class TransactionReplay {
 
   /** Adds a record. A promise means that the caller has to wait for it before the next one. */
   record(bytes: Buffer): Promise<void> | undefined {
+    this.records += 1;
     if (this.#refill.isEndedBy(bytes)) this.#endRefill();
     switch (bytes[0]) {
       case Message.relation:
@@ -147,6 +150,7 @@ export class TransactionReplay {
     if (table === undefined || table.foreignKeys.length > 0 || table.info.isView || this.#scripts.running) return at;
     const { rows, end } = this.changes.bulk.addRun(table, bytes, at);
     this.rows += rows;
+    this.records += rows;
     return end;
   };
 

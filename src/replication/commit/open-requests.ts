@@ -1,7 +1,7 @@
 import type { CommitProgress } from '../../commit/core/commit-progress.ts';
 import type { DueCommit } from '../../commit/core/commit-queue.ts';
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
-import type { RecordSource } from '../apply/apply-session.ts';
+import type { RecordSource } from '../apply/pieces.ts';
 
 export interface Replay {
   readonly database: string;

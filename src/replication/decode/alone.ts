@@ -1,3 +1,4 @@
+import { CHECKSUM_RECORD } from '../../commit/checksum.ts';
 import { GID_PREFIX } from '../../postgres/message-prefixes.ts';
 import { Message, readLogicalMessage } from '../pgoutput/messages.ts';
 
@@ -14,6 +15,7 @@ export function goesAlone(records: Buffer): boolean {
       case Message.insert:
       case Message.update:
       case Message.delete:
+      case CHECKSUM_RECORD:
         break;
       case Message.message:
         if (readLogicalMessage(records.subarray(start, start + records.readUInt32BE(at))).prefix === GID_PREFIX) break;

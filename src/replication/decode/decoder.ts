@@ -1,4 +1,5 @@
 import { decodeHeld, STREAM_FROM } from '../../catalog/held-message.ts';
+import type { Checksum } from '../../commit/checksum.ts';
 import { DDL_PREFIX, HELD_PREFIX } from '../../postgres/message-prefixes.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
@@ -45,9 +46,9 @@ interface DecoderHandlers {
   notifies(gid: Gid, messages: readonly Buffer[]): void;
   /**
    * All of it was handed over. `end`: the position behind its last record. `held`: it is not prepared, but still in
-   * progress (docs/internals/unprepared.md).
+   * progress (docs/internals/unprepared.md). `checksum` covers its records, and is for the receiver to append.
    */
-  prepared(gid: Gid, xid: number, end: Lsn, held: boolean): void;
+  prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, held: boolean): void;
   /** A transaction that changed these tables without going through this program. */
   bypass(xid: number, relations: readonly string[]): void;
   /** The stream has ended; nothing comes any more. */
@@ -337,7 +338,7 @@ export class Decoder {
     if (streamed.hasNestedDdl) handlers.nestedDdl(gid);
     this.#tell(gid, streamed.records);
     this.#outstanding.push({ gid, before: lsn(at.from - 1n) });
-    handlers.prepared(gid, streamed.xid, at.end, at.held);
+    handlers.prepared(gid, streamed.records.checksum, streamed.xid, at.end, at.held);
   }
 
   #onStreamCommit(xid: number): void {
@@ -380,7 +381,7 @@ export class Decoder {
     this.#gid = undefined;
     if (gid !== undefined) {
       this.#tell(gid, this.#records);
-      this.#options.handlers.prepared(gid, this.#xid, this.#end, false);
+      this.#options.handlers.prepared(gid, this.#records.checksum, this.#xid, this.#end, false);
     }
     if (this.#stranger !== undefined && changed.size > 0) this.#strangers.set(this.#stranger, changed);
     this.#stranger = undefined;

@@ -228,6 +228,7 @@ export class TransactionSpool {
       if (t.file !== undefined && t.rewinding === 0 && (available > 0 || (t.complete && offset === t.length))) {
         const bytes = Buffer.allocUnsafe(Math.max(available, 0));
         const { bytesRead } = await t.file.read(bytes, 0, bytes.length, offset);
+        if (bytesRead === 0 && bytes.length > 0) throw new PgError('58030', 'the spool file is truncated');
         return { bytes: bytes.subarray(0, bytesRead), last: t.complete && offset + bytesRead === t.length };
       }
       if (t.offered !== undefined && performance.now() >= begun + NOTHING_YET) return NOTHING;

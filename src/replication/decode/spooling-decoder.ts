@@ -1,4 +1,5 @@
 import { PUBLICATION } from '../../catalog/install.ts';
+import { checksumRecord } from '../../commit/checksum.ts';
 import { FIRING_SINCE, LARGE_OBJECTS, NESTED_DDL } from '../../commit/core/protocol-version.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
@@ -86,10 +87,11 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
       notifies: (gid, messages) => {
         for (const message of messages) notifications.add(gid, message);
       },
-      prepared: (gid, xid, to, held) => {
+      prepared: (gid, checksum, xid, to, held) => {
         const from = own.locksSince(gid);
-        if (from === undefined) own.onDecoded(gid, key, spool.complete(gid));
-        else void locks.complete(gid, { xid, from, to, held });
+        if (from !== undefined) return void locks.complete(gid, checksum, { xid, from, to, held });
+        spool.append(gid, checksumRecord(gid, checksum));
+        own.onDecoded(gid, key, spool.complete(gid));
       },
       bypass: (xid, relations) => events.bypass(connection.database, xid, relations),
       closed,

@@ -206,7 +206,7 @@ export class StreamedTransactions {
   /** Drops the changes that follow the first `count` turns, unless the decoder was closed meanwhile. */
   #keepTurns({ xid, name, turns, records }: Streamed, count: number): void {
     const undone = turns.splice(count).at(0);
-    if (this.#streamed.has(xid) && undone !== undefined && undone.mark.length < records.length)
+    if (this.#streamed.has(xid) && undone !== undefined && undone.mark.checksum.bytes < records.length)
       this.#store.truncate(name, records.backTo(undone.mark));
   }
 

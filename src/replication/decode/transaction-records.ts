@@ -1,3 +1,4 @@
+import { EMPTY_CHECKSUM, extendChecksum, type Checksum } from '../../commit/checksum.ts';
 import { DDL_PREFIX, HELD_PREFIX, NOTIFY_PREFIX } from '../../postgres/message-prefixes.ts';
 import {
   hasPrefix,
@@ -51,7 +52,7 @@ const SMALLEST = 1024;
 
 /** How far a transaction had come. */
 export interface RecordsMark {
-  readonly length: number;
+  readonly checksum: Checksum;
   readonly changed: number;
   readonly notifications: number;
 }
@@ -77,6 +78,9 @@ export class TransactionRecords {
   #length = 0;
   /** Bytes of the transaction that were handed over. */
   #handed = 0;
+  /** Covers all that was handed over. It is extended by many records at once, because each call of zlib is costly. */
+  #checksum = EMPTY_CHECKSUM;
+  #count = 0;
   /** Of a transaction that has filled a chunk. */
   #copier: Copier | undefined;
   readonly #handOver: (records: Buffer) => void;
@@ -98,6 +102,8 @@ export class TransactionRecords {
     this.#changesFiring = false;
     this.#namesRoles = false;
     this.#handed = 0;
+    this.#checksum = EMPTY_CHECKSUM;
+    this.#count = 0;
   }
 
   /** The server describes no relation again that it has described in a streamed transaction. */
@@ -111,15 +117,30 @@ export class TransactionRecords {
     return this.#handed + this.#length;
   }
 
+  /** Covers the transaction's records so far, until the next transaction begins. */
+  get checksum(): Checksum {
+    this.#updateChecksum();
+    return this.#checksum;
+  }
+
+  #updateChecksum(): void {
+    const { records, bytes } = this.#checksum;
+    if (bytes === this.length) return;
+    const added = this.#gathered.subarray(bytes - this.#handed, this.#length);
+    this.#checksum = extendChecksum(this.#checksum, added, this.#count - records);
+  }
+
   get mark(): RecordsMark {
     const notifications = this.#notifications.length;
-    return { length: this.length, changed: this.#changed.size, notifications };
+    return { checksum: this.checksum, changed: this.#changed.size, notifications };
   }
 
   /** Forgets what came since. Answers how many bytes of what was handed over still count. */
-  backTo({ length, changed, notifications }: RecordsMark): number {
-    this.#length = Math.max(length - this.#handed, 0);
-    this.#handed = Math.min(length, this.#handed);
+  backTo({ checksum, changed, notifications }: RecordsMark): number {
+    this.#length = Math.max(checksum.bytes - this.#handed, 0);
+    this.#handed = Math.min(checksum.bytes, this.#handed);
+    this.#checksum = checksum;
+    this.#count = checksum.records;
     this.#changed = new Set([...this.#changed].slice(0, changed));
     this.#notifications.length = notifications;
     // Some descriptions may be among it.
@@ -252,10 +273,13 @@ export class TransactionRecords {
     this.#gathered.writeUInt32BE(end - at, this.#length);
     if (!apart) this.#copy(bytes, at, end);
     this.#length = needed;
+    this.#count += 1;
     if (apart || needed >= CHUNK) this.#flush();
     if (!apart) return;
-    this.#handed += end - at;
-    this.#handOver(bytes.subarray(at, end));
+    const body = bytes.subarray(at, end);
+    this.#checksum = extendChecksum(this.#checksum, body, 0);
+    this.#handed += body.length;
+    this.#handOver(body);
   }
 
   #copy(bytes: Buffer, at: number, end: number): void {
@@ -265,6 +289,7 @@ export class TransactionRecords {
 
   #flush(): void {
     if (this.#length === 0) return;
+    this.#updateChecksum();
     const records = this.#gathered.subarray(0, this.#length);
     this.#gathered = Buffer.alloc(0);
     this.#length = 0;

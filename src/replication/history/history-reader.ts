@@ -1,4 +1,6 @@
+import { checksumRecord } from '../../commit/checksum.ts';
 import { COMMIT_WINDOW } from '../../commit/core/commit-progress.ts';
+import { readNames } from '../../commit/gid.ts';
 import { GID_PREFIX, GROUP_PREFIX } from '../../postgres/message-prefixes.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { logIndex, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
@@ -64,10 +66,7 @@ export class HistoryReader {
   constructor(options: HistoryReaderOptions) {
     this.#options = options;
     this.#after = options.after;
-    this.#records = new TransactionRecords((records) => {
-      this.#part?.push(records);
-      if (this.#index !== undefined) this.#handOver(this.#index, records);
-    });
+    this.#records = new TransactionRecords((records) => this.#onRecords(records));
   }
 
   /** Rejects when the slot is not there, or its WAL is not. */
@@ -108,6 +107,11 @@ export class HistoryReader {
 
   stop(): void {
     this.#stream?.stop();
+  }
+
+  #onRecords(records: Buffer): void {
+    this.#part?.push(records);
+    if (this.#index !== undefined) this.#handOver(this.#index, records);
   }
 
   #handOver(index: LogIndex, records: Buffer): void {
@@ -159,6 +163,7 @@ export class HistoryReader {
 
   #onCommit(position: Lsn): void {
     this.#records.end();
+    if (!this.#options.headersOnly) this.#onRecords(checksumRecord(readNames(this.#gid).gid, this.#records.checksum));
     const [index, part] = [this.#index, this.#part];
     this.#index = this.#part = undefined;
     if (position > this.#received) this.#received = position;

@@ -1,3 +1,4 @@
+import { checksumRecord, extendChecksum, type Checksum } from '../../commit/checksum.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
@@ -33,19 +34,22 @@ export class LockCompletion {
     this.#options = options;
   }
 
-  /** Without what it has locked a transaction must not be replayed anywhere. */
-  async complete(gid: Gid, question: LockQuestion): Promise<void> {
+  /** Without what it has locked a transaction must not be replayed anywhere. `decoded` covers its changes. */
+  async complete(gid: Gid, decoded: Checksum, question: LockQuestion): Promise<void> {
     const { spool, key, own, events, isClosed, log } = this.#options;
     try {
       const survey = await this.#opened();
       const records = await survey.look(question, () => events.decoding(key));
       // It will be decoded again, and completed then.
       if (isClosed()) return;
+      let checksum = decoded;
       for (const record of records) {
+        checksum = extendChecksum(checksum, record, 1);
         if (spool.append(gid, record)) continue;
         await spool.settled(gid);
         if (isClosed()) return;
       }
+      spool.append(gid, checksumRecord(gid, checksum));
     } catch (error) {
       if (isClosed()) return;
       log.error({ err: error, gid }, 'could not determine the locks of a transaction');

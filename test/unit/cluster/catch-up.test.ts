@@ -7,7 +7,7 @@ import type { PeerMessage } from '../../../src/cluster/messages.ts';
 import type { HistoryReaderOptions } from '../../../src/replication/history/history-reader.ts';
 import { HistoryServer } from '../../../src/replication/history/history-server.ts';
 import { TransactionSpool } from '../../../src/replication/decode/spool.ts';
-import type { RecordSource } from '../../../src/replication/apply/apply-session.ts';
+import type { RecordSource } from '../../../src/replication/apply/pieces.ts';
 import type { HistoryPiece } from '../../../src/replication/history/history-server.ts';
 import { logIndex, nodeId, ZERO_LSN, type Gid, type LogIndex } from '../../../src/runtime/ids.ts';
 import { makeTempDir, removeTempDir } from '../../support/temp-dir.ts';

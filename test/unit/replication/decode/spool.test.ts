@@ -40,6 +40,17 @@ describe('TransactionSpool', () => {
     expect(spool.usage.memory).toBe(0);
   });
 
+  it('fails a reader whose file has lost its end', async () => {
+    const spool = await open();
+    spool.begin(GID);
+    spool.append(GID, Buffer.alloc(2000));
+    spool.complete(GID);
+    await spool.settled(GID);
+    writeFileSync(`${directory}/spool/${files()[0]}`, Buffer.alloc(500));
+    await expect(spool.read(GID, 500, 100)).rejects.toMatchObject({ sqlstate: '58030' });
+    spool.release(GID);
+  });
+
   it('gives readers what is offered, and an empty piece while no more is', async () => {
     const spool = await open();
     spool.begin(GID);

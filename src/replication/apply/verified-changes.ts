@@ -1,0 +1,76 @@
+import { ChecksumVerifier, isChecksumFailure } from '../../commit/checksum.ts';
+import { PgError } from '../../runtime/errors.ts';
+import type { Gid } from '../../runtime/ids.ts';
+import { bufferOf, isPassedOver, pieces, type RecordSource } from './pieces.ts';
+import { RecordReader } from './record-reader.ts';
+import type { TransactionReplay } from './transaction-replay.ts';
+
+/** Lost connections, conflicts, cancellations and failures of a machine do not result from damaged changes. */
+const INDEPENDENT_OF_CHANGES = /^(08|40|5[378])/;
+
+/** One attempt's pass over the changes of a transaction. Each piece goes to the verifier, and then to the replay. */
+export class VerifiedChanges {
+  readonly source: RecordSource;
+  readonly #verifier: ChecksumVerifier;
+  #isRead = false;
+
+  constructor(gid: Gid, source: RecordSource, requiresChecksum: boolean) {
+    this.source = source;
+    const isRequired = requiresChecksum && !(source.isDecided === true && isPassedOver(source));
+    this.#verifier = new ChecksumVerifier({ gid, members: source.members, isRequired });
+  }
+
+  /** Changes in memory are verified before any is replayed. `onPiece` can throw to stop a large transaction. */
+  async feed(replay: TransactionReplay, onPiece: () => void): Promise<void> {
+    const { source } = this;
+    const reader = new RecordReader();
+    if (source.type === 'inline') {
+      const bytes = bufferOf(source.data);
+      this.#verifier.push(bytes);
+      this.#finish();
+      await replayAll(replay, reader.push(bytes, replay.takeRun));
+    } else {
+      for await (const bytes of pieces(source)) {
+        this.#verifier.push(bytes);
+        onPiece();
+        await replayAll(replay, reader.push(bytes, replay.takeRun));
+      }
+      this.#finish();
+    }
+    reader.finish();
+    this.#verifier.confirmReplayed(replay.records);
+  }
+
+  #finish(): void {
+    this.#isRead = true;
+    this.#verifier.finish();
+  }
+
+  /**
+   * Returns the error to report for a failed replay. Damage can make it fail before the checksum is read, as with a
+   * duplicate key for a repeated piece, so this reads the rest. If that fails, the cause stays unknown, and the result
+   * is the error of the reading.
+   */
+  async causeOf(error: PgError, onPiece: () => void): Promise<PgError> {
+    if (this.#isRead || isChecksumFailure(error) || INDEPENDENT_OF_CHANGES.test(error.sqlstate)) return error;
+    const { source } = this;
+    try {
+      const rest = source.type === 'inline' ? [bufferOf(source.data)] : pieces(source, this.#verifier.received);
+      for await (const bytes of rest) {
+        this.#verifier.push(bytes);
+        onPiece();
+      }
+      this.#finish();
+      return error;
+    } catch (failure) {
+      return failure instanceof PgError ? failure : new PgError('XX000', (failure as Error).message);
+    }
+  }
+}
+
+async function replayAll(replay: TransactionReplay, records: Iterable<Buffer>): Promise<void> {
+  for (const record of records) {
+    const wait = replay.record(record);
+    if (wait !== undefined) await wait;
+  }
+}
