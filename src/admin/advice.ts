@@ -123,7 +123,7 @@ function adviseDifferences({ comparison }: ClusterStatus): string[] {
   const more = objects.length > 3 ? ` and ${objects.length - 3} more` : '';
   return [
     `This node differs from ${named(nodes)} in ${objects.slice(0, 3).join(', ')}${more}. ` +
-      `"${commandText('verify')}" shows the rows, and which node needs a copy.`,
+      `"${commandText('verify')}" shows the rows, and how to make the nodes equal.`,
   ];
 }
 

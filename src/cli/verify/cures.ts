@@ -27,25 +27,26 @@ export function curesFor(differences: readonly Difference[], playground?: string
   return cures;
 }
 
+/** Offers every version of the data alike: a change that was lost on its way to the other nodes is on only one. */
 function copyCures(differences: readonly Difference[], playground?: string): string[] {
   const all = [...new Set(differences.flatMap(({ nodes }) => Object.keys(nodes)))];
   const alike = (one: string): string[] =>
     all.filter((other) => differences.every(({ nodes }) => nodes[one] === nodes[other]));
-  const majority = all.map(alike).find((group) => group.length > all.length / 2);
+  const groups = all.map(alike).filter(([first], i) => first === all[i]);
   // Without its file, the command would replace the data of a node that is installed beside the playground.
   const reclone = (node: string, donor: string): string =>
     commandText(`reclone --from ${donor} --wait`, playground && join(playground, `node${node}`, 'pgmm.yaml'));
-  const save = 'first save any data that only those nodes have, and write it through a proxy afterwards';
-  if (majority === undefined)
-    return [
-      'no majority of the nodes agrees: choose the node N with the correct data, and on each other node M in turn ' +
-        `run "${reclone('M', 'N')}"`,
-      save,
-    ];
-  const steps = all
-    .filter((one) => !majority.includes(one))
-    .map((one) => `on ${one} run "${reclone(idOf(one), idOf(majority[0]))}"`);
-  return [`${listed(majority)} agree: ${steps.join(', then ')}`, save];
+  const keep = (group: readonly string[]): string => {
+    const steps = all
+      .filter((one) => !group.includes(one))
+      .map((one) => `on ${one} run "${reclone(idOf(one), idOf(group[0]))}"`);
+    return `to keep the data of ${listed(group)}: ${steps.join(', then ')}`;
+  };
+  return [
+    'decide from the differences which nodes have the correct data; a majority can be wrong',
+    'save any data that only the other nodes have, and write it through a proxy after one of the following',
+    ...groups.map(keep),
+  ];
 }
 
 const idOf = (name: string): string => name.replace('node ', '');

@@ -9,19 +9,26 @@ const differing = (kind: Difference['kind'], ...values: string[]): Difference =>
 });
 
 describe('the cure that verify names', () => {
-  it('is a copy from the majority', () => {
-    expect(curesFor([differing('data', 'a', 'b', 'b')])[0]).toContain('on node 1 run "pgmm reclone --from 2 ');
+  it('does not prefer the majority', () => {
+    expect(curesFor([differing('data', '20 rows', '0 rows', '0 rows')])).toEqual([
+      expect.stringContaining('a majority can be wrong'),
+      expect.stringContaining('save any data'),
+      'to keep the data of node 1: on node 2 run "pgmm reclone --from 1 --wait", ' +
+        'then on node 3 run "pgmm reclone --from 1 --wait"',
+      'to keep the data of node 2, node 3: on node 1 run "pgmm reclone --from 2 --wait"',
+    ]);
   });
 
   it("names each node's own file in a playground", () => {
-    expect(curesFor([differing('data', 'a', 'b', 'b', 'b', 'c')], 'play')[0]).toMatch(
+    expect(curesFor([differing('data', 'a', 'b', 'b', 'b', 'c')], 'play')[3]).toMatch(
       /on node 1 run "[^"]* play\/node1\/pgmm.yaml", then on node 5 run "[^"]* play\/node5\/pgmm.yaml"/,
     );
   });
 
-  it('leaves the choice to the operator where no two nodes agree on everything', () => {
+  it('offers each node where no two nodes agree on everything', () => {
     const differences = [differing('data', 'a', 'b', 'b'), differing('schema', 'c', 'c', 'd')];
-    expect(curesFor(differences)[0]).toContain('no majority');
+    const offers = curesFor(differences).slice(2);
+    expect(offers.map((cure) => cure.split(':')[0])).toEqual([1, 2, 3].map((id) => `to keep the data of node ${id}`));
   });
 
   it('is no copy for a node that is only behind', () => {
