@@ -141,9 +141,11 @@ export class NodeLocks implements ClusterLocks {
         [...this.#sessions.values()].some((one) => one.backend === backend && one.enqueue({ key, shared })),
       elsewhere: () =>
         new Map(
-          [...elsewhere()].flatMap(([name, held]) =>
-            name.startsWith(`${database}:`) ? [[name.slice(database.length + 1), held] as const] : [],
-          ),
+          [...elsewhere()].flatMap(([name, held]) => {
+            // A database's name may contain a colon, but a lock's key cannot.
+            const colon = name.lastIndexOf(':');
+            return name.slice(0, colon) === database ? [[name.slice(colon + 1), held] as const] : [];
+          }),
         ),
     });
     this.#standIns.set(database, standIn);

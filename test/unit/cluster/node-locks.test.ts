@@ -39,6 +39,27 @@ describe('advisory locks of the sessions of a node', () => {
     ]);
   });
 
+  it.each([
+    ['app', '1'],
+    ['app:test', '2'],
+  ])('of other nodes are taken only in their own database, %s', async (database, key) => {
+    const asked: string[] = [];
+    const ask = (sql: string) => {
+      asked.push(sql);
+      return Promise.resolve({ rows: [{ c0: true }] });
+    };
+    const { locks } = setUp({
+      connect: () => Promise.resolve({ ask, end: () => Promise.resolve(), once: () => undefined }),
+      elsewhere: () => new Map(['app:1', 'app:test:2'].map((name) => [name, { exclusive: true }])),
+    });
+    const session = locks.open(database, () => undefined);
+    await new Promise<void>((wake) => {
+      session.unforeseen({ backend: 100, wake, took: () => undefined, failed: () => undefined });
+    });
+    session.close();
+    expect(asked).toEqual([`SELECT pg_catalog.pg_try_advisory_lock('${key}'::pg_catalog.int8) AS c0`]);
+  });
+
   it('are not told of when the lease is over', () => {
     const { events, locks } = setUp();
     const wait = locks.open('a', () => undefined).acquire('1', false, NO_TIMEOUTS, () => undefined);
