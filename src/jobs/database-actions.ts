@@ -1,4 +1,5 @@
 import { PgError } from '../runtime/errors.ts';
+import { faultPoint } from '../runtime/fault-points.ts';
 import { quote } from '../runtime/sql-text.ts';
 import type { SharedObject } from '../sql/jobs.ts';
 import type { Action } from './action.ts';
@@ -93,6 +94,12 @@ export const dropDatabase: Action = {
   undo: () => Promise.resolve(),
 };
 
+/** Reconnects to a database in case an earlier attempt lost its connection to PostgreSQL after `vacate`. */
+async function resume(session: WorkSession, formerName: string | undefined, name: string): Promise<void> {
+  if (formerName !== undefined) await session.server.renamed(formerName, name);
+  await session.server.comeBack(name);
+}
+
 /** RENAME TO and SET TABLESPACE. */
 export const changeDatabase: Action = {
   async note(session, command) {
@@ -116,10 +123,17 @@ export const changeDatabase: Action = {
   },
   async finish(session, command, note) {
     const { name, newName } = sharedOf(command);
-    if (note['tablespace'] === null || !(await exists(session, name))) return;
+    if (note['tablespace'] === null) return;
+    if (!(await exists(session, name))) {
+      if (newName !== undefined && note['taken'] !== true) await resume(session, name, newName);
+      return;
+    }
     await vacate(session, name);
     try {
+      // A recorded key overrides `databases:`, so a rename that PostgreSQL will refuse records none.
+      if (newName !== undefined && !(await exists(session, newName))) await session.server.recordKey(name);
       await session.runAsClient(command.statement);
+      faultPoint('job.database-altered');
       if (newName !== undefined) await session.server.renamed(name, newName);
     } finally {
       await session.server.comeBack((await exists(session, name)) ? name : (newName ?? name));
@@ -134,10 +148,14 @@ export const changeDatabase: Action = {
       `SELECT FROM pg_catalog.pg_database d JOIN pg_catalog.pg_tablespace t ON t.oid = d.dattablespace WHERE d.datname = $1 AND t.spcname = $2`,
       [present, tablespace],
     );
-    if (present === name && isThere.length > 0) return;
+    if (present === name && isThere.length > 0) {
+      await resume(session, taken === true ? undefined : newName, name);
+      return;
+    }
     await vacate(session, present);
     if (present !== name) {
       await session.run(`ALTER DATABASE ${quote(present)} RENAME TO ${quote(name)}`);
+      faultPoint('job.rename-undone');
       await session.server.renamed(present, name);
     }
     if (isThere.length === 0) await session.run(`ALTER DATABASE ${quote(name)} SET TABLESPACE ${quote(tablespace)}`);

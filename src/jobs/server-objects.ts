@@ -26,6 +26,8 @@ export interface ServerObjects {
   comeBack(name: string): Promise<void>;
   /** It is about to be dropped. `stepAside` came before. */
   forget(name: string): Promise<void>;
+  /** Stores the key of a database under its OID, so that the key survives a crash during a rename. */
+  recordKey(name: string): Promise<void>;
   /** It has another name now. `stepAside` came before, under the former one. */
   renamed(name: string, newName: string): Promise<void>;
   /** Where a tablespace of this name goes on this node, if the configuration says so. */

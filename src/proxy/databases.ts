@@ -276,6 +276,11 @@ export class Databases implements ServerObjects {
     this.#aside.delete(key);
   }
 
+  async recordKey(name: string): Promise<void> {
+    const key = this.keyOf(name);
+    if (key !== undefined) await this.#ask((client) => noteKey(client, { key, name }));
+  }
+
   async renamed(name: string, newName: string): Promise<void> {
     const key = this.keyOf(name);
     if (key === undefined) return;

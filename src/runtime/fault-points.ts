@@ -39,6 +39,8 @@ type GroupFaultPoint = 'coordinator.group.begun';
 type HeldFaultPoint = 'coordinator.origin.lent';
 /** The members are about to be told of a large transaction whose rest is not decoded. */
 type LargeFaultPoint = 'coordinator.changes.partly-decoded';
+/** PostgreSQL has committed a job's ALTER DATABASE, and the proxy has not reconnected to the database. */
+type JobFaultPoint = 'job.database-altered' | 'job.rename-undone';
 
 type Role = keyof typeof FAULT_POINTS;
 type FaultPoint =
@@ -46,6 +48,7 @@ type FaultPoint =
   | CopyFaultPoint
   | GroupFaultPoint
   | HeldFaultPoint
+  | JobFaultPoint
   | LargeFaultPoint;
 
 /** A test puts files here, named after nodes, that hold the point, and the process to kill instead of this one. */

@@ -1,4 +1,4 @@
-import { writeFileSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import pg from 'pg';
 import { afterAll, beforeAll, expect, it } from 'vitest';
@@ -10,23 +10,27 @@ import { waitFor } from '../support/wait-for.ts';
 
 const PATIENCE = { timeoutMs: 90_000 };
 const NODES = [1, 2, 3];
+const VICTIMS = ['postgres', 'proxy'] as const;
 let cluster: TestCluster;
 /** What the nodes' configurations say otherwise from their next start on. */
 let ownSettings: string;
+let faults: string;
 
 beforeAll(async () => {
   ownSettings = makeTempDir('settings');
-  const databases = ['app', 'old'];
+  faults = makeTempDir('faults');
+  const databases = ['app', 'old', 'early_*'];
   cluster = await startCluster({
     asSuperuser: true,
     relays: false,
     settings: { databases },
-    env: { PGMM_TEST_NODES: ownSettings },
+    env: { PGMM_TEST_NODES: ownSettings, PGMM_FAULT_DIR: faults },
   });
 });
 afterAll(async () => {
   await cluster.stop();
   removeTempDir(ownSettings);
+  removeTempDir(faults);
 });
 
 async function status(node: number): Promise<ClusterStatus> {
@@ -43,11 +47,69 @@ it('votes without its database, says what is missing, and goes on when it is the
   for (const node of NODES) {
     const client = new pg.Client({ connectionString: cluster.node(node).postgresUri });
     await client.connect();
+    for (const name of [...VICTIMS, 'kept']) await client.query(`CREATE DATABASE early_${name}`);
     await client.query('CREATE DATABASE app');
     await client.query('CREATE DATABASE old');
     await client.end();
   }
   for (const node of NODES) await waitFor(`node ${node} takes writes`, () => isReady(cluster, node), PATIENCE);
+});
+
+async function query(uri: string, database: string, text: string): Promise<unknown[]> {
+  const client = new pg.Client({ connectionString: uri.replace(/[^/]*$/, database) });
+  await client.connect();
+  const { rows } = await client.query<unknown[]>({ text, rowMode: 'array' }).finally(() => client.end());
+  return rows.flat();
+}
+
+it('records no key for a database whose new name is taken', async () => {
+  const { uri, postgresUri } = cluster.node(1);
+  await expect(query(uri, 'app', 'ALTER DATABASE early_kept RENAME TO old')).rejects.toMatchObject({ code: '42P04' });
+  const labels = `SELECT roname FROM pg_replication_origin WHERE roname ~ '^pgmm_database_'`;
+  expect(await query(postgresUri, 'app', labels)).toEqual([]);
+});
+
+it.each(VICTIMS)(
+  'keeps a database from before the cluster when its %s is killed during a rename',
+  { timeout: 300_000 },
+  async (victim) => {
+    const [name, newName] = [`early_${victim}`, `early_${victim}_renamed`];
+    const { uri } = cluster.node(1);
+    await query(uri, name, 'CREATE TABLE t (id int PRIMARY KEY)');
+    writeFileSync(join(faults, '3'), `job.database-altered ${cluster.node(3).pids[victim]}`);
+    await query(uri, 'app', `ALTER DATABASE ${name} RENAME TO ${newName}`);
+    await query(uri, newName, 'INSERT INTO t VALUES (1)');
+    expect(existsSync(join(faults, '3'))).toBe(false);
+    await cluster.dev('start', '3', victim);
+    await waitFor('node 3 takes writes', () => isReady(cluster, 3), PATIENCE);
+    await query(cluster.node(3).uri, newName, 'INSERT INTO t VALUES (3)');
+    expect(await query(cluster.node(3).uri, newName, 'SELECT id FROM t ORDER BY id')).toEqual([1, 3]);
+  },
+);
+
+it('reconnects to a database when PostgreSQL crashes while a rename is undone', { timeout: 300_000 }, async () => {
+  const { uri, postgresUri } = cluster.node(1);
+  const blocker = new pg.Client({ connectionString: postgresUri });
+  await blocker.connect();
+  await blocker.query(`BEGIN; COMMENT ON DATABASE early_kept IS 'locked'`);
+  // The proxy uses this backend next, and it could outlive a killed postmaster. PostgreSQL restarts by itself.
+  const backend = `SELECT pid FROM pg_stat_activity WHERE application_name = 'pgmm databases'`;
+  const pids = await query(cluster.node(3).postgresUri, 'app', backend);
+  expect(pids).toHaveLength(1);
+  writeFileSync(join(faults, '3'), `job.rename-undone ${Number(pids[0])}`);
+  const outcome = query(uri, 'app', 'ALTER DATABASE early_kept RENAME TO never').catch((error: unknown) => error);
+  const finds = async (node: number, sql: string) =>
+    (await query(cluster.node(node).postgresUri, 'app', sql)).length > 0;
+  await waitFor('node 3 has renamed it', () => finds(3, `SELECT 1 FROM pg_database WHERE datname = 'never'`));
+  const cancel = `SELECT pg_cancel_backend(pid) FROM pg_stat_activity
+    WHERE wait_event_type = 'Lock' AND query ^@ 'ALTER DATABASE'`;
+  await waitFor('the rename is cancelled on node 1', () => finds(1, cancel));
+  await blocker.end();
+  expect(await outcome).toMatchObject({ code: '57014' });
+  await query(uri, 'early_kept', 'CREATE TABLE t AS SELECT 1');
+  expect(existsSync(join(faults, '3'))).toBe(false);
+  await waitFor('node 3 takes writes', () => isReady(cluster, 3), PATIENCE);
+  expect(await query(cluster.node(3).uri, 'early_kept', 'TABLE t')).toEqual([1]);
 });
 
 it(
