@@ -4,6 +4,7 @@ import { installCatalog } from '../../src/catalog/install.ts';
 import type { CopyHeader } from '../../src/reclone/logical-copy/frames.ts';
 import { CopyLoader } from '../../src/reclone/logical-copy/loader.ts';
 import { LogicalCopy } from '../../src/reclone/logical-copy/logical-copy.ts';
+import { copyName, oldName } from '../../src/reclone/logical-copy/names.ts';
 import { dropCopies, dropFormer, putInPlace } from '../../src/reclone/logical-copy/swap.ts';
 import type { TargetServer } from '../../src/reclone/logical-copy/target-server.ts';
 import { logIndex, nodeId } from '../../src/runtime/ids.ts';
@@ -255,5 +256,24 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     await one.end();
     await dropFormer(server(), header, TIME, false);
     expect(await databases()).toEqual(['app']);
+  });
+
+  it('replaces databases whose long names differ only at the end', async () => {
+    const names = ['01', '02'].map((end) => `app${'ü'.repeat(24)}${end}`);
+    const all = ['app', ...names];
+    const header = { ...(await load()), databases: all, keys: all };
+    const admin = await target.connect();
+    for (const name of names) {
+      for (const one of [name, copyName(name)]) await admin.query(`CREATE DATABASE "${one}"`);
+      const inside = await target.connect({ database: name });
+      await inside.query('CREATE TABLE old ()');
+      await inside.end();
+    }
+    await admin.end();
+    await putInPlace(server(), header, TIME);
+    const left = (await dropFormer(server(), header, TIME, true)).join();
+    for (const name of names) expect(left).toContain(`database "${name}" are in "${oldName(name, TIME)}"`);
+    await dropFormer(server(), header, TIME, false);
+    expect(await databases()).toEqual(all);
   });
 });

@@ -1,14 +1,24 @@
+import { createHash } from 'node:crypto';
+
 /** PostgreSQL's NAMEDATALEN less one: bytes of a name. */
 const MAX_NAME = 63;
+const HASH_DIGITS = 16;
 
 /** Under which name a database is loaded until it is complete. Throws when there is no room for it. */
 export function copyName(database: string): string {
   return named(database, '_pgmm_copy');
 }
 
-/** Under which name the former database is kept. `time`: from `timeOf`. */
+/**
+ * Under which name the former database is kept. `time`: from `timeOf`. If the result would be too long, a hash of the
+ * database's name replaces the end of that name.
+ */
 export function oldName(database: string, time: string): string {
-  return named(database, `_pgmm_old_${time}`);
+  const suffix = `_pgmm_old_${time}`;
+  if (Buffer.byteLength(database + suffix) <= MAX_NAME) return database + suffix;
+  const end = `_${createHash('sha256').update(database).digest('hex').slice(0, HASH_DIGITS)}${suffix}`;
+  const { read } = new TextEncoder().encodeInto(database, new Uint8Array(MAX_NAME - end.length));
+  return database.slice(0, read) + end;
 }
 
 /** As names of former databases and directories have it: 20260102T030405Z. */

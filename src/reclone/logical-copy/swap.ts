@@ -212,7 +212,7 @@ async function forgetFormer(client: ControlClient): Promise<void> {
 /** Drops what the copy has replaced, as far as it is not to be kept. Gives what is left, in lines for the log. */
 export async function dropFormer(
   server: TargetServer,
-  { roles }: CopyHeader,
+  { roles, databases }: CopyHeader,
   time: string,
   keepOld: boolean,
 ): Promise<string[]> {
@@ -220,7 +220,7 @@ export async function dropFormer(
   await within(server, server.maintenance, async (client) => {
     const suffix = oldName('', time);
     for (const former of await named(client, suffix)) {
-      const name = former.slice(0, -suffix.length);
+      const name = databases.find((one) => oldName(one, time) === former) ?? former.slice(0, -suffix.length);
       await client.ask(FORGET_SUBSCRIPTIONS, [former]);
       if (keepOld && (await client.ask(WAS_EMPTY, [former])).rowCount === 0)
         left.push(`the former contents of database "${name}" are in "${former}", which accepts no connections`);

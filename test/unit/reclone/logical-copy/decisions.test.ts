@@ -113,6 +113,13 @@ describe('names', () => {
     expect(() => copyName('ü'.repeat(27))).toThrow('leaves no room');
   });
 
+  it('of former databases are shortened only if they exceed 63 bytes, and between characters', () => {
+    const time = '20260102T030405Z';
+    expect(oldName('a'.repeat(37), time)).toBe(`${'a'.repeat(37)}_pgmm_old_${time}`);
+    expect(oldName('a'.repeat(38), time)).toMatch(/^a{20}_[0-9a-f]{16}_pgmm_old_20260102T030405Z$/);
+    expect(oldName(`a${'𝄞'.repeat(15)}`, time)).toMatch(/^a𝄞{4}_[0-9a-f]{16}_pgmm_old_/u);
+  });
+
   it('of databases to work from are of one that is not replaced, or at least not the first', () => {
     expect(maintenanceDatabase(['app'], 'admin')).toBe('admin');
     expect(maintenanceDatabase(['app', 'postgres'], 'postgres')).toBe('template1');
