@@ -16,7 +16,7 @@ export function subtransactionsOf(server: Server): Subtransactions {
   return {
     writersOf: (messages) => readWriters(server, messages),
     abortedAmong: async (xids) => {
-      const { rows } = await server.ask<{ xid: string }>(ABORTED, [xids]);
+      const { rows } = await server.ask<{ xid: string }>({ name: 'aborted subtransactions', text: ABORTED }, [xids]);
       return new Set(rows.map(({ xid }) => Number(xid)));
     },
   };
