@@ -53,6 +53,15 @@ describe.each(FAULTS)('a spool that is made to %s a piece', (fault) => {
   });
 });
 
+it.each(['drop', 'repeat'])(
+  'an announcement that is made to %s all changes with their checksum fails',
+  async (fault) => {
+    damage(1, `announcement ${fault}`);
+    expect(await c.refusal(1, SMALL)).toMatchObject(REFUSED);
+    expect(await c.rows('SELECT count(*) FROM t')).toEqual([['0']]);
+  },
+);
+
 it('reports a repeated piece as damage, not as a duplicate key', async () => {
   damage(1, 'spool repeat');
   expect(await c.refusal(1, rows(1, 60_000, 'keyed'))).toMatchObject(REFUSED);

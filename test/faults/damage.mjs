@@ -36,6 +36,11 @@ function wrap({ prototype }, name, replacement) {
 
 const { TransactionSpool } = await load('replication/decode/spool');
 wrap(TransactionSpool, 'append', (append, gid, bytes) => append(gid, damaged('spool', bytes)));
+// The piece is a whole small transaction with its checksum.
+wrap(TransactionSpool, 'complete', (complete, gid) => {
+  const data = complete(gid);
+  return data && damaged('announcement', data);
+});
 
 // The piece is the group's first member with its checksum, so only the list of members shows a loss.
 const { CHECKSUM_RECORD } = await load('commit/checksum');

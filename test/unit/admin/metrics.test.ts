@@ -18,6 +18,7 @@ describe('metrics', () => {
         'pgmm_bytes_total',
         'pgmm_catch_up_entries',
         'pgmm_catch_up_seconds',
+        'pgmm_checksum_failures_total',
       ],
       ...[
         'pgmm_client_connections',
