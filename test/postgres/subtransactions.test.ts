@@ -1,27 +1,16 @@
-import { execFileSync } from 'node:child_process';
-import { writeFileSync, chownSync, statSync } from 'node:fs';
-import { join } from 'node:path';
 import { expect, it, onTestFinished } from 'vitest';
 import { subtransactionsOf } from '../../src/replication/decode/subtransactions.ts';
+import { age } from '../support/lived-in/age.ts';
 import { startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { DEBIAN_BIN, has } from '../support/programs.ts';
 
-const XIDS_PER_SEGMENT = 2 ** 20;
-
-/** Makes a server continue at this transaction ID. */
+/** Makes a server continue at this transaction ID, in its second epoch. */
 async function continueAt(server: TestPostgres, xid: number): Promise<void> {
   const client = await server.connect();
   const [{ data_directory: data }] = (await client.query<{ data_directory: string }>('SHOW data_directory')).rows;
-  await client.query('VACUUM FREEZE');
   await client.end();
   await server.server.stop();
-  const { uid, gid } = statSync(data);
-  const options = ['-e', '3', '-x', String(xid), '-u', String(xid), data];
-  execFileSync(join(DEBIAN_BIN, 'pg_resetwal'), options, { uid, gid, cwd: data });
-  const number = Math.floor(xid / XIDS_PER_SEGMENT);
-  const segment = join(data, 'pg_xact', number.toString(16).toUpperCase().padStart(4, '0'));
-  writeFileSync(segment, Buffer.alloc(XIDS_PER_SEGMENT / 4));
-  chownSync(segment, uid, gid);
+  await age(DEBIAN_BIN, data, { xid: 2 ** 32 + xid });
   await server.start();
 }
 

@@ -41,6 +41,8 @@ export interface ClusterOptions {
   readonly settings?: Readonly<Record<string, unknown>> | undefined;
   /** Lines for the postgresql.conf of each server. */
   readonly serverSettings?: readonly string[];
+  /** Changes the data directory of a node before its server first starts. */
+  readonly prepare?: (dataDir: string, node: number) => Promise<void>;
   /** The program of another build, which then runs the playground and its proxies. */
   readonly main?: string | undefined;
   /** The words before its command, such as those that run it in a network namespace. */
@@ -102,6 +104,7 @@ export class TestCluster extends RunningCluster {
       const { postgresData } = new PlaygroundDirectory(dir).node(id);
       await copyDataDirectory(bin, postgresData);
       if (role === ORDINARY_ROLE) await createOwner(bin, postgresData, role);
+      await options.prepare?.(postgresData, id);
       const lease = options.withoutLease === true ? ['multimaster.write_lease = off'] : [];
       for (const line of [...lease, ...(options.serverSettings ?? [])])
         appendFileSync(join(postgresData, 'postgresql.conf'), `${line}\n`);
