@@ -1,7 +1,8 @@
 import { randomUUID } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
 import pg from 'pg';
-import { expect } from 'vitest';
 import { Rng } from '../sim/rng.ts';
+import { waitFor } from '../support/wait-for.ts';
 import { countKinds } from './checker/check.ts';
 import { settleDoubts, type Settled } from './doubts.ts';
 import type { Level } from './levels.ts';
@@ -30,6 +31,8 @@ export interface RunResult {
   readonly line: string;
   readonly forbidden: readonly Finding[];
   readonly transactions: number;
+  /** The number of failed transactions by SQLSTATE. */
+  readonly failures: Readonly<Record<string, number>>;
   /** How many of unknown outcome were asked for afterwards, by the answer. */
   readonly settled: Pick<Settled, 'committed' | 'aborted'>;
   /** What is wrong when the nodes are looked at once more. */
@@ -84,10 +87,14 @@ async function work(running: readonly Running[], { seed, seconds, during }: RunO
   let end = Infinity;
   const isOver = (sessions: readonly Session[]): boolean =>
     performance.now() >= end + (sessions.some((one) => one.hasDoneEnough) ? 0 : MOST_OVERTIME);
-  const all = running.flatMap(({ workload, sessions }, which) =>
+  const all = running.flatMap(({ kind: { pauseMs }, workload, sessions }, which) =>
     sessions.map(async (session, i) => {
       const rng = new Rng(seed * 1000 + which * 100 + i);
-      while (!isOver(sessions)) await workload.step(session, rng);
+      while (!isOver(sessions)) {
+        await workload.step(session, rng);
+        const next = pauseMs === undefined ? 0 : performance.now() + rng.below(2 * pauseMs);
+        while (performance.now() < Math.min(next, end)) await sleep(50);
+      }
       await session.end();
     }),
   );
@@ -120,6 +127,7 @@ async function finish(
   return {
     name: kind.name,
     transactions,
+    failures,
     settled,
     line:
       `${kind.name}, ${level}, ${target.name}, seed ${seed}: ${transactions} committed, ${reads} reads, ` +
@@ -155,7 +163,7 @@ async function fence(nodes: readonly pg.Client[]): Promise<void> {
   for (const node of nodes) await node.query('SET multimaster.read_level = strict');
   for (const [i, node] of nodes.entries()) {
     const count = async () => (await node.query('SELECT FROM fence WHERE run = $1', [run])).rowCount;
-    await expect.poll(count, { message: `node ${i + 1} has all that was decided` }).toBe(1);
+    await waitFor(`node ${i + 1} has all that was decided`, async () => (await count()) === 1);
   }
 }
 

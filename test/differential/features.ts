@@ -8,11 +8,11 @@ export interface Action {
   readonly isTopLevel?: boolean;
 }
 
-const log = (what: string): string => `INSERT INTO log (what) SELECT ${what}`;
+export const log = (what: string): string => `INSERT INTO log (what) SELECT ${what}`;
 const TEMPORARY_X = 'CREATE TEMP TABLE IF NOT EXISTS x (i int)';
 const LOG_X = log(`'x ' || count(*) FROM x`);
 
-const of = (feature: string, ...all: Action['statements'][]): Action[] =>
+export const of = (feature: string, ...all: Action['statements'][]): Action[] =>
   all.map((statements) => ({ feature, statements }));
 const topLevel = (actions: Action[]): Action[] => actions.map((action) => ({ ...action, isTopLevel: true }));
 

@@ -6,12 +6,18 @@ import { AUTOCOMMIT, CALLERS, FRAMES, PROTOCOLS, type Call } from './ways.ts';
 const MOST_TRANSACTIONS = 4;
 const MOST_ACTIONS = 3;
 
-/** Makes the program of a seed. `without` names features, callers and frames that it must not use. */
-export function generate(seed: number, without: readonly string[] = []): Program {
+/**
+ * Makes the program of a seed. `without` names features, callers and frames that it must not use, and `also` has
+ * actions that every program may use.
+ */
+export function generate(seed: number, without: readonly string[] = [], also: readonly Action[] = []): Program {
   const rng = new Rng(seed);
   // A program that keeps to a few features lets them meet more often.
   const features = rng.shuffle([...new Set(ACTIONS.map(({ feature }) => feature))].filter(isWanted)).slice(0, 3);
-  const actions = ACTIONS.filter(({ feature }) => features.includes(feature));
+  const actions = [
+    ...ACTIONS.filter(({ feature }) => features.includes(feature)),
+    ...also.filter(({ feature }) => isWanted(feature)),
+  ];
   const callers = CALLERS.filter(({ name }) => isWanted(name));
   const frames = FRAMES.filter(({ name }) => isWanted(name));
   const home = rng.pick(SESSIONS);

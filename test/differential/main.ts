@@ -1,7 +1,9 @@
 /** `npm run differential`: runs generated programs on one plain server and on a cluster, and prints what differs. */
 import { parseArgs } from 'node:util';
 import { startCluster } from '../support/cluster.ts';
-import { startPostgres } from '../support/postgres.ts';
+import { LivedInCluster } from '../support/lived-in/cluster.ts';
+import { startPostgres, testedBin } from '../support/postgres.ts';
+import { LIVED_IN_ACTIONS, prepareLivedInTargets } from './lived-in.ts';
 import { search } from './search.ts';
 import { prepareTargets } from './target.ts';
 
@@ -16,21 +18,27 @@ const { values } = parseArgs({
     workers: { type: 'string', default: '0' },
     /** The dist/main.js of another build. */
     main: { type: 'string' },
+    'lived-in': { type: 'boolean', default: false },
   },
 });
 
 const settings = { session: { workers: Number(values.workers) } };
+const options = { asSuperuser: true, relays: false, settings, main: values.main, postgresBin: testedBin };
 const [plain, cluster] = await Promise.all([
   startPostgres({ settings: { fsync: 'off' } }),
-  startCluster({ asSuperuser: true, relays: false, settings, main: values.main }),
+  values['lived-in'] ? LivedInCluster.start(options) : startCluster(options),
 ]);
 try {
-  const targets = await prepareTargets(plain, await cluster.ready());
+  const targets =
+    cluster instanceof LivedInCluster
+      ? await prepareLivedInTargets(plain, cluster)
+      : await prepareTargets(plain, await cluster.ready());
   const end = performance.now() + 60_000 * Number(values.minutes);
   const { programs, seeds } = await search(targets, {
     firstSeed: Number(values.seed),
     continues: (done) => (values.minutes === undefined ? done < Number(values.programs) : performance.now() < end),
     without: values.without,
+    also: values['lived-in'] ? LIVED_IN_ACTIONS : [],
     shown: Number(values.shown),
     report: console.log,
   });

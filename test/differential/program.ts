@@ -1,3 +1,5 @@
+import { OLD_LARGE_OBJECT } from '../support/lived-in/old-objects.ts';
+
 /** Messages up to one ReadyForQuery. */
 export type Request =
   | { readonly query: string }
@@ -24,7 +26,8 @@ export const OTHER_ROLE = 'differential_other';
 /** What every program begins with. Temporary tables named `x` hide the permanent one. */
 export const SCHEMA = `
 DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC;
-SELECT lo_unlink(oid) FROM pg_largeobject_metadata; SELECT lo_from_bytea(700000, 'first');
+SELECT lo_unlink(oid) FROM pg_largeobject_metadata WHERE oid <> ${OLD_LARGE_OBJECT};
+SELECT lo_from_bytea(700000, 'first');
 CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0);
 CREATE TABLE log (what text, id bigserial); GRANT ALL ON log, log_id_seq TO PUBLIC;
 CREATE TABLE child (k int REFERENCES t INITIALLY DEFERRED);

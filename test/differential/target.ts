@@ -19,7 +19,7 @@ export interface Observation {
   readonly contents: readonly (readonly string[])[];
 }
 
-const OWNER = 'differential';
+export const OWNER = 'differential';
 const asOwner = (uri: string): string => Object.assign(new URL(uri), { username: OWNER }).href;
 
 async function inSession<Result>(uri: string, work: (session: Session) => Promise<Result>): Promise<Result> {
@@ -51,10 +51,11 @@ export async function prepareTargets(plain: TestPostgres, cluster: RunningCluste
 /** The values of sequences may differ, as long as they are distinct. */
 const CONTENTS = `
 SELECT c.relname, c.relkind, c.relacl,
-  ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 ORDER BY attnum),
+  ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0
+    AND (NOT attisdropped OR c.relnamespace = 'public'::regnamespace) ORDER BY attnum),
   CASE WHEN c.relkind = 'r' THEN regexp_replace(query_to_xml(format(
     'SELECT to_jsonb(r) - ''id'' AS r FROM %s r ORDER BY 1', c.oid::regclass), true, true, '')::text, '<[^>]*>|\\s', '', 'g') END
-FROM pg_class c WHERE c.relnamespace = 'public'::regnamespace ORDER BY 1;
+FROM pg_class c WHERE c.relnamespace::regnamespace::text IN ('public', 'archive') ORDER BY 1;
 SELECT 'repeated ids', count(*) - count(DISTINCT id) FROM log;
 SELECT 'large object', oid, lomowner::regrole, lo_get(oid) FROM pg_largeobject_metadata ORDER BY oid`;
 

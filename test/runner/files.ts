@@ -26,6 +26,7 @@ export const SAFETY_FILES: readonly string[] = [
   'test/faults/checksums.test.ts',
   'test/postgres/streamed-transactions.test.ts',
   'test/consistency/faults.test.ts',
+  'test/consistency/lived-in-oldest.test.ts',
   ...RIGHTS_FILES.filter((file) => !isInNpmTest(file)),
 ];
 

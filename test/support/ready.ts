@@ -1,5 +1,5 @@
-import pg from 'pg';
 import type { TestCluster } from './cluster.ts';
+import { queryOnce } from './query-once.ts';
 
 /** Whether the node's proxy says that it takes writes. */
 export async function isReady(cluster: TestCluster, node: number): Promise<boolean> {
@@ -30,12 +30,6 @@ export class WriteProbe {
   }
 
   async #run(node: number, sql: string): Promise<void> {
-    const client = new pg.Client({ connectionString: this.#cluster.node(node).uri });
-    const disconnected = new Promise<never>((_, reject) => client.on('error', reject));
-    try {
-      await Promise.race([client.connect().then(() => client.query(sql)), disconnected]);
-    } finally {
-      await client.end();
-    }
+    await queryOnce(this.#cluster.node(node).uri, sql);
   }
 }

@@ -22,6 +22,8 @@ export interface WorkloadKind {
   readonly schema: readonly string[];
   /** Whether writers wait until every node shows what they wrote. */
   readonly remoteApply?: boolean;
+  /** The mean pause of a session between two steps. */
+  readonly pauseMs?: number;
   create(): Workload;
   /** Whether nodes that commit in this order must never show this at the level. */
   forbids(kind: string, level: Level, order: CommitOrder): boolean;

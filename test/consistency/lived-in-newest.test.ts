@@ -1,0 +1,6 @@
+import { describe } from 'vitest';
+import { canAge } from '../support/lived-in/age.ts';
+import { testedBin } from '../support/postgres.ts';
+import { testLivedIn } from './lived-in.ts';
+
+describe.runIf(canAge(testedBin))('a lived-in cluster of the newest PostgreSQL', () => testLivedIn(testedBin));
