@@ -1,5 +1,6 @@
 import { median } from './latency.ts';
 import type { Result } from './report.ts';
+import { box, picture, text } from './svg.ts';
 
 /** The steps of a write, one after the other, each by what it takes of the whole. */
 const STEPS = [
@@ -34,12 +35,6 @@ function barsOf(results: readonly Result[]): Bar[] {
   });
 }
 
-const text = (x: number, y: number, content: string, more = ''): string =>
-  `<text x="${x.toFixed(0)}" y="${y}"${more}>${content}</text>`;
-
-const box = (x: number, y: number, width: number, height: number, colour: string): string =>
-  `<rect x="${x.toFixed(1)}" y="${y}" width="${width.toFixed(1)}" height="${height}" fill="${colour}"/>`;
-
 function drawBar({ label, steps }: Bar, row: number): string[] {
   const y = TOP + row * ROW;
   const whole = steps.reduce((sum, step) => sum + step, 0);
@@ -64,11 +59,5 @@ export function plotPhases(results: readonly Result[]): string {
     x += 34 + 6.2 * name.length;
     return parts;
   });
-  return [
-    `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${height}" font-family="sans-serif" font-size="12">`,
-    box(0, 0, WIDTH, height, '#fff'),
-    ...legend,
-    ...bars.flatMap(drawBar),
-    '</svg>\n',
-  ].join('\n');
+  return picture(WIDTH, height, [...legend, ...bars.flatMap(drawBar)]);
 }

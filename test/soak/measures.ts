@@ -1,0 +1,88 @@
+import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { PlaygroundDirectory } from '../../src/cli/dev/directory.ts';
+import { descendants } from '../../src/cli/dev/processes.ts';
+import type { TestCluster } from '../support/cluster.ts';
+import { BUSY_DATABASE } from '../support/lived-in/busy-database.ts';
+import { NODES } from '../support/lived-in/cluster.ts';
+import { inDatabase, queryOnce } from '../support/query-once.ts';
+import { steadyGrowth, type Point } from './growth.ts';
+import type { Journal } from './journal.ts';
+
+export interface Series {
+  readonly title: string;
+  readonly isLogarithmic?: boolean;
+  /** The points of each node. */
+  readonly nodes: readonly Point[][];
+}
+
+interface Measure extends Series {
+  /** See `steadyGrowth`. */
+  readonly noise: number;
+  readonly read: (node: number) => Promise<number> | number;
+}
+
+const MB = 2 ** 20;
+const RETAINED_WAL = 'SELECT pg_current_wal_lsn() - min(restart_lsn) AS bytes FROM pg_replication_slots';
+const OWN_TABLES = `SELECT sum(pg_total_relation_size(oid)) AS bytes FROM pg_class
+  WHERE relnamespace = 'multimaster'::regnamespace AND relkind = 'r'`;
+
+const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
+const residentMb = (pid: number): number =>
+  Number(/VmRSS:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1] ?? 0) / 1024;
+const descriptors = (pid: number): number => readdirSync(`/proc/${pid}/fd`).length;
+
+function directoryMb(dir: string): number {
+  const files = readdirSync(dir, { recursive: true, encoding: 'utf8' });
+  return sum(files.map((file) => statSync(join(dir, file), { throwIfNoEntry: false })?.size ?? 0)) / MB;
+}
+
+/** What each node uses over time. */
+export class Measures {
+  readonly series: readonly Measure[];
+  lastMinute = 0;
+
+  constructor(cluster: TestCluster, journal: Journal) {
+    const ofProxy = (read: (pid: number) => number) => (node: number) => {
+      const { proxy } = cluster.node(node).pids;
+      if (proxy === null) throw new Error(`the proxy of node ${node} has exited`);
+      return sum([proxy, ...descendants(proxy).map(({ pid }) => pid)].map(read));
+    };
+    const ofServer = (sql: string, databases: readonly string[]) => async (node: number) => {
+      const uris = databases.map((database) => inDatabase(cluster.node(node).postgresUri, database));
+      const rows = await Promise.all(uris.map((uri) => queryOnce<{ bytes: string }>(uri, sql)));
+      return sum(rows.map(([{ bytes }]) => Number(bytes))) / MB;
+    };
+    const dataDir = (node: number): number => directoryMb(new PlaygroundDirectory(cluster.dir).node(node).proxyData);
+    this.series = [
+      { title: 'Resident memory of the proxy, MB', noise: 10, read: ofProxy(residentMb) },
+      { title: 'File descriptors of the proxy', noise: 3, read: ofProxy(descriptors) },
+      { title: 'Size of data_dir, MB', noise: 0.5, read: dataDir },
+      { title: 'WAL retained by slots, MB', noise: 32, read: ofServer(RETAINED_WAL, [cluster.database]) },
+      { title: 'Tables of the proxy, MB', noise: 0.1, read: ofServer(OWN_TABLES, [cluster.database, BUSY_DATABASE]) },
+      {
+        title: 'Median latency of a small write, ms',
+        isLogarithmic: true,
+        noise: 10,
+        read: (node: number) => journal.takeLatency(node),
+      },
+    ].map((measure) => ({ ...measure, nodes: NODES.map(() => []) }));
+  }
+
+  /** All nodes must be running. */
+  async sample(minute: number): Promise<void> {
+    this.lastMinute = minute;
+    for (const { nodes, read } of this.series)
+      for (const node of NODES) nodes[node - 1].push({ minute, value: await read(node) });
+  }
+
+  /** One line for each measure that grows steadily on a node. */
+  growing(): string[] {
+    return this.series.flatMap(({ title, nodes, noise }) =>
+      nodes.flatMap((points, i) => {
+        const levels = steadyGrowth(points, noise)?.map((value) => value.toFixed(1));
+        return levels === undefined ? [] : [`steady growth on node ${i + 1}: ${title}: ${levels.join(', ')}`];
+      }),
+    );
+  }
+}

@@ -1,0 +1,127 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Level } from '../consistency/levels.ts';
+import { mixedApplication, unexplained } from '../consistency/mixed.ts';
+import { runWorkloads, type RunResult } from '../consistency/run.ts';
+import type { Finding } from '../consistency/workloads/workload.ts';
+import { Nemesis, type Fault } from '../faults/nemesis.ts';
+import { Rng } from '../sim/rng.ts';
+import { NODES, type LivedInCluster } from '../support/lived-in/cluster.ts';
+import { WriteProbe } from '../support/ready.ts';
+import { waitFor } from '../support/wait-for.ts';
+import { Journal } from './journal.ts';
+import { Measures } from './measures.ts';
+import { Tenant } from './tenant.ts';
+
+const LEVELS: readonly Level[] = ['READ COMMITTED', 'REPEATABLE READ', 'READ COMMITTED', 'SERIALIZABLE'];
+const PAUSE_MS = 800;
+const SAMPLES_PER_ROUND = 6;
+const SAMPLE_INTERVAL_MS = 5000;
+const ROUNDS_WITHOUT_REPETITION = 10;
+const HEAL_TIMEOUT_MS = 180_000;
+/** No fault kills the proxy of this node, since a restart would hide a leak. */
+const LONG_LIVED_NODE = 1;
+
+/** Runs rounds of the mixed application. Each replaces a database, has one fault, and ends with a check of all nodes. */
+export class Soak {
+  readonly measures: Measures;
+  readonly problems: string[] = [];
+  readonly faultMinutes: number[] = [];
+  transactions = 0;
+  readonly #servers: LivedInCluster;
+  readonly #journal: Journal;
+  readonly #probe: WriteProbe;
+  readonly #rng: Rng;
+  readonly #nemesis: Nemesis;
+  readonly #faultKinds: string[] = [];
+  readonly #began = performance.now();
+  #tenant: Tenant | undefined;
+
+  private constructor(servers: LivedInCluster, probe: WriteProbe, journal: Journal, seed: number) {
+    this.#servers = servers;
+    this.#probe = probe;
+    this.#journal = journal;
+    this.#rng = new Rng(seed);
+    this.#nemesis = new Nemesis(servers.cluster, this.#rng);
+    this.measures = new Measures(servers.cluster, journal);
+  }
+
+  static async start(servers: LivedInCluster, seed: number): Promise<Soak> {
+    return new Soak(servers, await WriteProbe.create(servers.cluster), await Journal.start(servers.target()), seed);
+  }
+
+  get minute(): number {
+    return (performance.now() - this.#began) / 60_000;
+  }
+
+  /** Returns a line of progress. */
+  async round(number: number): Promise<string> {
+    const level = LEVELS[(number - 1) % LEVELS.length];
+    const fault = this.#drawFault();
+    const tenant = new Tenant(this.#servers, number);
+    const results = await runWorkloads(this.#servers.target(), mixedApplication(this.#servers.busy, PAUSE_MS), {
+      level,
+      seed: this.#rng.below(1_000_000),
+      seconds: 0,
+      sessions: NODES.length,
+      during: () => this.#operate(tenant, fault),
+    });
+    for (const result of results) this.#record(result.name, [result], result.forbidden);
+    this.#record('tenant', [], await tenant.check(this.#serverUris()));
+    const committed = results.reduce((sum, { transactions }) => sum + transactions, 0);
+    return `round ${number}, ${level}, ${fault.kind} (node ${fault.nodes.join()}): ${committed} transactions`;
+  }
+
+  /** The checks that concern the whole run. */
+  async finish(): Promise<void> {
+    await this.#journal.stop();
+    this.problems.push(...(await this.#servers.differences()), ...this.measures.growing());
+    this.#record('journal', this.#journal.sessions, await this.#journal.check(this.#serverUris()));
+    this.#record('busy database', this.#servers.busy.sessions);
+  }
+
+  async #operate(tenant: Tenant, fault: Fault): Promise<void> {
+    await this.#tenant?.drop(this.#rng.pick(NODES));
+    await tenant.create(this.#rng.pick(NODES));
+    this.#tenant = tenant;
+    this.#record('tenant', await tenant.write());
+    for (let i = 0; i < SAMPLES_PER_ROUND; i++) {
+      await sleep(SAMPLE_INTERVAL_MS);
+      await this.measures.sample(this.minute);
+    }
+    this.faultMinutes.push(this.minute);
+    await fault.begin();
+    const writing = tenant.write();
+    await sleep(this.#rng.between(1000, 8000));
+    await fault.end();
+    this.#record('tenant', await writing);
+    await waitFor(`all nodes accept writes after "${fault.kind}"`, () => this.#probe.commitOn(NODES), {
+      timeoutMs: HEAL_TIMEOUT_MS,
+    });
+  }
+
+  #drawFault(): Fault {
+    for (;;) {
+      const fault = this.#nemesis.draw();
+      if (fault.nodes.includes(LONG_LIVED_NODE) && /^kill (every )?(proxy|both)/.test(fault.kind)) continue;
+      if (this.#faultKinds.slice(-ROUNDS_WITHOUT_REPETITION).includes(fault.kind)) continue;
+      this.#faultKinds.push(fault.kind);
+      return fault;
+    }
+  }
+
+  #serverUris(): string[] {
+    return NODES.map((node) => this.#servers.cluster.node(node).postgresUri);
+  }
+
+  #record(
+    name: string,
+    clients: readonly Pick<RunResult, 'transactions' | 'failures'>[],
+    findings: readonly Finding[] = [],
+  ): void {
+    this.problems.push(...findings.map(({ kind, detail }) => `${name}: ${kind}: ${detail}`));
+    for (const { transactions, failures } of clients) {
+      this.transactions += transactions;
+      this.problems.push(...unexplained(failures, true).map((code) => `${name}: unexpected error ${code}`));
+    }
+  }
+}
