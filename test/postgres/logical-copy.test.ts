@@ -1,12 +1,14 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { installCatalog } from '../../src/catalog/install.ts';
+import { ControlClient } from '../../src/postgres/control-client.ts';
 import type { CopyHeader } from '../../src/reclone/logical-copy/frames.ts';
 import { CopyLoader } from '../../src/reclone/logical-copy/loader.ts';
 import { LogicalCopy } from '../../src/reclone/logical-copy/logical-copy.ts';
 import { copyName, oldName } from '../../src/reclone/logical-copy/names.ts';
 import { dropCopies, dropFormer, putInPlace } from '../../src/reclone/logical-copy/swap.ts';
 import type { TargetServer } from '../../src/reclone/logical-copy/target-server.ts';
+import { noteCommitted } from '../../src/replication/commit/commit-origins.ts';
 import { logIndex, nodeId } from '../../src/runtime/ids.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
@@ -275,5 +277,35 @@ describe.skipIf(installedBin === undefined)('a logical copy between two servers'
     for (const name of names) expect(left).toContain(`database "${name}" are in "${oldName(name, TIME)}"`);
     await dropFormer(server(), header, TIME, false);
     expect(await databases()).toEqual(all);
+  });
+
+  it('retires older databases that the cluster has dropped or renamed, but no local one', async () => {
+    const former = ['app_dropped', 'app_local'];
+    const header = { ...(await load()), databases: ['app', 'app_new'], keys: ['app', 'app_renamed'], former };
+    const admin = new ControlClient({ ...server().server, database: 'postgres', applicationName: 'test' });
+    await admin.connect();
+    for (const name of [...former, 'app_renamed', copyName('app_new')]) await admin.ask(`CREATE DATABASE ${name}`);
+    const replicated = `SELECT oid::text FROM pg_database WHERE datname IN ('app_dropped', 'app_renamed')`;
+    for (const { oid } of (await admin.ask<{ oid: string }>(replicated)).rows) await noteCommitted(admin, oid, INDEX);
+    await admin.end();
+    const inside = await target.connect({ database: 'app_dropped' });
+    await inside.query(`BEGIN; PREPARE TRANSACTION 'foreign'`);
+    await expect(putInPlace(server(), header, TIME)).rejects.toThrow('"foreign" is prepared in database "app_dropped"');
+    await inside.query(`COMMIT PREPARED 'foreign'`);
+    await inside.end();
+    await putInPlace(server(), header, TIME);
+    await putInPlace(server(), header, TIME);
+    await dropFormer(server(), header, TIME, false);
+    expect((await databases()).filter((name) => name.startsWith('app_'))).toEqual(['app_local', 'app_new']);
+  });
+
+  it('renames roles whose long names differ only at the end', async () => {
+    const names = ['01', '02'].map((end) => `${'ü'.repeat(30)}${end}`);
+    const admin = await target.connect();
+    for (const name of names) await admin.query(`CREATE ROLE "${name}"; CREATE SCHEMA AUTHORIZATION "${name}"`);
+    await dropFormer(server(), await load(), TIME, false);
+    const { rowCount } = await admin.query(`SELECT FROM pg_roles WHERE rolname LIKE 'ü%_pgmm_old_${TIME}'`);
+    await admin.end();
+    expect(rowCount).toBe(2);
   });
 });

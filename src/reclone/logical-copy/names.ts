@@ -10,8 +10,8 @@ export function copyName(database: string): string {
 }
 
 /**
- * Under which name the former database is kept. `time`: from `timeOf`. If the result would be too long, a hash of the
- * database's name replaces the end of that name.
+ * Under which name a former database or role is kept. `time`: from `timeOf`. If the result would be too long, a hash
+ * of the name replaces its end.
  */
 export function oldName(database: string, time: string): string {
   const suffix = `_pgmm_old_${time}`;

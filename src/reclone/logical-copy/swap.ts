@@ -74,11 +74,17 @@ export async function dropCopies(server: TargetServer): Promise<void> {
  * proxy must run. May be called again after it failed or was interrupted at any point, and goes on. The first database
  * comes first: until all are in place its mark keeps a proxy from using them.
  */
-export async function putInPlace(server: TargetServer, { index, ...header }: CopyHeader, time: string): Promise<void> {
-  const { roles, memberships, settings, databases, keys = databases, former = [] } = header;
+export async function putInPlace(server: TargetServer, header: CopyHeader, time: string): Promise<void> {
+  const { index, roles, memberships, settings, databases, keys = databases, former = [] } = header;
   const { maintenance } = server;
   await within(server, maintenance, async (client) => {
-    await refuseForeignPrepared(client, databases);
+    const obsolete = await findObsolete(client, header);
+    if (obsolete.includes(maintenance))
+      throw new Error(
+        `the cluster has dropped or renamed database "${maintenance}", through which the copy is installed: drop ` +
+          'it directly on this server, and create an empty database of that name there',
+      );
+    await refuseForeignPrepared(client, [...databases, ...obsolete]);
     for (const name of databases) await noteIndex(client, name, index);
     for (const name of databases.filter((one) => one !== maintenance)) {
       await replace(server, client, name, time);
@@ -94,9 +100,7 @@ export async function putInPlace(server: TargetServer, { index, ...header }: Cop
     });
   await within(server, maintenance, async (client) => {
     for (const [at, name] of databases.entries()) if (keys[at] !== name) await noteKey(client, { key: keys[at], name });
-    // What was created here and dropped since is nobody's any more.
-    for (const { key, name } of (await findDatabases(client)).present)
-      if (key !== undefined && !databases.includes(name)) await retire(server, client, name, time);
+    for (const name of await findObsolete(client, header)) await retire(server, client, name, time);
     await forgetFormer(client);
     for (const name of former) await noteFormer(client, name);
     await client.ask('BEGIN');
@@ -104,6 +108,24 @@ export async function putInPlace(server: TargetServer, { index, ...header }: Cop
       await client.ask(statement);
     await client.ask('COMMIT');
   });
+}
+
+/** Only a database that the proxy has replicated has a committer's origin. */
+const REPLICATED = `
+SELECT d.datname AS name FROM pg_catalog.pg_database d WHERE d.datname = ANY ($1) AND EXISTS (
+  SELECT FROM pg_catalog.pg_replication_origin o WHERE pg_catalog.starts_with(o.roname, 'pgmm_commit_' || d.oid || '_'))`;
+
+/**
+ * Returns the databases that the cluster has dropped or renamed while this node was away. One that is older than the
+ * cluster has no recorded key, and must not be confused with a local database that has taken its name.
+ */
+async function findObsolete(
+  client: ControlClient,
+  { databases, keys = [], former = [] }: CopyHeader,
+): Promise<string[]> {
+  const { rows } = await client.ask<{ name: string }>(REPLICATED, [[...keys, ...former]]);
+  const keyed = (await findDatabases(client)).present.filter(({ key }) => key !== undefined);
+  return [...new Set([...rows, ...keyed].map(({ name }) => name))].filter((name) => !databases.includes(name));
 }
 
 interface Database {
@@ -226,8 +248,7 @@ export async function dropFormer(
         left.push(`the former contents of database "${name}" are in "${former}", which accepts no connections`);
       else await client.ask(`DROP DATABASE ${quote(former)}`);
     }
-    for (const role of surplusRoles(roles, await findRoles(client)))
-      left.push(...(await dropRole(client, role, `_pgmm_old_${time}`)));
+    for (const role of surplusRoles(roles, await findRoles(client))) left.push(...(await dropRole(client, role, time)));
   });
   return left;
 }
@@ -236,7 +257,7 @@ export async function dropFormer(
  * A role that something on this server still belongs to gives up its name and its login: the cluster may make another
  * one.
  */
-async function dropRole(client: ControlClient, role: string, suffix: string): Promise<string[]> {
+async function dropRole(client: ControlClient, role: string, time: string): Promise<string[]> {
   if (role.includes('_pgmm_old_')) return [];
   try {
     await client.ask(`DROP ROLE ${quote(role)}`);
@@ -244,7 +265,7 @@ async function dropRole(client: ControlClient, role: string, suffix: string): Pr
   } catch (error) {
     if (errorCode(error) !== DEPENDENT_OBJECTS) throw error;
   }
-  const name = `${role.slice(0, 63 - suffix.length)}${suffix}`;
+  const name = oldName(role, time);
   await client.ask(`ALTER ROLE ${quote(role)} NOLOGIN`);
   await client.ask(`ALTER ROLE ${quote(role)} RENAME TO ${quote(name)}`);
   return [`role "${role}" does not exist in the cluster, but owns objects here: it was renamed to "${name}"`];
