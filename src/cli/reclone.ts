@@ -1,9 +1,10 @@
 import { chmodSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Command } from 'commander';
+import { readBypasses } from '../cluster/bypass-record.ts';
 import { REQUEST_FILE } from '../reclone/recloner.ts';
 import { loadConfig } from '../config/load.ts';
-import { isWitness } from '../config/schema.ts';
+import { isWitness, type Config } from '../config/schema.ts';
 import { otherNodes } from '../proxy/parts.ts';
 import { confirmDroppedSlots, dropSlotsOption, type SlotOptions } from './drop-slots.ts';
 import { watchCopy } from './join/watch.ts';
@@ -39,6 +40,7 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       if (from !== undefined && !others.includes(from))
         throw new Error(`--from: expected another node with data (${others.join(', ')}), got ${from}`);
       await refuseToBreakQuorum(config, options);
+      for (const line of lostWrites(config)) print(line);
       await confirmDroppedSlots(config, options, print);
       if (dryRun) {
         const old = `${reclone.keepOld ? 'keep' : 'delete'} its own (reclone.keep_old)`;
@@ -54,4 +56,17 @@ export function recloneCommand(print: (line: string) => void = console.log): Com
       );
       if (wait) await watchCopy(config, print);
     });
+}
+
+/** No donor has the transactions that were committed directly on this node's PostgreSQL. */
+function lostWrites({ node, dataDir, reclone }: Config): string[] {
+  const { count, last, unseen } = readBypasses(dataDir);
+  if (last === null && unseen.length === 0) return [];
+  const writes =
+    last === null
+      ? `any writes that bypassed the proxy of node ${node} before ${unseen[0].at}`
+      : `${count} transactions that bypassed the proxy of node ${node}, the last at ${last.at} on ${last.tables.join(', ')}`;
+  return [
+    `warning: the copy lacks ${writes}; the former data is ${reclone.keepOld ? 'kept' : 'deleted'} (reclone.keep_old)`,
+  ];
 }

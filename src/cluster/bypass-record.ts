@@ -48,7 +48,7 @@ export class BypassRecord {
   constructor(directory: string, log: Logger) {
     this.#path = join(directory, FILE);
     this.#log = log;
-    this.#current = readNoted(this.#path, NOTED) ?? NONE;
+    this.#current = readBypasses(directory);
   }
 
   get current(): Bypasses {
@@ -96,6 +96,8 @@ export class BypassRecord {
     clearTimeout(this.#saving);
   }
 }
+
+export const readBypasses = (directory: string): Bypasses => readNoted(join(directory, FILE), NOTED) ?? NONE;
 
 /** The data are another node's now. */
 export function forgetBypasses(directory: string): void {
