@@ -1,6 +1,6 @@
 import { lsn, type Lsn } from '../runtime/ids.ts';
 import type { BackupDescription } from './description.ts';
-import type { WalCommit, WalEvent } from './wal-events.ts';
+import type { WalCommit, WalEntry, WalEvent } from './wal-events.ts';
 
 /** How a backup comes to hold exactly the entries of the log up to one. */
 export interface RecoveryPlan {
@@ -9,13 +9,15 @@ export interface RecoveryPlan {
   readonly target: Lsn;
   /** Transactions that are still prepared then, and belong to `index` or an earlier entry. */
   readonly toCommit: readonly string[];
+  /** The last commit that is restored; undefined if it is older than the backup. */
+  readonly lastEntry: WalEntry | undefined;
 }
 
 /**
  * With `commit.order: relaxed` commits overtake each other, by fewer entries than this
  * (docs/internals/commit-order.md).
  */
-const OVERTAKING = 128;
+export const OVERTAKING = 128;
 
 /** Without `wanted`, for all that the WAL has. Throws where backup and WAL do not cover that entry. */
 export function planRecovery(
@@ -27,6 +29,7 @@ export function planRecovery(
   const recent: WalCommit[] = [];
   const stops: Lsn[] = [];
   let reached = before;
+  let lastEntry: WalEntry | undefined;
   let consistent: Lsn | undefined;
   for (const event of events) {
     if (event.kind === 'consistent') consistent = event.previous;
@@ -35,6 +38,7 @@ export function planRecovery(
       if (wanted !== undefined) stops.push(...event.unfinished.map(({ previous }) => previous));
     } else reached = Math.max(reached, event.index);
     if (event.kind !== 'entry') continue;
+    if (event.index <= last && event.index > (lastEntry?.index ?? 0)) lastEntry = event;
     if (event.index > last) stops.push(...event.commits.map(({ previous }) => previous));
     else if (event.index > last - OVERTAKING) recent.push(...event.commits);
     if (event.index > last + OVERTAKING) break;
@@ -53,29 +57,11 @@ export function planRecovery(
       `this node committed a later entry before an unprepared transaction up to entry ${last}: choose another entry`,
     );
   const toCommit = overtaken.map(({ gid }) => gid);
-  return { index: wanted ?? reached, target, toCommit };
+  return { index: wanted ?? reached, target, toCommit, lastEntry };
 }
 
 /** Of several points with one name the first counts, as in PostgreSQL. */
 export function indexOfPoint(events: Iterable<WalEvent>, name: string): number {
   for (const event of events) if (event.kind === 'point' && event.name === name) return event.index;
   throw new Error(`the WAL after this backup has no restore point "${name}": --list shows the restore points`);
-}
-
-/** The entry before the first one that was decided later than `time`. */
-export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
-  let found = Infinity;
-  let highest = 0;
-  let isCovered = false;
-  for (const event of events) {
-    if (event.kind !== 'entry' && event.kind !== 'point') continue;
-    // A later restore point proves that the WAL reaches that time, also where nothing was written since.
-    isCovered ||= event.time > time;
-    highest = Math.max(highest, event.index);
-    if (event.kind === 'entry' && event.time > time) found = Math.min(found, event.index - 1);
-    if (event.index > found + OVERTAKING) break;
-  }
-  if (!isCovered)
-    throw new Error(`the WAL has nothing later than ${time.toISOString()}: omit --to-time to restore all of it`);
-  return Math.min(found, highest);
 }

@@ -14,16 +14,21 @@ export interface WalCommit {
   readonly held?: boolean;
 }
 
+export interface WalEntry {
+  readonly kind: 'entry';
+  readonly index: number;
+  /** By the clock of the proxy that proposed the entry. */
+  readonly time: Date;
+  /** By the clock of the server that wrote this WAL. */
+  readonly committedAt: Date;
+  /** Several on the node where the members of a group were written (docs/internals/groups.md). */
+  readonly commits: readonly WalCommit[];
+  readonly statements: readonly DdlStatement[];
+}
+
 /** What a node's WAL tells of the decision log. */
 export type WalEvent =
-  | {
-      readonly kind: 'entry';
-      readonly index: number;
-      readonly time: Date;
-      /** Several on the node where the members of a group were written (docs/internals/groups.md). */
-      readonly commits: readonly WalCommit[];
-      readonly statements: readonly DdlStatement[];
-    }
+  | WalEntry
   | { readonly kind: 'point'; readonly index: number; readonly time: Date; readonly name: string }
   /** The backup's files are consistent from the record behind `previous` on. */
   | { readonly kind: 'consistent'; readonly previous: Lsn }
@@ -138,7 +143,14 @@ class EntryCollector {
     const commits = names.flatMap((name) => this.#members.get(name) ?? []);
     const statements = this.#statements.get(gid) ?? [];
     for (const name of names) for (const kept of [this.#members, this.#groups, this.#statements]) kept.delete(name);
-    yield { kind: 'entry', index, time: timeAt(data, data.length - 8), commits, statements };
+    yield {
+      kind: 'entry',
+      index,
+      time: timeAt(data, data.length - 8),
+      committedAt: timeAt(data, 0),
+      commits,
+      statements,
+    };
   }
 }
 

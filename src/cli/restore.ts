@@ -2,8 +2,9 @@ import { resolve } from 'node:path';
 import { Command, InvalidArgumentError, Option } from 'commander';
 import { ArchivedWal } from '../backup/archived-wal.ts';
 import { readDescription } from '../backup/description.ts';
-import { indexAtTime, indexOfPoint, planRecovery } from '../backup/recovery-plan.ts';
+import { indexOfPoint, planRecovery } from '../backup/recovery-plan.ts';
 import { readLimits } from '../backup/server-limits.ts';
+import { describeTime, indexAtTime } from '../backup/time-target.ts';
 import { walEvents, type WalEvent } from '../backup/wal-events.ts';
 import { loadConfig } from '../config/load.ts';
 import { isWitness, type Config } from '../config/schema.ts';
@@ -82,7 +83,7 @@ export function restoreCommand(print: Print = console.log): Command {
 
 async function restore(config: Config, restoration: Restoration, options: Options, print: Print): Promise<void> {
   const { node, dataDir } = config;
-  const { plan, server } = restoration;
+  const { backup, plan, server } = restoration;
   const note = new RestoreNote(config, restoration);
   const outcome = `to entry ${plan.index}, as cluster "${note.cluster}"`;
   if (note.isDone) {
@@ -93,6 +94,9 @@ async function restore(config: Config, restoration: Restoration, options: Option
   await examineServer(config, restoration);
   if (options.force !== true && (options.toIndex ?? options.toPoint ?? options.toTime) === undefined)
     await refuseToLoseCommits(config, restoration);
+  const reached =
+    plan.lastEntry === undefined ? `older than the backup of ${backup.takenAt}` : describeTime(plan.lastEntry);
+  print(`last commit to restore: ${reached}`);
   if (options.dryRun) {
     print(`would move ${server.dataDirectory} aside, and restore node ${node} ${outcome}`);
     return;

@@ -61,6 +61,7 @@ describe('a cluster that was backed up under load, and then lost a table', () =>
     expect(await restore(all[0], '--to-point', 'calm', '--dry-run')).toContain(`to entry ${point},`);
     const byTime = await restore(all[0], '--to-time', new Date(Date.parse(time) - 1).toISOString(), '--dry-run');
     expect(Number(/to entry (\d+)/.exec(byTime)?.[1])).toSatisfy((entry: number) => entry >= point && entry < dropped);
+    expect(await restore(all[0], '--to-index', index, '--dry-run')).toContain(`entry ${index} is dated ${time}`);
   });
 
   it('refuses what would lose data, before it changes any', async () => {

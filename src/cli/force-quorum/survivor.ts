@@ -1,21 +1,17 @@
-import { join } from 'node:path';
 import { IdentityFile } from '../../cluster/identity/identity.ts';
 import { SUPERSEDED } from '../../cluster/identity/peer-logs.ts';
 import { CommitProgress } from '../../commit/core/commit-progress.ts';
 import { planSalvage, type Resolution } from '../../commit/core/salvage.ts';
 import type { LogEntry } from '../../commit/core/types.ts';
 import { parseGid } from '../../commit/gid.ts';
-import { decodeCommand, decodeSnapshot } from '../../commit/log-codec.ts';
 import { homeDatabase } from '../../config/databases.ts';
 import type { Config } from '../../config/schema.ts';
-import { nodeDisk } from '../../consensus/disk.ts';
-import { recover } from '../../consensus/log-recovery.ts';
-import { readSnapshot } from '../../consensus/snapshot-file.ts';
 import { inDatabase } from '../../proxy/operations/own-connection.ts';
 import { findPrepared } from '../../proxy/operations/prepared.ts';
 import { readCommitPositions, furthest } from '../../replication/commit/commit-origins.ts';
 import { readPostgresIdentity } from '../../replication/postgres-identity.ts';
 import { logIndex, type Gid, type LogIndex } from '../../runtime/ids.ts';
+import { readStoredLog } from '../stored-log.ts';
 
 export interface Salvage {
   /** The highest entry that PostgreSQL has committed. */
@@ -48,7 +44,6 @@ export async function examineSurvivor(
   wanted: readonly string[],
   isAtTarget: boolean,
 ): Promise<Salvage> {
-  const directory = join(config.dataDir, 'raft');
   const identity = new IdentityFile(config.dataDir).current;
   const { mark, positions } = await inDatabase(config, homeDatabase(config), async (client) => ({
     mark: (await readPostgresIdentity(client)).mark,
@@ -56,10 +51,7 @@ export async function examineSurvivor(
   }));
   if (identity === undefined || mark?.log !== identity.log)
     throw new Error(`PostgreSQL does not belong to a decision log in ${config.dataDir}: this node has no usable data`);
-  const snapshot = await readSnapshot(nodeDisk, directory);
-  const { entries: stored } = await recover(nodeDisk, directory, snapshot);
-  const entries = stored.map(({ index, payload }) => ({ index, command: decodeCommand(payload) }));
-  const state = snapshot === null ? undefined : decodeSnapshot(snapshot.state);
+  const { snapshot: state, entries, lastIndex } = await readStoredLog(config.dataDir);
   const progress = new CommitProgress(furthest([positions]));
   const prepared = await findPrepared(config, config.cluster.name);
   const isFenced = identity.decided === SUPERSEDED;
@@ -73,7 +65,6 @@ export async function examineSurvivor(
   const plan = withChoices(isAtTarget ? planned.map(withoutCommit) : planned, wanted);
   const details = await describePrepared(config, new Set(prepared.map(({ database }) => database)));
   const skipped = state !== undefined && state.lastCommit > progress.highest;
-  const lastIndex = entries.at(-1)?.index ?? snapshot?.index ?? logIndex(0);
   const lacking = entries.find(({ index, command }) => command?.type === 'commit' && !progress.has(index));
   return {
     committed: progress.highest,

@@ -1,4 +1,5 @@
 import type { BackupDescription } from '../../backup/description.ts';
+import { isPostdated } from '../../backup/time-target.ts';
 import type { WalEvent } from '../../backup/wal-events.ts';
 import type { DdlStatement } from '../../catalog/ddl-message.ts';
 import type { Print } from '../progress.ts';
@@ -17,8 +18,10 @@ export function listEvents(backup: BackupDescription, events: Iterable<WalEvent>
   for (const event of events) {
     if (event.kind === 'point') line(event.index, event.time, `restore point ${event.name}`);
     if (event.kind !== 'entry') continue;
-    for (const text of event.statements.flatMap(shown)) line(event.index, event.time, text);
-    if (event.index > (last?.index ?? 0)) last = event;
+    // A time in the future, given to --to-time, would restore the statement that it was meant to exclude.
+    const time = isPostdated(event) ? event.committedAt : event.time;
+    for (const text of event.statements.flatMap(shown)) line(event.index, time, text);
+    if (event.index > (last?.index ?? 0)) last = { index: event.index, time };
   }
   if (last !== undefined) line(last.index, last.time, 'last commit in the WAL');
 }

@@ -1,13 +1,15 @@
 import { describe, expect, it } from 'vitest';
-import { indexAtTime, planRecovery } from '../../../src/backup/recovery-plan.ts';
-import type { WalCommit, WalEvent } from '../../../src/backup/wal-events.ts';
+import { planRecovery } from '../../../src/backup/recovery-plan.ts';
+import { indexAtTime } from '../../../src/backup/time-target.ts';
+import type { WalCommit, WalEntry, WalEvent } from '../../../src/backup/wal-events.ts';
 import { lsn } from '../../../src/runtime/ids.ts';
 
 const commits = (places: number[]): WalCommit[] => places.map((at) => ({ gid: `g${at}`, previous: lsn(BigInt(at)) }));
-const entry = (index: number, ...places: number[]): WalEvent => ({
+const entry = (index: number, ...places: number[]): WalEntry => ({
   kind: 'entry',
   index,
   time: new Date(0),
+  committedAt: new Date(0),
   commits: commits(places),
   statements: [],
 });
@@ -22,18 +24,28 @@ const BACKUP = { before: 5, after: 8 };
 describe('the plan of a recovery', () => {
   it('ends before the first member of the next group', () => {
     const events = [CONSISTENT, entry(10, 200), entry(12, 310, 300, 320), end()];
-    expect(planRecovery(events, BACKUP, 11)).toEqual({ index: 11, target: 300n, toCommit: [] });
+    expect(planRecovery(events, BACKUP, 11)).toEqual({ index: 11, target: 300n, toCommit: [], lastEntry: events[1] });
   });
 
   it('leaves out a group whose end the WAL lacks, unless all is asked for', () => {
     const events = [CONSISTENT, entry(10, 200), end(300)];
     expect(planRecovery(events, BACKUP, 10).target).toBe(300n);
-    expect(planRecovery(events, BACKUP, undefined)).toEqual({ index: 10, target: 901n, toCommit: [] });
+    expect(planRecovery(events, BACKUP, undefined)).toEqual({
+      index: 10,
+      target: 901n,
+      toCommit: [],
+      lastEntry: events[1],
+    });
   });
 
   it('commits afterwards what a later entry has overtaken', () => {
     const events = [CONSISTENT, entry(12, 300), entry(10, 200, 310), entry(11, 320), end()];
-    expect(planRecovery(events, BACKUP, 10)).toEqual({ index: 10, target: 300n, toCommit: ['g310'] });
+    expect(planRecovery(events, BACKUP, 10)).toEqual({
+      index: 10,
+      target: 300n,
+      toCommit: ['g310'],
+      lastEntry: events[2],
+    });
   });
 
   it('is refused where what was overtaken was never prepared', () => {
@@ -56,5 +68,47 @@ describe('the entry at a time', () => {
     const events: WalEvent[] = [entry(11, 200), { kind: 'point', name: 'p', index: 10, time: new Date(9) }, end()];
     expect(indexAtTime(events, new Date(5))).toBe(11);
     expect(() => indexAtTime(events, new Date(10))).toThrow('nothing later');
+  });
+
+  /** Entries 1, 2 and so on, each with its seconds: by both clocks, or by the proposer's and the server's. */
+  type Times = readonly (number | readonly number[])[];
+  const dated = (times: Times): WalEntry[] =>
+    times.map((one, at) => {
+      const [own, server = own] = typeof one === 'number' ? [one] : one;
+      return { ...entry(at + 1), time: new Date(own * 1000), committedAt: new Date(server * 1000) };
+    });
+  const TARGET = new Date(100_000);
+
+  it.each<[string, Times, number]>([
+    ["another node's clock was ahead earlier", [80, [3690, 90], 95, 105], 3],
+    ["another node's clock was behind later", [95, 105, [10, 110], 115], 1],
+    ["the server's clock was behind earlier", [80, 10, 95, 105], 3],
+    ["the server's clock was ahead later", [95, 105, 3710, 115], 1],
+    ['the clocks differ slightly', [99, 100.1, 99.9, 101], 1],
+    [
+      'the server commits a little later',
+      [
+        [99, 102],
+        [101, 103],
+      ],
+      1,
+    ],
+  ])('is found if %s', (_, times, index) => {
+    expect(indexAtTime(dated(times), TARGET)).toBe(index);
+  });
+
+  it.each<[string, Times]>([
+    ["another node's clock is ahead", [90, [3695, 95], 105]],
+    ["another node's clock is behind, or the server catches up", [90, [95, 500], 505]],
+    ["the server's clock is ahead", [90, 3695, 3705, 110]],
+    ["the server's clock is behind", [90, 35, 45, 110]],
+    ["the server's clock was ahead for many entries", [80, ...Array<number>(1000).fill(3690), 95, 105]],
+    ["the server's clock passes it twice", [95, 105, 95, 105]],
+  ])('is refused if %s', (_, times) => {
+    expect(() => indexAtTime(dated(times), TARGET)).toThrow('is ambiguous');
+  });
+
+  it('follows the order of the log where commits overtake each other', () => {
+    expect(indexAtTime(dated([90, 95, 105, 110]).reverse(), TARGET)).toBe(2);
   });
 });

@@ -1,0 +1,90 @@
+import { OVERTAKING } from './recovery-plan.ts';
+import type { WalEntry, WalEvent } from './wal-events.ts';
+
+/** Milliseconds by which two correct clocks may differ. */
+const MAX_SKEW = 1000;
+/** Milliseconds by which the commit on a busy member may follow the entry's own time. */
+const MAX_DELAY = 10_000;
+
+type DatedEvent = Extract<WalEvent, { readonly time: Date }>;
+
+/** No server can commit an entry before it exists, so one of the two clocks was wrong. */
+export const isPostdated = ({ time, committedAt }: WalEntry): boolean =>
+  time.getTime() > committedAt.getTime() + MAX_SKEW;
+
+const clocksAgree = (entry: WalEntry): boolean =>
+  !isPostdated(entry) && entry.committedAt.getTime() <= entry.time.getTime() + MAX_DELAY;
+
+/** An entry's own time counts only if the clock of the server that wrote the WAL confirms it. */
+const timeOf = (event: DatedEvent): number =>
+  (event.kind === 'point' || clocksAgree(event) ? event.time : event.committedAt).getTime();
+
+export function describeTime(event: DatedEvent): string {
+  const dated = `entry ${event.index} is dated ${event.time.toISOString()}`;
+  if (event.kind === 'point') return `the restore point at ${dated}`;
+  return clocksAgree(event) ? dated : `${dated} (committed on the backup's node at ${event.committedAt.toISOString()})`;
+}
+
+/**
+ * Returns the entry before the first one that is later than `time`. Throws if the clocks leave that entry in doubt. It
+ * reads all events, because a clock can return to `time` at any later entry.
+ */
+export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
+  let lastKept: WalEntry | undefined;
+  let newestKept: WalEntry | undefined;
+  let firstDropped: WalEntry | undefined;
+  let oldestDropped: DatedEvent | undefined;
+  let lastDatedBefore: WalEntry | undefined;
+  let highest = 0;
+  let isCovered = false;
+  for (const event of inLogOrder(events)) {
+    const isLater = timeOf(event) > time.getTime();
+    // A later restore point proves that the WAL reaches that time, also where nothing was written since.
+    isCovered ||= isLater;
+    highest = event.index;
+    if (event.kind === 'entry' && event.time <= time) lastDatedBefore = event;
+    if (event.kind === 'entry' && isLater) firstDropped ??= event;
+    if (firstDropped !== undefined) {
+      if (oldestDropped === undefined || timeOf(event) < timeOf(oldestDropped)) oldestDropped = event;
+    } else if (event.kind === 'entry') {
+      lastKept = event;
+      if (newestKept === undefined || timeOf(event) > timeOf(newestKept)) newestKept = event;
+    }
+  }
+  const doubts = [
+    ...reversal(newestKept, lastKept),
+    ...(lastKept !== undefined && lastKept.time > time ? [lastKept] : []),
+    ...(firstDropped !== undefined && firstDropped.time <= time ? [firstDropped] : []),
+    ...reversal(firstDropped, oldestDropped),
+  ];
+  if (doubts.length > 0)
+    throw ambiguous(time, [...doubts, ...(lastDatedBefore === undefined ? [] : [lastDatedBefore])]);
+  if (!isCovered)
+    throw new Error(`the WAL has nothing later than ${time.toISOString()}: omit --to-time to restore all of it`);
+  return firstDropped === undefined ? highest : firstDropped.index - 1;
+}
+
+/** Returns both events if the time runs backward from the first to the second. */
+const reversal = (first: DatedEvent | undefined, second: DatedEvent | undefined): DatedEvent[] =>
+  first !== undefined && second !== undefined && timeOf(first) > timeOf(second) + MAX_SKEW ? [first, second] : [];
+
+function ambiguous(time: Date, events: readonly DatedEvent[]): Error {
+  return new Error(
+    [
+      `--to-time ${time.toISOString()} is ambiguous, because a clock was wrong or the backup's node was behind:`,
+      ...[...new Set(events)].sort(byIndex).map((event) => `  ${describeTime(event)}`),
+      'Use --to-point or --to-index instead. With --dry-run, they show the time of an entry.',
+    ].join('\n'),
+  );
+}
+
+const byIndex = (a: DatedEvent, b: DatedEvent): number => a.index - b.index;
+
+function* inLogOrder(events: Iterable<WalEvent>): Generator<DatedEvent> {
+  const pending: DatedEvent[] = [];
+  for (const event of events) {
+    if (event.kind === 'entry' || event.kind === 'point') pending.push(event);
+    if (pending.length === 2 * OVERTAKING) yield* pending.sort(byIndex).splice(0, OVERTAKING);
+  }
+  yield* pending.sort(byIndex);
+}
