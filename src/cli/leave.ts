@@ -2,7 +2,8 @@ import { Command } from 'commander';
 import { loadConfig } from '../config/load.ts';
 import { leave, type LeaveOptions } from '../proxy/operations/leave.ts';
 import { configOption } from './config-option.ts';
-import { forceOption, refuseToAbandonQuorum, type ForceOptions } from './quorum.ts';
+import { refuseMissingCommits } from './leave/missing-commits.ts';
+import { refuseToAbandonQuorum, type ForceOptions } from './quorum.ts';
 
 /** `pgmm leave` */
 export function leaveCommand(print: (line: string) => void = console.log): Command {
@@ -11,11 +12,12 @@ export function leaveCommand(print: (line: string) => void = console.log): Comma
     .addOption(configOption())
     .option('--removed', 'roll back prepared transactions, after "pgmm nodes remove" on the other nodes')
     .option('--dry-run', 'show what would be done, but change nothing')
-    .addOption(forceOption())
+    .option('--force', 'continue even if this node may lack commits, or the other nodes are not a quorum')
     .action(async ({ config: file, ...options }: LeaveOptions & ForceOptions & { config: string }) => {
       const config = loadConfig(file);
       // The last of two nodes needs no other vote after "nodes remove".
       if (options.removed !== true || config.nodes.length > 2) await refuseToAbandonQuorum(config, options);
-      for (const line of await leave(config, options)) print(line);
+      const check = (): Promise<void> => refuseMissingCommits(config, options, print);
+      for (const line of await leave(config, options, check)) print(line);
     });
 }

@@ -342,6 +342,8 @@ export class Proxy {
     services.add(this.#comparing.comparison);
     services.add(this.#subscriptions);
     services.every(1000, () => this.#subscriptions.look());
+    // "pgmm leave" needs to know which of the last exclusions were decided.
+    services.add({ stop: () => this.#noteIdentity() });
     // Before all that waits for PostgreSQL, which may not answer: until it has left, the others wait for this node.
     services.add({ stop: () => this.#departure.leave() });
     services.add({

@@ -91,7 +91,7 @@ export class Machine {
 
   /** Starts an empty PostgreSQL, in the place of the one before. */
   async install(bin: string = testedBin, settings: Readonly<Record<string, string>> = {}): Promise<void> {
-    await this.#stopPostgres();
+    await this.stopPostgres();
     const { initdb, major } = await findBinaries({ bin, user, say: console.log });
     this.#bin = dirname(initdb);
     this.#installations += 1;
@@ -192,13 +192,13 @@ export class Machine {
     }
   }
 
-  async #stopPostgres(): Promise<void> {
+  async stopPostgres(): Promise<void> {
     if (await new DataDirectory(this.postgresData).isServed()) await shell(`${this.control.stop} -m immediate`);
   }
 
   async remove(): Promise<void> {
     await this.stopProxy('SIGKILL');
-    await this.#stopPostgres();
+    await this.stopPostgres();
     removeTempDir(this.dir);
   }
 }

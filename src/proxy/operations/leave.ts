@@ -31,11 +31,17 @@ export interface LeaveOptions {
 
 /**
  * Takes out of this node's PostgreSQL what the proxy has put there, in every database: it is an ordinary server then,
- * with all its data. With the proxy stopped. Gives what was done, as lines.
+ * with all its data. With the proxy stopped. Gives what was done, as lines. `check` runs before the first change,
+ * while no proxy can start.
  */
-export async function leave(config: Config, { removed = false, dryRun = false }: LeaveOptions = {}): Promise<string[]> {
+export async function leave(
+  config: Config,
+  { removed = false, dryRun = false }: LeaveOptions = {},
+  check?: () => Promise<void>,
+): Promise<string[]> {
   const release = lockDirectory(config.dataDir);
   try {
+    await check?.();
     const prepared = await findPrepared(config, config.cluster.name);
     if (!removed) refuseInDoubt(prepared.length);
     if (dryRun)
@@ -55,6 +61,7 @@ export async function leave(config: Config, { removed = false, dryRun = false }:
     for (const name of names) if (await withClient(config, name, uninstall)) left.push(name);
     await withClient(config, config.postgres.database, dropOrigins);
     return [
+      ...(prepared.length === 0 ? [] : [`rolled back ${prepared.length} prepared transactions`]),
       left.length === 0 ? 'no database contains objects of pgmm' : `removed from ${left.join(', ')}`,
       `PostgreSQL at ${config.postgres.host}:${config.postgres.port} is an ordinary server now; ${config.dataDir} can be deleted`,
       'server settings such as wal_level and max_prepared_transactions remain, as do databases named …_pgmm_old_…',

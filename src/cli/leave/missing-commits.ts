@@ -1,0 +1,113 @@
+import { IdentityFile } from '../../cluster/identity/identity.ts';
+import { CommitProgress } from '../../commit/core/commit-progress.ts';
+import { LogState } from '../../commit/core/log-state.ts';
+import { homeDatabase } from '../../config/databases.ts';
+import type { Config, NodeConfig } from '../../config/schema.ts';
+import { inDatabase } from '../../proxy/operations/own-connection.ts';
+import { findPrepared } from '../../proxy/operations/prepared.ts';
+import { dataNodes, minimumMembers } from '../../proxy/parts.ts';
+import { furthest, readCommitPositions } from '../../replication/commit/commit-origins.ts';
+import { findDatabases } from '../../replication/databases/known-databases.ts';
+import { readPostgresIdentity } from '../../replication/postgres-identity.ts';
+import { commandText } from '../../runtime/command-text.ts';
+import type { LogIndex } from '../../runtime/ids.ts';
+import type { Print } from '../progress.ts';
+import { majorityOf, runningOthers, type ForceOptions } from '../quorum.ts';
+import { readStoredLog, type StoredLog } from '../stored-log.ts';
+
+/**
+ * Throws if this node's PostgreSQL may lack acknowledged commits. It only warns after `--force`, and for a removed node
+ * whose cluster is running.
+ */
+export async function refuseMissingCommits(
+  config: Config,
+  { force, removed }: ForceOptions & { readonly removed?: boolean },
+  print: Print,
+): Promise<void> {
+  const isClusterRunning = (await runningOthers(config)).some(({ witness }) => !witness);
+  const problem = await findProblem(config, isClusterRunning, print).catch(
+    (error: unknown) => `could not check whether node ${config.node} is behind: ${(error as Error).message}`,
+  );
+  if (problem === undefined) return;
+  if (force === true || (removed === true && isClusterRunning)) {
+    print(`warning: ${problem}`);
+    return;
+  }
+  throw new Error(
+    `${problem}\nStart all proxies, wait until "${commandText('status')}" shows this node as a member without lag, ` +
+      `and stop its proxy last. If the other nodes are lost, run "${commandText('force-quorum')}" first. If they ` +
+      'continue without this node, use --removed while they run. To accept the loss of commits, use --force.',
+  );
+}
+
+async function findProblem(config: Config, isClusterRunning: boolean, print: Print): Promise<string | undefined> {
+  const { node, dataDir } = config;
+  const { mark, progress, databases } = await inDatabase(config, homeDatabase(config), async (client) => ({
+    mark: (await readPostgresIdentity(client)).mark,
+    progress: new CommitProgress(furthest([await readCommitPositions(client)])),
+    databases: await findDatabases(client),
+  }));
+  // An earlier "leave", "restore" or "force-quorum" has removed the mark.
+  if (mark === undefined) return undefined;
+  const identity = new IdentityFile(dataDir).current;
+  if (identity?.log !== mark.log) return `node ${node} may be behind: ${dataDir} does not contain its decision log`;
+  const log = await readStoredLog(dataDir);
+  const lacking = firstMissingEntry(log, progress);
+  if (lacking !== undefined)
+    return `node ${node} is behind: PostgreSQL lacks commits from log entry ${lacking} to entry ${log.lastCommit}`;
+  if (identity.decided > log.lastIndex) return `node ${node} is behind: its decision log is outdated or superseded`;
+  const { length: prepared } = await findPrepared(config, config.cluster.name);
+  if (prepared > 0)
+    return `node ${node} may be behind: others may have committed its ${prepared} prepared transactions`;
+  for (const { name } of databases.present.filter((one) => databases.leftOut.includes(one.name)))
+    print(`warning: database "${name}" lacks what was committed while it was not listed under "databases"`);
+
+  const others = dataNodes(config).filter(({ id }) => id !== node);
+  const positions = await Promise.all(others.map((other) => committedOn(config, other)));
+  const failures: string[] = [];
+  for (const [at, position] of positions.entries()) {
+    if (typeof position === 'string') failures.push(`node ${others[at].id} (${position})`);
+    else if (position > Math.max(identity.decided, progress.highest))
+      return `node ${node} is behind: it has committed entry ${progress.highest}, and node ${others[at].id} entry ${position}`;
+  }
+  // Of two voters, neither can decide an entry that the other's log lacks.
+  const otherVotes = config.nodes.length - 1 + Number(config.referee !== undefined);
+  if (failures.length === 0 || otherVotes < majorityOf(config)) return undefined;
+  const unchecked = `could not compare with PostgreSQL on ${failures.join(', ')}`;
+  if (isClusterRunning || !wasRequiredMember(config, log, identity.decided))
+    return `node ${node} may be behind: the other nodes were able to continue without it; ${unchecked}`;
+  print(`warning: node ${node} lacks newer commits if other proxies were started after it lost contact; ${unchecked}`);
+  return undefined;
+}
+
+function firstMissingEntry({ snapshot, entries }: StoredLog, progress: CommitProgress): number | undefined {
+  if (snapshot !== undefined && snapshot.lastCommit > progress.highest) return progress.contiguous + 1;
+  return entries.find(({ index, command }) => command?.type === 'commit' && !progress.has(index))?.index;
+}
+
+/** Returns the highest entry that another node's PostgreSQL has committed, or the reason why that is unknown. */
+async function committedOn(config: Config, { id, postgres }: NodeConfig): Promise<LogIndex | string> {
+  if (postgres === undefined) return 'no postgres address under "nodes"';
+  const remote = { ...config, postgres: { ...config.postgres, ...postgres } };
+  return await inDatabase(remote, homeDatabase(config), readPostgresIdentity).then(
+    ({ mark, committed }) => (mark?.cluster === config.cluster.name && mark.node === id ? committed : 'not a node now'),
+    (error: unknown) => (error as Error).message,
+  );
+}
+
+/**
+ * Whether the log ends with so few members that none can be excluded, as it does when the proxies stop one by one.
+ * Every commit then needs this node's vote, until another node returns. That must hold with and without the undecided
+ * entries, because a leader that is cut off appends exclusions that never take effect.
+ */
+function wasRequiredMember(config: Config, { snapshot, entries }: StoredLog, decided: LogIndex): boolean {
+  const state = snapshot === undefined ? new LogState() : LogState.restore(snapshot);
+  const nodes = dataNodes(config).map(({ id }) => id);
+  const isRequired = (): boolean =>
+    state.members.has(config.node) && state.members.size <= minimumMembers(nodes, (id) => state.lastEpoch(id) > 0);
+  for (const { index, command } of entries) {
+    if (index > decided && !isRequired()) return false;
+    state.apply(index, command);
+  }
+  return isRequired();
+}
