@@ -65,7 +65,8 @@ function lostWrites({ node, dataDir, reclone }: Config): string[] {
   const writes =
     last === null
       ? `any writes that bypassed the proxy of node ${node} before ${unseen[0].at}`
-      : `${count} transactions that bypassed the proxy of node ${node}, the last at ${last.at} on ${last.tables.join(', ')}`;
+      : `${count} transactions that bypassed the proxy of node ${node}, ` +
+        `the last at ${last.at} on ${last.tables.join(', ')}`;
   return [
     `warning: the copy lacks ${writes}; the former data is ${reclone.keepOld ? 'kept' : 'deleted'} (reclone.keep_old)`,
   ];

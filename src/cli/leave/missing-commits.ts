@@ -68,7 +68,10 @@ async function findProblem(config: Config, isClusterRunning: boolean, print: Pri
   for (const [at, position] of positions.entries()) {
     if (typeof position === 'string') failures.push(`node ${others[at].id} (${position})`);
     else if (position > Math.max(identity.decided, progress.highest))
-      return `node ${node} is behind: it has committed entry ${progress.highest}, and node ${others[at].id} entry ${position}`;
+      return (
+        `node ${node} is behind: it has committed entry ${progress.highest}, ` +
+        `and node ${others[at].id} entry ${position}`
+      );
   }
   // Of two voters, neither can decide an entry that the other's log lacks.
   const otherVotes = config.nodes.length - 1 + Number(config.referee !== undefined);

@@ -113,7 +113,8 @@ export async function putInPlace(server: TargetServer, header: CopyHeader, time:
 /** Only a database that the proxy has replicated has a committer's origin. */
 const REPLICATED = `
 SELECT d.datname AS name FROM pg_catalog.pg_database d WHERE d.datname = ANY ($1) AND EXISTS (
-  SELECT FROM pg_catalog.pg_replication_origin o WHERE pg_catalog.starts_with(o.roname, 'pgmm_commit_' || d.oid || '_'))`;
+  SELECT FROM pg_catalog.pg_replication_origin o
+  WHERE pg_catalog.starts_with(o.roname, 'pgmm_commit_' || d.oid || '_'))`;
 
 /**
  * Returns the databases that the cluster has dropped or renamed while this node was away. One that is older than the
