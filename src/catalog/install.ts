@@ -36,6 +36,7 @@ import { OUTCOME } from './sql/outcome.ts';
 import { noteOwnRole, OWN_ACCESS } from './sql/own-access.ts';
 import { CLAIM_SQL, OWN_OBJECTS, RELEASE_SQL } from './sql/own-objects.ts';
 import { OWN_PRIVILEGES } from './sql/own-privileges.ts';
+import { OWN_ROWS } from './sql/own-rows.ts';
 import { OWN_TRIGGERS } from './sql/own-triggers.ts';
 import { OWNERS } from './sql/owners.ts';
 import { PARTITION_MOVES } from './sql/partition-moves.ts';
@@ -100,6 +101,7 @@ export const PUBLICATION = 'pgmm';
 export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SCHEMA,
   SEAL,
+  OWN_ROWS,
   PROXY_CALLS,
   MESSAGES,
   IDENTITY,

@@ -111,6 +111,70 @@ BEGIN
 END
 $function$;
 
+-- ==== OWN_ROWS: install
+-- Returns an ID a little above all that are assigned. A snapshot's xmax only follows those that have ended.
+CREATE OR REPLACE FUNCTION multimaster.future_xid() RETURNS xid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  known bigint := pg_snapshot_xmax(pg_current_snapshot())::text::bigint;
+  distance bigint := 64;
+BEGIN
+  LOOP
+    PERFORM pg_xact_status((known + distance)::text::xid8);
+    distance := distance + least(distance, 1000000);
+  END LOOP;
+EXCEPTION WHEN invalid_parameter_value THEN
+  RETURN (known + distance)::text::xid8::xid;
+END
+$function$;
+
+-- Reads the flag from the catalog's file (bufpage.h, htup_details.h). A row whose xmin is in use again was frozen 2^31
+-- transactions ago, so a checkpoint has written it. The file may lack a new row, or have a former one in its place.
+CREATE OR REPLACE FUNCTION multimaster.is_frozen_row(writer xid, catalog oid, place tid) RETURNS boolean
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  block_size bigint := current_setting('block_size');
+  segment_size bigint := pg_size_bytes(current_setting('segment_size'));
+  start bigint := (place::text::point)[0]::bigint * block_size;
+  item integer := 20 + 4 * (place::text::point)[1];
+  page bytea := pg_read_binary_file(concat_ws('.', pg_relation_filepath(catalog), nullif(start / segment_size, 0)),
+    start % segment_size, block_size, true);
+  tuple integer;
+BEGIN
+  IF length(page) IS DISTINCT FROM block_size OR item + 4 > block_size THEN RETURN false; END IF;
+  -- The item identifier must be below pd_lower, and LP_NORMAL.
+  tuple := (get_byte(page, item) + 256 * get_byte(page, item + 1)) - 32768;
+  IF item >= (get_byte(page, 12) + 256 * get_byte(page, 12 + 1)) OR get_byte(page, item + 2) & 1 = 1
+    OR tuple NOT BETWEEN 0 AND block_size - 24 THEN RETURN false; END IF;
+  -- HEAP_XMIN_FROZEN in t_infomask, and t_xmin.
+  RETURN get_byte(page, tuple + 21) & 3 = 3
+    AND writer::text::bigint = (get_byte(page, tuple) + 256 * get_byte(page, tuple + 1))
+      + 65536::bigint * (get_byte(page, tuple + 2) + 256 * get_byte(page, tuple + 2 + 1));
+END
+$function$;
+
+-- The low cost reflects that few rows of a scan get here.
+CREATE OR REPLACE FUNCTION multimaster.is_own_row(writer xid, catalog oid, place tid) RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER COST 10 SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
+  full_xid bigint := (own + ((writer::text::bigint - own) & 4294967295));
+BEGIN
+  IF full_xid IS NULL THEN RETURN false; END IF;
+  IF full_xid <> own THEN
+    BEGIN
+      IF pg_xact_status(full_xid::text::xid8) IS DISTINCT FROM 'in progress' THEN RETURN false; END IF;
+    EXCEPTION WHEN invalid_parameter_value THEN
+      -- The ID is in the future.
+      RETURN false;
+    END;
+  END IF;
+  -- Below 2^32, no ID was assigned twice. No caller may learn anything about the file of a user's table.
+  IF full_xid < 4294967296 OR catalog >= 16384 THEN RETURN true; END IF;
+  RETURN multimaster.is_frozen_row(writer, catalog, place) IS NOT TRUE;
+END
+$function$;
+
 -- ==== PROXY_CALLS: install
 CREATE OR REPLACE FUNCTION multimaster.is_proxy_call(stack text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
@@ -2352,11 +2416,9 @@ BEGIN
         WHEN 'type' THEN (SELECT t.typowner FROM pg_type t WHERE t.oid = c.objid) END))
         -- A new label leaves the row of the type alone.
         AND (c.object_type IN ('schema', 'extension') OR c.object_type = 'type' AND EXISTS (
-          SELECT FROM pg_type t, LATERAL (SELECT pg_current_xact_id()::text::bigint) x (own)
-          WHERE t.oid = c.objid AND t.typtype = 'e' AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (t.xmin::text::bigint - own) & 4294967295) d (later))))
+          SELECT FROM pg_type t WHERE t.oid = c.objid AND t.typtype = 'e' AND (CASE WHEN age(t.xmin) > 0 THEN false
+      WHEN age(t.xmin) < 0 AND age(t.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(t.xmin, t.tableoid, t.ctid) END)))
       LIMIT 1);
     IF relation IS NULL THEN RETURN; END IF;
     EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);
@@ -2863,15 +2925,13 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.refuse_renamed_roles() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   renamed text;
 BEGIN
   SELECT n.value INTO renamed FROM jsonb_each_text(coalesce(nullif(current_setting('multimaster.named_roles', true), ''), '{}')::jsonb) n JOIN pg_authid r ON r.oid = n.key::oid
   -- The function knows what is newer than the snapshot of REPEATABLE READ.
-  WHERE CASE WHEN n.value <> r.rolname OR n.value <> pg_get_userbyid(r.oid) THEN NOT (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)) END;
+  WHERE CASE WHEN n.value <> r.rolname OR n.value <> pg_get_userbyid(r.oid) THEN NOT (CASE WHEN age(r.xmin) > 0 THEN false
+      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) END) END;
   IF NOT FOUND THEN RETURN; END IF;
   RAISE EXCEPTION 'could not serialize access due to concurrent renaming of role "%"', renamed
     USING ERRCODE = 'serialization_failure', HINT = 'The transaction might succeed if retried.',
@@ -3004,8 +3064,6 @@ $function$;
 -- there is only one of a name.
 CREATE OR REPLACE FUNCTION multimaster.names_made() RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
   RETURN (
     -- OFFSET 0, and a subquery for each column: the planner takes the commands for hundreds, and would read whole catalogs for them.
@@ -3022,28 +3080,24 @@ BEGIN
     )
     SELECT jsonb_agg(jsonb_build_array(m.kind, t.nspname, t.relname, m.name, m.not_null)) FROM touched t, LATERAL (
       SELECT 'index' AS kind, c.relname AS name, false AS not_null FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-      WHERE i.indrelid = t.oid AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later))
+      WHERE i.indrelid = t.oid AND (CASE WHEN age(c.xmin) > 0 THEN false
+      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END)
       UNION ALL
       SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k
-      WHERE k.conrelid = t.oid AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (k.xmin::text::bigint - own) & 4294967295) d (later))
+      WHERE k.conrelid = t.oid AND (CASE WHEN age(k.xmin) > 0 THEN false
+      WHEN age(k.xmin) < 0 AND age(k.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(k.xmin, k.tableoid, k.ctid) END)
       UNION ALL
       SELECT 'sequence', c.relname, false FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
       WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid AND d.refobjsubid > 0
-        AND c.relkind = 'S' AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later))
+        AND c.relkind = 'S' AND (CASE WHEN age(c.xmin) > 0 THEN false
+      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END)
       UNION ALL
-      SELECT 'statistics', s.stxname, false FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (s.xmin::text::bigint - own) & 4294967295) d (later))
+      SELECT 'statistics', s.stxname, false FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND (CASE WHEN age(s.xmin) > 0 THEN false
+      WHEN age(s.xmin) < 0 AND age(s.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(s.xmin, s.tableoid, s.ctid) END)
       OFFSET 0
     ) m
   );
@@ -3055,7 +3109,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.take_name(kind text, schema text, relation text, wanted text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   other name;
 BEGIN
   -- That of an index goes with the index.
@@ -3063,10 +3116,9 @@ BEGIN
     RETURN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = to_regclass(format('%I.%I', schema, relation)) AND k.conname = wanted);
   END IF;
   SELECT c.relname INTO other FROM pg_class c
-  WHERE starts_with(c.relname, wanted) AND substr(c.relname, length(wanted) + 1) ~ '^[0-9]+$' AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later)) AND c.oid IN (
+  WHERE starts_with(c.relname, wanted) AND substr(c.relname, length(wanted) + 1) ~ '^[0-9]+$' AND (CASE WHEN age(c.xmin) > 0 THEN false
+      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END) AND c.oid IN (
     SELECT i.indexrelid FROM pg_index i WHERE kind = 'index' AND i.indrelid = to_regclass(format('%I.%I', schema, relation))
     UNION ALL
     SELECT d.objid FROM pg_depend d WHERE kind = 'sequence' AND c.relkind = 'S' AND d.classid = 'pg_class'::regclass
@@ -3083,7 +3135,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.check_names(names jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   made record;
   owner regclass;
 BEGIN
@@ -3099,10 +3150,9 @@ BEGIN
     CONTINUE WHEN CASE made.kind
       WHEN 'index' THEN EXISTS (
         SELECT FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-        WHERE i.indrelid = owner AND c.relname = made.name AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later)))
+        WHERE i.indrelid = owner AND c.relname = made.name AND (CASE WHEN age(c.xmin) > 0 THEN false
+      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END))
       WHEN 'constraint' THEN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = owner AND k.conname = made.name)
       WHEN 'sequence' THEN EXISTS (
         SELECT FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
@@ -3139,7 +3189,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_use() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   use record;
 BEGIN
   SELECT pg_describe_object(d.classid, d.objid, d.objsubid) AS object,
@@ -3151,10 +3200,9 @@ BEGIN
     WHERE s.classid = 'pg_class'::regclass AND c.oid = s.objid
   ) o (catalog, object), LATERAL (
     SELECT x.* FROM pg_depend x
-    WHERE x.refclassid = o.catalog AND x.refobjid = o.object AND x.deptype = 'n' AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later))
+    WHERE x.refclassid = o.catalog AND x.refobjid = o.object AND x.deptype = 'n' AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
       AND x.classid = ANY (
         '{pg_class,pg_type,pg_attrdef,pg_constraint,pg_policy,pg_rewrite,pg_trigger}'::regclass[]::oid[])
     OFFSET 0
@@ -4138,22 +4186,38 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra
   SELECT pg_get_expr(c.relpartbound, c.oid) FROM pg_class c WHERE c.oid = (
     SELECT x.inhrelid FROM pg_event_trigger_ddl_commands() d
     JOIN pg_inherits x ON tag = 'ALTER TABLE' AND x.inhparent = d.objid OR tag <> 'ALTER TABLE' AND x.inhrelid = d.objid
-    WHERE d.object_type IN ('table', 'foreign table') AND age(x.xmin) <= age(pg_current_xact_id()::xid) ORDER BY x.cmin::text::bigint DESC LIMIT 1)
+    WHERE d.object_type IN ('table', 'foreign table') AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) ORDER BY x.cmin::text::bigint DESC LIMIT 1)
 $function$;
 
 -- The expressions that the transaction has stored with an object, but for the defaults of columns and domains.
 CREATE OR REPLACE FUNCTION multimaster.new_definitions(object oid) RETURNS SETOF text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
-  SELECT pg_get_ruledef(x.oid) FROM pg_rewrite x WHERE object IN (x.oid, x.ev_class) AND age(x.xmin) <= age(pg_current_xact_id()::xid)
-  UNION ALL SELECT pg_get_constraintdef(x.oid) FROM pg_constraint x WHERE object IN (x.conrelid, x.contypid) AND age(x.xmin) <= age(pg_current_xact_id()::xid)
-  UNION ALL SELECT pg_get_indexdef(x.indexrelid) FROM pg_index x WHERE x.indexrelid = object AND age(x.xmin) <= age(pg_current_xact_id()::xid)
-  UNION ALL SELECT pg_get_triggerdef(x.oid) FROM pg_trigger x WHERE x.oid = object AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+  SELECT pg_get_ruledef(x.oid) FROM pg_rewrite x WHERE object IN (x.oid, x.ev_class) AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
+  UNION ALL SELECT pg_get_constraintdef(x.oid) FROM pg_constraint x WHERE object IN (x.conrelid, x.contypid) AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
+  UNION ALL SELECT pg_get_indexdef(x.indexrelid) FROM pg_index x WHERE x.indexrelid = object AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
+  UNION ALL SELECT pg_get_triggerdef(x.oid) FROM pg_trigger x WHERE x.oid = object AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
   UNION ALL SELECT concat(pg_get_expr(x.polqual, x.polrelid), pg_get_expr(x.polwithcheck, x.polrelid))
-    FROM pg_policy x WHERE x.oid = object AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+    FROM pg_policy x WHERE x.oid = object AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
   UNION ALL SELECT concat(pg_get_function_arguments(x.oid), pg_get_function_sqlbody(x.oid))
-    FROM pg_proc x WHERE x.oid = object AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+    FROM pg_proc x WHERE x.oid = object AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
   UNION ALL SELECT pg_get_expr(x.adbin, x.adrelid) FROM pg_attrdef x JOIN pg_attribute a ON a.attrelid = x.adrelid AND a.attnum = x.adnum
-    WHERE x.adrelid = object AND a.attgenerated <> '' AND age(x.xmin) <= age(pg_current_xact_id()::xid)
+    WHERE x.adrelid = object AND a.attgenerated <> '' AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
 $function$;
 
 -- Before the event triggers of users, which may insert rows of their own.
@@ -4205,7 +4269,9 @@ BEGIN
     writer := (
   WITH RECURSIVE reached (oid) AS (
     SELECT m[1]::pg_catalog.oid FROM (SELECT k.conbin::text FROM pg_constraint k
-      WHERE (k.conrelid = made.oid OR k.contypid = made.oid) AND k.convalidated AND age(k.xmin) <= age(pg_current_xact_id()::xid)
+      WHERE (k.conrelid = made.oid OR k.contypid = made.oid) AND k.convalidated AND (CASE WHEN age(k.xmin) > 0 THEN false
+      WHEN age(k.xmin) < 0 AND age(k.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(k.xmin, k.tableoid, k.ctid) END)
       UNION ALL 
   SELECT pg_catalog.unnest(ARRAY[i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text])
   FROM pg_catalog.pg_index i WHERE i.indrelid = made.oid
@@ -4384,7 +4450,9 @@ BEGIN
   EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', relation);
   -- One server does send the rows of CREATE TABLE AS.
   IF NOT is_view AND pg_relation_size(relation) = 0 AND EXISTS (
-    SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = -1 AND age(a.xmin) <= 0
+    SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = -1 AND (CASE WHEN age(a.xmin) > 0 THEN false
+      WHEN age(a.xmin) < 0 AND age(a.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) END)
   ) THEN RETURN true; END IF;
   UPDATE pg_class SET relrewrite = oid, relispopulated = true WHERE oid = relation;
   owner := multimaster.role_to_read(relation);
@@ -4448,15 +4516,12 @@ $function$;
 -- A table that an event trigger has seen has an identity that replay can go by.
 CREATE OR REPLACE FUNCTION multimaster.unsettled_tables() RETURNS SETOF pg_class
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
   RETURN QUERY SELECT c.* FROM pg_class c
   WHERE c.relkind = 'r' AND c.relreplident = 'd' AND c.relpersistence <> 't' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()) AND c.oid >= 16384
-    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary) AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later));
+    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary) AND (CASE WHEN age(c.xmin) > 0 THEN false
+      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END);
 END
 $function$;
 
@@ -4613,7 +4678,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     LATERAL (SELECT concat(coalesce(d.adbin, t.typdefaultbin)::text,
       CASE WHEN a.atthasmissing AND d.adbin IS NULL THEN format(' :consttype %s', a.atttypid) END) AS expression) e
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
-    AND age(a.xmin) <= age(pg_current_xact_id()::xid)
+    AND (CASE WHEN age(a.xmin) > 0 THEN false
+      WHEN age(a.xmin) < 0 AND age(a.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) END)
     AND (a.atthasmissing OR NOT only_stored)
     AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
       OR CASE WHEN multimaster.names_moment(concat(current_query(), current_setting('multimaster.ddl_context', true))) THEN multimaster.has_moment(e.expression) END
@@ -4627,7 +4694,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyl
   SELECT multimaster.run_on_others_as(multimaster.owner_of(relation),
     format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
   FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-  WHERE d.adrelid = relation AND a.attgenerated = '' AND age(d.xmin) <= age(pg_current_xact_id()::xid)
+  WHERE d.adrelid = relation AND a.attgenerated = '' AND (CASE WHEN age(d.xmin) > 0 THEN false
+      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END)
     AND CASE WHEN multimaster.names_moment(concat(current_query(), current_setting('multimaster.ddl_context', true))) THEN multimaster.has_moment(d.adbin::text) END
 $function$;
 
@@ -4797,7 +4866,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_large_objects() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   is_counted boolean := current_setting('track_counts') = 'on';
   -- An upper limit: what a savepoint took back counts as well.
   written bigint := pg_stat_get_xact_tuples_inserted('pg_largeobject'::regclass) + pg_stat_get_xact_tuples_updated('pg_largeobject'::regclass);
@@ -4812,22 +4880,19 @@ BEGIN
   SELECT jsonb_agg(l.objid::bigint ORDER BY l.objid) INTO removed FROM pg_locks l
   WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_largeobject'::regclass AND l.mode = 'AccessExclusiveLock'
     -- It may have been made anew.
-    AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT (age(m.xmin) <= 0 AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (m.xmin::text::bigint - own) & 4294967295) d (later))));
+    AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT ((CASE WHEN age(m.xmin) > 0 THEN false
+      WHEN age(m.xmin) < 0 AND age(m.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) END)));
   IF removed IS NOT NULL THEN PERFORM multimaster.tell_large_object(jsonb_build_object('removed', removed), NULL); END IF;
   PERFORM multimaster.tell_large_object(jsonb_build_object('object', m.oid::bigint, 'owner', pg_get_userbyid(m.lomowner),
     'acl', m.lomacl::text, 'comment', obj_description(m.oid, 'pg_largeobject')), NULL)
-  FROM pg_largeobject_metadata m WHERE age(m.xmin) <= 0 AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (m.xmin::text::bigint - own) & 4294967295) d (later));
+  FROM pg_largeobject_metadata m WHERE (CASE WHEN age(m.xmin) > 0 THEN false
+      WHEN age(m.xmin) < 0 AND age(m.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) END);
   -- The pages of new objects are found by the index: wherever there was room for them, nothing else is read for most transactions.
-  made := ARRAY(SELECT m.oid FROM pg_largeobject_metadata m WHERE age(m.xmin) <= 0 AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (m.xmin::text::bigint - own) & 4294967295) d (later)));
+  made := ARRAY(SELECT m.oid FROM pg_largeobject_metadata m WHERE (CASE WHEN age(m.xmin) > 0 THEN false
+      WHEN age(m.xmin) < 0 AND age(m.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) END));
   FOR one IN SELECT m.loid FROM unnest(made) m (loid) LOOP
     last := -1;
     LOOP
@@ -4835,10 +4900,9 @@ BEGIN
           jsonb_build_object('object', one.loid::bigint, 'pages', jsonb_agg(jsonb_build_array(p.pageno, length(p.data)) ORDER BY p.pageno)),
           string_agg(p.data, '' ORDER BY p.pageno)) INTO piece
       FROM (
-        SELECT o.pageno, o.data FROM pg_largeobject o WHERE o.loid = one.loid AND o.pageno > last AND age(o.xmin) <= 0 AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (o.xmin::text::bigint - own) & 4294967295) d (later)) ORDER BY o.pageno LIMIT 128
+        SELECT o.pageno, o.data FROM pg_largeobject o WHERE o.loid = one.loid AND o.pageno > last AND (CASE WHEN age(o.xmin) > 0 THEN false
+      WHEN age(o.xmin) < 0 AND age(o.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(o.xmin, o.tableoid, o.ctid) END) ORDER BY o.pageno LIMIT 128
       ) p HAVING count(*) > 0;
       EXIT WHEN NOT FOUND;
       last := piece.last;
@@ -4854,10 +4918,9 @@ BEGIN
       FROM (
         SELECT o.loid, o.pageno, o.data, (row_number() OVER (PARTITION BY o.loid ORDER BY o.pageno) - 1) / 128 AS part
         FROM pg_largeobject o
-        WHERE o.ctid >= format('(%s,0)', greatest(behind - 256, 0))::tid AND o.ctid < format('(%s,0)', behind)::tid AND age(o.xmin) <= 0 AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (o.xmin::text::bigint - own) & 4294967295) d (later))
+        WHERE o.ctid >= format('(%s,0)', greatest(behind - 256, 0))::tid AND o.ctid < format('(%s,0)', behind)::tid AND (CASE WHEN age(o.xmin) > 0 THEN false
+      WHEN age(o.xmin) < 0 AND age(o.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(o.xmin, o.tableoid, o.ctid) END)
           AND o.loid <> ALL (made)
       ) p GROUP BY p.loid, p.part ORDER BY p.loid, p.part
     LOOP
@@ -4917,16 +4980,14 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_roles(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   told jsonb := coalesce(nullif(multimaster.get_sealed('told_roles', transaction_timestamp()), ''), '{}')::jsonb;
   role pg_authid;
   before text;
   gone record;
 BEGIN
-  FOR role IN SELECT a.* FROM pg_authid a WHERE (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (a.xmin::text::bigint - own) & 4294967295) d (later)) ORDER BY a.oid LOOP
+  FOR role IN SELECT a.* FROM pg_authid a WHERE (CASE WHEN age(a.xmin) > 0 THEN false
+      WHEN age(a.xmin) < 0 AND age(a.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) END) ORDER BY a.oid LOOP
     before := known -> 'roles' ->> role.oid::text;
     -- Told without knowing that it had another name.
     IF before <> told ->> ('first ' || role.oid) THEN
@@ -4960,7 +5021,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_members(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   one record;
 BEGIN
   IF pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass) > 0 THEN
@@ -4976,10 +5036,9 @@ BEGIN
       (SELECT string_agg(o.key || ' ' || o.value, ', ') FROM jsonb_each_text(to_jsonb(a)) o
         WHERE o.key = 'inherit_option' AND o.value::boolean <> m.rolinherit OR o.key = 'set_option' AND NOT o.value::boolean) AS options
     FROM pg_auth_members a JOIN pg_authid r ON r.oid = a.roleid JOIN pg_authid m ON m.oid = a.member JOIN pg_authid g ON g.oid = a.grantor
-    WHERE (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (a.xmin::text::bigint - own) & 4294967295) d (later)) ORDER BY a.ctid
+    WHERE (CASE WHEN age(a.xmin) > 0 THEN false
+      WHEN age(a.xmin) < 0 AND age(a.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) END) ORDER BY a.ctid
   LOOP
     IF NOT one.admin THEN
       PERFORM multimaster.run_on_others(format('REVOKE ADMIN OPTION FOR %s FROM %s GRANTED BY %s', one.role, one.member, one.grantor));
@@ -4994,7 +5053,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_settings(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   one record;
 BEGIN
   FOR one IN
@@ -5003,17 +5061,15 @@ BEGIN
     FROM (
       SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'settings') k
       WHERE pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) > 0
-      UNION SELECT s.setdatabase, s.setrole FROM pg_db_role_setting s WHERE (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (s.xmin::text::bigint - own) & 4294967295) d (later))
+      UNION SELECT s.setdatabase, s.setrole FROM pg_db_role_setting s WHERE (CASE WHEN age(s.xmin) > 0 THEN false
+      WHEN age(s.xmin) < 0 AND age(s.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(s.xmin, s.tableoid, s.ctid) END)
     ) k (database, role)
     LEFT JOIN pg_db_role_setting s ON s.setdatabase = k.database AND s.setrole = k.role
     LEFT JOIN pg_database d ON d.oid = k.database LEFT JOIN pg_authid a ON a.oid = k.role
-    WHERE (k.database = 0 OR d.oid IS NOT NULL) AND (k.role = 0 OR a.oid IS NOT NULL) AND (s.setconfig IS NULL OR (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (s.xmin::text::bigint - own) & 4294967295) d (later)))
+    WHERE (k.database = 0 OR d.oid IS NOT NULL) AND (k.role = 0 OR a.oid IS NOT NULL) AND (s.setconfig IS NULL OR (CASE WHEN age(s.xmin) > 0 THEN false
+      WHEN age(s.xmin) < 0 AND age(s.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(s.xmin, s.tableoid, s.ctid) END))
   LOOP
     PERFORM multimaster.run_on_others(format('DELETE FROM pg_catalog.pg_db_role_setting WHERE setdatabase = %s AND setrole = %s', one.database, one.role));
     IF one.settings IS NOT NULL THEN
@@ -5025,34 +5081,28 @@ $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_comments(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
   PERFORM multimaster.run_on_others(format('COMMENT ON %s %s IS %L', upper(i.type), i.identity, d.description)) FROM (
     SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'comments') k
     WHERE pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
-    UNION SELECT d.classoid, d.objoid FROM pg_shdescription d WHERE (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (d.xmin::text::bigint - own) & 4294967295) d (later))
+    UNION SELECT d.classoid, d.objoid FROM pg_shdescription d WHERE (CASE WHEN age(d.xmin) > 0 THEN false
+      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END)
   ) k (class, object) LEFT JOIN pg_shdescription d ON d.classoid = k.class AND d.objoid = k.object, pg_identify_object(k.class, k.object, 0) i
-  WHERE i.identity IS NOT NULL AND (d.description IS NULL OR (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (d.xmin::text::bigint - own) & 4294967295) d (later)));
+  WHERE i.identity IS NOT NULL AND (d.description IS NULL OR (CASE WHEN age(d.xmin) > 0 THEN false
+      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END));
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_database_privileges(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   one record;
 BEGIN
-  FOR one IN SELECT d.oid, d.datname, coalesce(d.datacl, acldefault('d', d.datdba)) AS acl FROM pg_database d WHERE (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (d.xmin::text::bigint - own) & 4294967295) d (later)) LOOP
+  FOR one IN SELECT d.oid, d.datname, coalesce(d.datacl, acldefault('d', d.datdba)) AS acl FROM pg_database d WHERE (CASE WHEN age(d.xmin) > 0 THEN false
+      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END) LOOP
     PERFORM multimaster.run_on_others(format('REVOKE ALL ON DATABASE %I FROM %s', one.datname, g.name))
     FROM (SELECT 0::oid UNION SELECT g::oid FROM jsonb_array_elements_text(known -> 'databases' -> one.oid::text -> 'grantees') g
       UNION SELECT x.grantee FROM aclexplode(one.acl) x) p (grantee), multimaster.grantee_name(p.grantee) g (name) WHERE g.name IS NOT NULL;
@@ -5073,7 +5123,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_shared_objects(objects text DEFAULT NULL, seal text DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   known jsonb := objects::jsonb;
 BEGIN
   IF seal IS DISTINCT FROM multimaster.seal_of(objects) THEN
@@ -5082,17 +5131,16 @@ BEGIN
   -- What was there before can't be told from what others have made since.
   IF current_setting('transaction_isolation') <> 'read committed' AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
       + pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) + pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
-    OR EXISTS (SELECT FROM pg_database d WHERE (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (d.xmin::text::bigint - own) & 4294967295) d (later))
+    OR EXISTS (SELECT FROM pg_database d WHERE (CASE WHEN age(d.xmin) > 0 THEN false
+      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END)
       AND NOT to_jsonb(d) @> (known -> 'databases' -> d.oid::text) - 'grantees')
     OR EXISTS (SELECT FROM (
-      SELECT xmin FROM pg_tablespace UNION ALL SELECT xmin FROM pg_parameter_acl UNION ALL SELECT xmin FROM pg_shseclabel
-    ) r (maker) WHERE (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (r.maker::text::bigint - own) & 4294967295) d (later)))
+      SELECT tableoid, ctid, xmin FROM pg_tablespace UNION ALL SELECT tableoid, ctid, xmin FROM pg_parameter_acl
+      UNION ALL SELECT tableoid, ctid, xmin FROM pg_shseclabel
+    ) r WHERE (CASE WHEN age(r.xmin) > 0 THEN false
+      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) END))
   THEN
     RAISE EXCEPTION 'databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement'
       USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and similar statements separately.';
@@ -5122,12 +5170,11 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_owners() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   catalog record;
   one record;
 BEGIN
   -- The counters may stem from an earlier transaction, or a savepoint that was taken back: without such locks there is nothing to look for.
-  IF own IS NULL OR NOT multimaster.owners_changed()
+  IF pg_current_xact_id_if_assigned() IS NULL OR NOT multimaster.owners_changed()
     OR NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
       AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384))
     OR NOT multimaster.is_active()
@@ -5139,18 +5186,17 @@ BEGIN
   LOOP
     FOR one IN EXECUTE format($query$
       SELECT CASE i.type WHEN 'statistics object' THEN 'statistics' ELSE replace(i.type, '-', ' ') END AS type, i.identity, pg_get_userbyid(o.%I) AS owner
-      FROM (SELECT $1) t (own), %s o, pg_identify_object(%L::regclass, o.oid, 0) i
-      WHERE o.oid >= 16384 AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (o.xmin::text::bigint - own) & 4294967295) d (later)) AND i.type !~ 'toast|index|composite'
+      FROM %s o, pg_identify_object(%L::regclass, o.oid, 0) i
+      WHERE o.oid >= 16384 AND (CASE WHEN age(o.xmin) > 0 THEN false
+      WHEN age(o.xmin) < 0 AND age(o.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(o.xmin, o.tableoid, o.ctid) END) AND i.type !~ 'toast|index|composite'
         -- The other nodes have none of the session's temporary objects, nor their schemas.
         AND coalesce(i.schema, i.identity) !~ '^pg_(toast_)?temp(_[0-9]+)?$'
         AND NOT multimaster.is_temporary(%3$L::regclass, o.oid, CASE i.type WHEN 'schema' THEN i.name ELSE i.schema END)
         AND NOT EXISTS (
         SELECT FROM pg_depend d WHERE d.classid = %3$L::regclass AND d.objid = o.oid
           AND (d.deptype IN ('i', 'e') OR d.deptype = 'a' AND i.type = 'sequence'))
-    $query$, catalog.owner, catalog.name, catalog.name) USING own
+    $query$, catalog.owner, catalog.name, catalog.name)
     LOOP
       PERFORM multimaster.run_on_others(format('ALTER %s %s OWNER TO %I', one.type, one.identity, one.owner));
     END LOOP;
@@ -5164,7 +5210,6 @@ CREATE OR REPLACE FUNCTION multimaster.replay_large_object(change jsonb, content
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   object oid := (change ->> 'object')::oid;
-  own bigint := pg_current_xact_id()::text::bigint;
   is_marked boolean;
   gone oid;
 BEGIN
@@ -5183,10 +5228,9 @@ BEGIN
     RETURN;
   END IF;
   -- Once in a transaction, of which each piece of the content comes here.
-  SELECT (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (m.xmin::text::bigint - own) & 4294967295) d (later)) INTO is_marked FROM pg_largeobject_metadata m WHERE m.oid = object;
+  SELECT (CASE WHEN age(m.xmin) > 0 THEN false
+      WHEN age(m.xmin) < 0 AND age(m.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) END) INTO is_marked FROM pg_largeobject_metadata m WHERE m.oid = object;
   IF NOT is_marked THEN
     UPDATE pg_largeobject_metadata m SET lomowner = m.lomowner WHERE m.oid = object;
   END IF;
@@ -5528,14 +5572,14 @@ END
 $function$;
 
 -- ==== USER_EVENT_TRIGGERS: install
+DROP FUNCTION IF EXISTS multimaster.changed_event_triggers(bigint);
 -- Those that the transaction has made, changed or dropped. DROP leaves a lock on what is gone.
-CREATE OR REPLACE FUNCTION multimaster.changed_event_triggers(own bigint) RETURNS oid[]
+CREATE OR REPLACE FUNCTION multimaster.changed_event_triggers() RETURNS oid[]
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT array_agg(c.oid) FROM (
-    SELECT e.oid FROM pg_event_trigger e WHERE (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (e.xmin::text::bigint - own) & 4294967295) d (later))
+    SELECT e.oid FROM pg_event_trigger e WHERE (CASE WHEN age(e.xmin) > 0 THEN false
+      WHEN age(e.xmin) < 0 AND age(e.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(e.xmin, e.tableoid, e.ctid) END)
     UNION SELECT l.objid FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_event_trigger'::regclass
       AND l.mode = 'AccessExclusiveLock'
@@ -5558,7 +5602,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_event_triggers(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  changed oid[] := multimaster.changed_event_triggers(pg_current_xact_id_if_assigned()::text::bigint);
+  changed oid[] := multimaster.changed_event_triggers();
   former name[] := ARRAY(SELECT k.value FROM jsonb_each_text(known -> 'event triggers') k WHERE k.key::oid = ANY (changed));
   one record;
 BEGIN
@@ -5567,16 +5611,16 @@ BEGIN
   PERFORM multimaster.run_on_others(format('DO %L',
     format($gone$
 DECLARE
-  own bigint := pg_current_xact_id()::text::bigint;
   gone name;
 BEGIN
   FOR gone IN
-    SELECT e.evtname FROM pg_event_trigger e
-    WHERE e.evtname <> ALL (%L::name[]) AND (e.evtname = ANY (%L::name[]) OR (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (e.xmin::text::bigint - own) & 4294967295) d (later))) AND NOT EXISTS (
-  SELECT FROM pg_depend m WHERE m.classid = 'pg_event_trigger'::regclass AND m.objid = e.oid AND m.deptype = 'e')
+    SELECT e.evtname FROM pg_event_trigger e, CAST(pg_current_xact_id()::text AS bigint) own
+    WHERE NOT EXISTS (
+  SELECT FROM pg_depend m WHERE m.classid = 'pg_event_trigger'::regclass AND m.objid = e.oid AND m.deptype = 'e') AND CASE
+      WHEN e.evtname = ANY (%L::name[]) THEN false
+      WHEN e.evtname = ANY (%L::name[]) THEN true
+      WHEN age(e.xmin) <= age(pg_current_xact_id()::xid)
+        THEN pg_xact_status((own + ((e.xmin::text::bigint - own) & 4294967295))::text::xid8) = 'in progress' END
   LOOP
     EXECUTE 'DROP EVENT TRIGGER ' || quote_ident(gone);
   END LOOP;
@@ -5869,15 +5913,13 @@ COMMENT ON COLUMN multimaster.own_role.password IS 'A hash of its entry in pg_au
 CREATE OR REPLACE FUNCTION multimaster.judge_own_password() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   role record;
 BEGIN
   SELECT o.name, o.password <> sha256(convert_to(r.rolpassword, 'UTF8')) AS is_new, r.rolvaliduntil AS until INTO role
   FROM multimaster.own_role o JOIN pg_authid r ON r.rolname = o.name
-  WHERE CASE WHEN o.password IS NOT NULL THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)) END;
+  WHERE CASE WHEN o.password IS NOT NULL THEN (CASE WHEN age(r.xmin) > 0 THEN false
+      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) END) END;
   IF NOT FOUND THEN RETURN; END IF;
   IF role.is_new IS NULL OR role.until <= clock_timestamp() THEN
     RAISE EXCEPTION 'role "%" must keep a valid password', role.name
@@ -5902,7 +5944,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.refuse_lockout() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   locked name;
 BEGIN
   SELECT o.name INTO locked FROM multimaster.own_role o
@@ -5914,10 +5955,9 @@ BEGIN
   END IF;
   PERFORM multimaster.judge_own_password();
   SELECT d.datname INTO locked FROM pg_database d
-  WHERE CASE WHEN NOT d.datallowconn THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (d.xmin::text::bigint - own) & 4294967295) d (later)) END
+  WHERE CASE WHEN NOT d.datallowconn THEN (CASE WHEN age(d.xmin) > 0 THEN false
+      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END) END
     AND EXISTS (SELECT FROM pg_replication_slots s WHERE s.slot_name = 'pgmm_live_' || d.oid);
   IF FOUND THEN
     RAISE EXCEPTION 'database "%" must allow connections', locked
@@ -5931,11 +5971,10 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.refuse_long_rows(most bigint, pieces bigint) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   kept record;
   longest text;
 BEGIN
-  IF own IS NULL THEN RETURN; END IF;
+  IF pg_current_xact_id_if_assigned() IS NULL THEN RETURN; END IF;
   FOR kept IN
     SELECT c.oid::regclass AS relation, c.schema, c.relname, c.times, string_agg(format('t.%I', a.attname), ', ') AS columns,
       string_agg(format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname), ' + ') AS length, string_agg(format('(%L, %s)', a.attname, format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)), ', ') AS lengths,
@@ -5952,11 +5991,10 @@ BEGIN
   LOOP
     longest := multimaster.ask_table(kept.relation, kept.types, 't.xmin, ' || kept.columns,
       format($sql$SELECT (SELECT l.name FROM (VALUES %s) l (name, length) ORDER BY l.length DESC LIMIT 1)
-        FROM source r WHERE (%s) * %s > %L::bigint AND (SELECT (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)) FROM (SELECT %s::bigint) o (own)) LIMIT 1$sql$,
-        kept.lengths, kept.length, kept.times, most, own));
+        FROM source r WHERE (%s) * %s > %L::bigint AND (CASE WHEN age(r.xmin) > 0 THEN false
+      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(r.xmin, NULL, NULL) END) LIMIT 1$sql$,
+        kept.lengths, kept.length, kept.times, most));
     IF longest IS NOT NULL THEN
       RAISE EXCEPTION 'the value of column "%" is too long for the other nodes', longest
         USING ERRCODE = 'program_limit_exceeded', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = longest,
@@ -5971,11 +6009,10 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.refuse_locked_types() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   kept record;
   is_used boolean;
 BEGIN
-  IF own IS NULL THEN RETURN; END IF;
+  IF pg_current_xact_id_if_assigned() IS NULL THEN RETURN; END IF;
   FOR kept IN
     WITH RECURSIVE types (oid, locked) AS (
       SELECT c.reltype, c.oid FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
@@ -5995,11 +6032,9 @@ BEGIN
     WHERE pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
   LOOP
     is_used := multimaster.ask_table(kept.relation, kept.types, format('t.xmin, t.%I AS value', kept.attname),
-      format($sql$SELECT EXISTS (SELECT FROM source r, (SELECT %s::bigint) o (own)
-        WHERE r.value IS DISTINCT FROM NULL AND (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (r.xmin::text::bigint - own) & 4294967295) d (later)))$sql$, own));
+      $sql$SELECT EXISTS (SELECT FROM source r WHERE r.value IS DISTINCT FROM NULL AND (CASE WHEN age(r.xmin) > 0 THEN false
+      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(r.xmin, NULL, NULL) END))$sql$);
     IF is_used THEN
       RAISE EXCEPTION 'values of a row type cannot be written in the transaction that creates or alters it in a coordinated database'
         USING ERRCODE = 'feature_not_supported', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = kept.attname,
@@ -6190,19 +6225,17 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   -- An older snapshot may not show all parts of a relation.
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
-  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_class'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(c.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END);
+  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_class'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND (CASE WHEN age(c.xmin) > 0 THEN false
+      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END));
   redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
   swapped regclass;
 BEGIN
   -- No statement leaves a relation with the file of another one.
-  SELECT c.oid INTO swapped FROM unnest(classes) u (oid), LATERAL (SELECT x.tableoid, x.xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c
+  SELECT c.oid INTO swapped FROM unnest(classes) u (oid), LATERAL (SELECT tableoid, ctid, xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c
   WHERE CASE WHEN c.relfilenode <> c.oid THEN c.relfilenode IN (SELECT unnest(classes)) END;
   IF FOUND THEN
     RAISE feature_not_supported USING
@@ -6210,72 +6243,60 @@ BEGIN
       HINT = 'Use VACUUM FULL, CLUSTER or REINDEX CONCURRENTLY.';
   END IF;
   IF redefined <> '{}' THEN
-    redefined := ARRAY(SELECT c.oid FROM unnest(redefined) u (oid), LATERAL (SELECT x.tableoid, x.xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c WHERE CASE
+    redefined := ARRAY(SELECT c.oid FROM unnest(redefined) u (oid), LATERAL (SELECT tableoid, ctid, xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c WHERE CASE
       WHEN c.relkind = 'S' THEN false
       WHEN NOT sees_all THEN EXISTS (
-        SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = -1 AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END)
-      ELSE CASE WHEN age(c.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (c.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OR EXISTS (SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
-      OR EXISTS (SELECT FROM pg_attrdef x WHERE x.adrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
-      OR EXISTS (SELECT FROM pg_constraint x WHERE x.conrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
-      OR EXISTS (SELECT FROM pg_policy x WHERE x.polrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
-      OR EXISTS (SELECT FROM pg_rewrite x WHERE x.ev_class = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
-      OR EXISTS (SELECT FROM pg_trigger x WHERE x.tgrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0)
-      OR EXISTS (SELECT FROM pg_inherits x WHERE x.inhrelid = c.oid AND CASE WHEN age(x.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (x.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END OFFSET 0) END);
+        SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = -1 AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END))
+      ELSE (CASE WHEN age(c.xmin) > 0 THEN false
+      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END) OR EXISTS (SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_attrdef x WHERE x.adrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_constraint x WHERE x.conrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_policy x WHERE x.polrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_rewrite x WHERE x.ev_class = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_trigger x WHERE x.tgrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_inherits x WHERE x.inhrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
+      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0) END);
   END IF;
   RETURN QUERY SELECT o.kind, o.name FROM (
     SELECT 'privileges on', c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
-    FROM unnest(classes) u (oid), LATERAL (SELECT x.tableoid, x.xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c WHERE c.relkind NOT IN ('i', 'I')
+    FROM unnest(classes) u (oid), LATERAL (SELECT tableoid, ctid, xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c WHERE c.relkind NOT IN ('i', 'I')
     UNION ALL
     SELECT unnest('{relation,dependencies of}'::text[]), c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
-    FROM unnest(redefined) u (oid), LATERAL (SELECT x.tableoid, x.xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c
+    FROM unnest(redefined) u (oid), LATERAL (SELECT tableoid, ctid, xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c
     UNION ALL
     SELECT 'function', p.oid::regprocedure::text, p.tableoid, p.oid, p.pronamespace FROM pg_proc p
-    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_proc'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(p.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (p.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END AND p.oid NOT IN (SELECT t.function
+    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_proc'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND (CASE WHEN age(p.xmin) > 0 THEN false
+      WHEN age(p.xmin) < 0 AND age(p.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(p.xmin, p.tableoid, p.ctid) END) AND p.oid NOT IN (SELECT t.function
       FROM multimaster.passing_functions() t)
       -- A signature with a shell type cannot be looked up.
       AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = ANY (p.proargtypes) AND NOT t.typisdefined)
     UNION ALL
     SELECT 'type', t.oid::regtype::text, t.tableoid, t.oid, t.typnamespace FROM pg_type t
-    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_type'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND CASE WHEN age(t.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (t.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END
+    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_type'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND (CASE WHEN age(t.xmin) > 0 THEN false
+      WHEN age(t.xmin) < 0 AND age(t.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(t.xmin, t.tableoid, t.ctid) END)
     UNION ALL
     SELECT 'schema', quote_ident(n.nspname), n.tableoid, n.oid, n.oid FROM pg_namespace n
-    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND CASE WHEN age(n.xmin) <= 0 THEN (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (n.xmin::text::bigint - own) & 4294967295) d (later)) ELSE false END
+    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND (CASE WHEN age(n.xmin) > 0 THEN false
+      WHEN age(n.xmin) < 0 AND age(n.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(n.xmin, n.tableoid, n.ctid) END)
   ) o (kind, name, catalog, object, schema)
   WHERE o.object >= 16384 AND (SELECT n.nspname !~ '^(pg_|multimaster$)' FROM pg_namespace n WHERE n.oid = o.schema)
     AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e'
@@ -6336,8 +6357,6 @@ $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.changed_shared_objects(announced bigint) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
   IF announced IS NOT NULL THEN RETURN (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466)) > announced; END IF;
   IF (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466)) = 0 AND current_setting('track_counts') = 'on' THEN RETURN false; END IF;
@@ -6348,13 +6367,12 @@ BEGIN
       'pg_tablespace'::regclass, 'pg_shdescription'::regclass)
   ) OR EXISTS (
     SELECT FROM (
-      SELECT xmin FROM pg_database UNION ALL SELECT xmin FROM pg_tablespace UNION ALL SELECT xmin FROM pg_parameter_acl
-      UNION ALL SELECT xmin FROM pg_shseclabel
-    ) r (maker) WHERE (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (r.maker::text::bigint - own) & 4294967295) d (later))
-  ) OR multimaster.changed_event_triggers(own) IS NOT NULL;
+      SELECT tableoid, ctid, xmin FROM pg_database UNION ALL SELECT tableoid, ctid, xmin FROM pg_tablespace
+      UNION ALL SELECT tableoid, ctid, xmin FROM pg_parameter_acl UNION ALL SELECT tableoid, ctid, xmin FROM pg_shseclabel
+    ) r WHERE (CASE WHEN age(r.xmin) > 0 THEN false
+      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) END)
+  ) OR multimaster.changed_event_triggers() IS NOT NULL;
 END
 $function$;
 
@@ -7677,7 +7695,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.place_view(made oid) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   found_view pg_class;
   place name;
 BEGIN
@@ -7689,10 +7706,9 @@ BEGIN
   ) THEN RETURN; END IF;
   IF found_view.relkind = 'm' THEN
     RAISE EXCEPTION 'materialized views must not use temporary tables or views' USING ERRCODE = 'feature_not_supported';
-  ELSIF NOT (SELECT (SELECT d.later < 2147483648 AND CASE
-      WHEN own + d.later >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint THEN true
-      ELSE pg_xact_status((own + d.later)::text::xid8) = 'in progress' END
-    FROM (SELECT (t.xmin::text::bigint - own) & 4294967295) d (later)) FROM pg_type t WHERE t.oid = found_view.reltype) THEN
+  ELSIF NOT (SELECT (CASE WHEN age(t.xmin) > 0 THEN false
+      WHEN age(t.xmin) < 0 AND age(t.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
+      ELSE multimaster.is_own_row(t.xmin, t.tableoid, t.ctid) END) FROM pg_type t WHERE t.oid = found_view.reltype) THEN
     RAISE EXCEPTION 'permanent view "%" cannot be replaced by one of temporary tables in a coordinated database', found_view.relname
       USING ERRCODE = 'feature_not_supported', HINT = 'Use CREATE TEMPORARY VIEW.';
   END IF;
@@ -8262,6 +8278,11 @@ WHERE relnamespace = 'multimaster'::regnamespace AND relkind = 'r' AND NOT relro
 GRANT USAGE ON SCHEMA multimaster TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.switch_triggers(text) TO PUBLIC;
 
+-- ==== OWN_ROWS: grants
+-- Functions that run as the session's role, or as a table's owner, call these.
+GRANT EXECUTE ON FUNCTION multimaster.future_xid() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.is_own_row(xid, oid, tid) TO PUBLIC;
+
 -- ==== MESSAGES: grants
 -- Every session calls this for schema statements and at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.emit_message(text, bytea) TO PUBLIC;
@@ -8365,7 +8386,7 @@ GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, text)
 
 -- ==== USER_EVENT_TRIGGERS: grants
 GRANT EXECUTE ON FUNCTION multimaster.event_trigger_for(text) TO PUBLIC;
-GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers(bigint) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers() TO PUBLIC;
 
 -- ==== TWO_PHASE: grants
 GRANT EXECUTE ON FUNCTION multimaster.parking_obstacle(boolean) TO PUBLIC;

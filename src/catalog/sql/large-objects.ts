@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow } from './own-rows.ts';
 import { changedRows } from './row-counts.ts';
 
 /** pg_largeobject_metadata, pg_largeobject. */
@@ -10,9 +10,6 @@ export const LARGE_OBJECT_ROWS = changedRows(...LARGE_OBJECT_CATALOGS);
 const PAGES = 128;
 /** How many blocks of pg_largeobject are looked through at a time. */
 const BLOCKS = 256;
-
-/** The age is quickly had, and leaves few rows to look at closely. */
-const isOwn = (xmin: string): string => `age(${xmin}) <= 0 AND ${madeByOwn(xmin)}`;
 
 const COUNT = (kind: string): string => `pg_stat_get_xact_tuples_${kind}('pg_largeobject'::regclass)`;
 
@@ -59,7 +56,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_large_objects() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   is_counted boolean := current_setting('track_counts') = 'on';
   -- An upper limit: what a savepoint took back counts as well.
   written bigint := ${COUNT('inserted')} + ${COUNT('updated')};
@@ -74,13 +70,13 @@ BEGIN
   SELECT jsonb_agg(l.objid::bigint ORDER BY l.objid) INTO removed FROM pg_locks l
   WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_largeobject'::regclass AND l.mode = 'AccessExclusiveLock'
     -- It may have been made anew.
-    AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT (${isOwn('m.xmin')}));
+    AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT (${isOwnRow('m')}));
   IF removed IS NOT NULL THEN PERFORM multimaster.tell_large_object(jsonb_build_object('removed', removed), NULL); END IF;
   PERFORM multimaster.tell_large_object(jsonb_build_object('object', m.oid::bigint, 'owner', pg_get_userbyid(m.lomowner),
     'acl', m.lomacl::text, 'comment', obj_description(m.oid, 'pg_largeobject')), NULL)
-  FROM pg_largeobject_metadata m WHERE ${isOwn('m.xmin')};
+  FROM pg_largeobject_metadata m WHERE ${isOwnRow('m')};
   -- The pages of new objects are found by the index: wherever there was room for them, nothing else is read for most transactions.
-  made := ARRAY(SELECT m.oid FROM pg_largeobject_metadata m WHERE ${isOwn('m.xmin')});
+  made := ARRAY(SELECT m.oid FROM pg_largeobject_metadata m WHERE ${isOwnRow('m')});
   FOR one IN SELECT m.loid FROM unnest(made) m (loid) LOOP
     last := -1;
     LOOP
@@ -88,7 +84,7 @@ BEGIN
           jsonb_build_object('object', one.loid::bigint, 'pages', jsonb_agg(jsonb_build_array(p.pageno, length(p.data)) ORDER BY p.pageno)),
           string_agg(p.data, '' ORDER BY p.pageno)) INTO piece
       FROM (
-        SELECT o.pageno, o.data FROM pg_largeobject o WHERE o.loid = one.loid AND o.pageno > last AND ${isOwn('o.xmin')} ORDER BY o.pageno LIMIT ${PAGES}
+        SELECT o.pageno, o.data FROM pg_largeobject o WHERE o.loid = one.loid AND o.pageno > last AND ${isOwnRow('o')} ORDER BY o.pageno LIMIT ${PAGES}
       ) p HAVING count(*) > 0;
       EXIT WHEN NOT FOUND;
       last := piece.last;
@@ -104,7 +100,7 @@ BEGIN
       FROM (
         SELECT o.loid, o.pageno, o.data, (row_number() OVER (PARTITION BY o.loid ORDER BY o.pageno) - 1) / ${PAGES} AS part
         FROM pg_largeobject o
-        WHERE o.ctid >= format('(%s,0)', greatest(behind - ${BLOCKS}, 0))::tid AND o.ctid < format('(%s,0)', behind)::tid AND ${isOwn('o.xmin')}
+        WHERE o.ctid >= format('(%s,0)', greatest(behind - ${BLOCKS}, 0))::tid AND o.ctid < format('(%s,0)', behind)::tid AND ${isOwnRow('o')}
           AND o.loid <> ALL (made)
       ) p GROUP BY p.loid, p.part ORDER BY p.loid, p.part
     LOOP

@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { mayBeOwnRow } from './own-rows.ts';
 
 const REACHES = `d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid`;
 
@@ -15,11 +15,10 @@ export const LOCKED_TYPES: CatalogModule = {
 CREATE OR REPLACE FUNCTION multimaster.refuse_locked_types() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   kept record;
   is_used boolean;
 BEGIN
-  IF own IS NULL THEN RETURN; END IF;
+  IF pg_current_xact_id_if_assigned() IS NULL THEN RETURN; END IF;
   FOR kept IN
     WITH RECURSIVE types (oid, locked) AS (
       SELECT c.reltype, c.oid FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
@@ -39,8 +38,7 @@ BEGIN
     WHERE pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
   LOOP
     is_used := multimaster.ask_table(kept.relation, kept.types, format('t.xmin, t.%I AS value', kept.attname),
-      format($sql$SELECT EXISTS (SELECT FROM source r, (SELECT %s::bigint) o (own)
-        WHERE r.value IS DISTINCT FROM NULL AND ${madeByOwn('r.xmin')})$sql$, own));
+      $sql$SELECT EXISTS (SELECT FROM source r WHERE r.value IS DISTINCT FROM NULL AND ${mayBeOwnRow('r')})$sql$);
     IF is_used THEN
       RAISE EXCEPTION 'values of a row type cannot be written in the transaction that creates or alters it in a coordinated database'
         USING ERRCODE = 'feature_not_supported', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = kept.attname,

@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow } from './own-rows.ts';
 import { requireProxy } from './proxy-calls.ts';
 
 /**
@@ -42,12 +42,10 @@ $function$;
 -- A table that an event trigger has seen has an identity that replay can go by.
 CREATE OR REPLACE FUNCTION multimaster.unsettled_tables() RETURNS SETOF pg_class
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
   RETURN QUERY SELECT c.* FROM pg_class c
   WHERE c.relkind = 'r' AND c.relreplident = 'd' AND c.relpersistence <> 't' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()) AND c.oid >= 16384
-    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary) AND ${madeByOwn('c.xmin')};
+    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary) AND ${isOwnRow('c')};
 END
 $function$;
 

@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow } from './own-rows.ts';
 
 /**
  * Names that PostgreSQL chose: of indexes, constraints, sequences of columns, statistics. It takes one that nothing has
@@ -13,8 +13,6 @@ export const NAMES: CatalogModule = {
 -- there is only one of a name.
 CREATE OR REPLACE FUNCTION multimaster.names_made() RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
   RETURN (
     -- OFFSET 0, and a subquery for each column: the planner takes the commands for hundreds, and would read whole catalogs for them.
@@ -31,16 +29,16 @@ BEGIN
     )
     SELECT jsonb_agg(jsonb_build_array(m.kind, t.nspname, t.relname, m.name, m.not_null)) FROM touched t, LATERAL (
       SELECT 'index' AS kind, c.relname AS name, false AS not_null FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-      WHERE i.indrelid = t.oid AND ${madeByOwn('c.xmin')}
+      WHERE i.indrelid = t.oid AND ${isOwnRow('c')}
       UNION ALL
       SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k
-      WHERE k.conrelid = t.oid AND ${madeByOwn('k.xmin')}
+      WHERE k.conrelid = t.oid AND ${isOwnRow('k')}
       UNION ALL
       SELECT 'sequence', c.relname, false FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
       WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid AND d.refobjsubid > 0
-        AND c.relkind = 'S' AND ${madeByOwn('c.xmin')}
+        AND c.relkind = 'S' AND ${isOwnRow('c')}
       UNION ALL
-      SELECT 'statistics', s.stxname, false FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND ${madeByOwn('s.xmin')}
+      SELECT 'statistics', s.stxname, false FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND ${isOwnRow('s')}
       OFFSET 0
     ) m
   );
@@ -52,7 +50,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.take_name(kind text, schema text, relation text, wanted text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   other name;
 BEGIN
   -- That of an index goes with the index.
@@ -60,7 +57,7 @@ BEGIN
     RETURN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = to_regclass(format('%I.%I', schema, relation)) AND k.conname = wanted);
   END IF;
   SELECT c.relname INTO other FROM pg_class c
-  WHERE starts_with(c.relname, wanted) AND substr(c.relname, length(wanted) + 1) ~ '^[0-9]+$' AND ${madeByOwn('c.xmin')} AND c.oid IN (
+  WHERE starts_with(c.relname, wanted) AND substr(c.relname, length(wanted) + 1) ~ '^[0-9]+$' AND ${isOwnRow('c')} AND c.oid IN (
     SELECT i.indexrelid FROM pg_index i WHERE kind = 'index' AND i.indrelid = to_regclass(format('%I.%I', schema, relation))
     UNION ALL
     SELECT d.objid FROM pg_depend d WHERE kind = 'sequence' AND c.relkind = 'S' AND d.classid = 'pg_class'::regclass
@@ -77,7 +74,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.check_names(names jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   made record;
   owner regclass;
 BEGIN
@@ -93,7 +89,7 @@ BEGIN
     CONTINUE WHEN CASE made.kind
       WHEN 'index' THEN EXISTS (
         SELECT FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-        WHERE i.indrelid = owner AND c.relname = made.name AND ${madeByOwn('c.xmin')})
+        WHERE i.indrelid = owner AND c.relname = made.name AND ${isOwnRow('c')})
       WHEN 'constraint' THEN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = owner AND k.conname = made.name)
       WHEN 'sequence' THEN EXISTS (
         SELECT FROM pg_depend d JOIN pg_class c ON c.oid = d.objid

@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow } from './own-rows.ts';
 
 /** Of role `r`. */
 const PASSWORD_HASH = `sha256(convert_to(r.rolpassword, 'UTF8'))`;
@@ -26,12 +26,11 @@ COMMENT ON COLUMN multimaster.own_role.password IS 'A hash of its entry in pg_au
 CREATE OR REPLACE FUNCTION multimaster.judge_own_password() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   role record;
 BEGIN
   SELECT o.name, o.password <> ${PASSWORD_HASH} AS is_new, r.rolvaliduntil AS until INTO role
   FROM multimaster.own_role o JOIN pg_authid r ON r.rolname = o.name
-  WHERE CASE WHEN o.password IS NOT NULL THEN ${madeByOwn('r.xmin')} END;
+  WHERE CASE WHEN o.password IS NOT NULL THEN ${isOwnRow('r')} END;
   IF NOT FOUND THEN RETURN; END IF;
   IF role.is_new IS NULL OR role.until <= clock_timestamp() THEN
     RAISE EXCEPTION 'role "%" must keep a valid password', role.name
@@ -56,7 +55,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.refuse_lockout() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   locked name;
 BEGIN
   SELECT o.name INTO locked FROM multimaster.own_role o
@@ -68,7 +66,7 @@ BEGIN
   END IF;
   PERFORM multimaster.judge_own_password();
   SELECT d.datname INTO locked FROM pg_database d
-  WHERE CASE WHEN NOT d.datallowconn THEN ${madeByOwn('d.xmin')} END
+  WHERE CASE WHEN NOT d.datallowconn THEN ${isOwnRow('d')} END
     AND EXISTS (SELECT FROM pg_replication_slots s WHERE s.slot_name = 'pgmm_live_' || d.oid);
   IF FOUND THEN
     RAISE EXCEPTION 'database "%" must allow connections', locked

@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow } from './own-rows.ts';
 
 /**
  * REASSIGN OWNED inside a function or a DO block fires no event trigger. What it changes is who owns what: the other
@@ -29,12 +29,11 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_owners() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   catalog record;
   one record;
 BEGIN
   -- The counters may stem from an earlier transaction, or a savepoint that was taken back: without such locks there is nothing to look for.
-  IF own IS NULL OR NOT multimaster.owners_changed()
+  IF pg_current_xact_id_if_assigned() IS NULL OR NOT multimaster.owners_changed()
     OR NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
       AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384))
     OR NOT multimaster.is_active()
@@ -46,15 +45,15 @@ BEGIN
   LOOP
     FOR one IN EXECUTE format($query$
       SELECT CASE i.type WHEN 'statistics object' THEN 'statistics' ELSE replace(i.type, '-', ' ') END AS type, i.identity, pg_get_userbyid(o.%I) AS owner
-      FROM (SELECT $1) t (own), %s o, pg_identify_object(%L::regclass, o.oid, 0) i
-      WHERE o.oid >= 16384 AND ${madeByOwn('o.xmin')} AND i.type !~ 'toast|index|composite'
+      FROM %s o, pg_identify_object(%L::regclass, o.oid, 0) i
+      WHERE o.oid >= 16384 AND ${isOwnRow('o')} AND i.type !~ 'toast|index|composite'
         -- The other nodes have none of the session's temporary objects, nor their schemas.
         AND coalesce(i.schema, i.identity) !~ '^pg_(toast_)?temp(_[0-9]+)?$'
         AND NOT multimaster.is_temporary(%3$L::regclass, o.oid, CASE i.type WHEN 'schema' THEN i.name ELSE i.schema END)
         AND NOT EXISTS (
         SELECT FROM pg_depend d WHERE d.classid = %3$L::regclass AND d.objid = o.oid
           AND (d.deptype IN ('i', 'e') OR d.deptype = 'a' AND i.type = 'sequence'))
-    $query$, catalog.owner, catalog.name, catalog.name) USING own
+    $query$, catalog.owner, catalog.name, catalog.name)
     LOOP
       PERFORM multimaster.run_on_others(format('ALTER %s %s OWNER TO %I', one.type, one.identity, one.owner));
     END LOOP;

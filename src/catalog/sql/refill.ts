@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { isOwnRow } from './own-rows.ts';
 
 /**
  * Replay of "these are now all the rows of this relation" (rows.ts). One server sends a consumer of its changes nothing
@@ -21,7 +22,7 @@ BEGIN
   EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', relation);
   -- One server does send the rows of CREATE TABLE AS.
   IF NOT is_view AND pg_relation_size(relation) = 0 AND EXISTS (
-    SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = -1 AND age(a.xmin) <= 0
+    SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = -1 AND ${isOwnRow('a')}
   ) THEN RETURN true; END IF;
   UPDATE pg_class SET relrewrite = oid, relispopulated = true WHERE oid = relation;
   owner := multimaster.role_to_read(relation);

@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow } from './own-rows.ts';
 
 const NAMED = `coalesce(nullif(current_setting('multimaster.named_roles', true), ''), '{}')::jsonb`;
 
@@ -28,12 +28,11 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.refuse_renamed_roles() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   renamed text;
 BEGIN
   SELECT n.value INTO renamed FROM jsonb_each_text(${NAMED}) n JOIN pg_authid r ON r.oid = n.key::oid
   -- The function knows what is newer than the snapshot of REPEATABLE READ.
-  WHERE CASE WHEN n.value <> r.rolname OR n.value <> pg_get_userbyid(r.oid) THEN NOT ${madeByOwn('r.xmin')} END;
+  WHERE CASE WHEN n.value <> r.rolname OR n.value <> pg_get_userbyid(r.oid) THEN NOT ${isOwnRow('r')} END;
   IF NOT FOUND THEN RETURN; END IF;
   RAISE EXCEPTION 'could not serialize access due to concurrent renaming of role "%"', renamed
     USING ERRCODE = 'serialization_failure', HINT = 'The transaction might succeed if retried.',

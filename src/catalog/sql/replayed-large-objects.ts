@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow } from './own-rows.ts';
 
 /**
  * Carries out what the rows of `multimaster.large_object` tell (large-objects.ts), as a superuser; this node's own WAL
@@ -11,7 +11,6 @@ CREATE OR REPLACE FUNCTION multimaster.replay_large_object(change jsonb, content
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   object oid := (change ->> 'object')::oid;
-  own bigint := pg_current_xact_id()::text::bigint;
   is_marked boolean;
   gone oid;
 BEGIN
@@ -30,7 +29,7 @@ BEGIN
     RETURN;
   END IF;
   -- Once in a transaction, of which each piece of the content comes here.
-  SELECT ${madeByOwn('m.xmin')} INTO is_marked FROM pg_largeobject_metadata m WHERE m.oid = object;
+  SELECT ${isOwnRow('m')} INTO is_marked FROM pg_largeobject_metadata m WHERE m.oid = object;
   IF NOT is_marked THEN
     UPDATE pg_largeobject_metadata m SET lomowner = m.lomowner WHERE m.oid = object;
   END IF;

@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { isOwnRow } from './own-rows.ts';
 import { getSealed, setSealed } from './seal.ts';
 import { INSERTED_ROWS, RUNNING_TEXT } from './second-run.ts';
 import { undone } from './table-owner.ts';
@@ -125,7 +126,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     LATERAL (SELECT concat(coalesce(d.adbin, t.typdefaultbin)::text,
       CASE WHEN a.atthasmissing AND d.adbin IS NULL THEN format(' :consttype %s', a.atttypid) END) AS expression) e
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
-    AND age(a.xmin) <= age(pg_current_xact_id()::xid)
+    AND ${isOwnRow('a')}
     AND (a.atthasmissing OR NOT only_stored)
     AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
       OR CASE WHEN multimaster.names_moment(${RUNNING_TEXT}) THEN multimaster.has_moment(e.expression) END
@@ -139,7 +140,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp ${EXACT_TEXT
   SELECT multimaster.run_on_others_as(multimaster.owner_of(relation),
     format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
   FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-  WHERE d.adrelid = relation AND a.attgenerated = '' AND age(d.xmin) <= age(pg_current_xact_id()::xid)
+  WHERE d.adrelid = relation AND a.attgenerated = '' AND ${isOwnRow('d')}
     AND CASE WHEN multimaster.names_moment(${RUNNING_TEXT}) THEN multimaster.has_moment(d.adbin::text) END
 $function$;
 

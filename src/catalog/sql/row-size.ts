@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { mayBeOwnRow } from './own-rows.ts';
 
 /**
  * PostgreSQL keeps nothing longer in one piece (MaxAllocSize in memutils.h), less what else a message about a row has
@@ -27,11 +27,10 @@ export const ROW_SIZE: CatalogModule = {
 CREATE OR REPLACE FUNCTION multimaster.refuse_long_rows(most bigint, pieces bigint) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   kept record;
   longest text;
 BEGIN
-  IF own IS NULL THEN RETURN; END IF;
+  IF pg_current_xact_id_if_assigned() IS NULL THEN RETURN; END IF;
   FOR kept IN
     SELECT c.oid::regclass AS relation, c.schema, c.relname, c.times, string_agg(format('t.%I', a.attname), ', ') AS columns,
       string_agg(${LENGTH}, ' + ') AS length, string_agg(format('(%L, %s)', a.attname, ${LENGTH}), ', ') AS lengths,
@@ -48,8 +47,8 @@ BEGIN
   LOOP
     longest := multimaster.ask_table(kept.relation, kept.types, 't.xmin, ' || kept.columns,
       format($sql$SELECT (SELECT l.name FROM (VALUES %s) l (name, length) ORDER BY l.length DESC LIMIT 1)
-        FROM source r WHERE (%s) * %s > %L::bigint AND (SELECT ${madeByOwn('r.xmin')} FROM (SELECT %s::bigint) o (own)) LIMIT 1$sql$,
-        kept.lengths, kept.length, kept.times, most, own));
+        FROM source r WHERE (%s) * %s > %L::bigint AND ${mayBeOwnRow('r')} LIMIT 1$sql$,
+        kept.lengths, kept.length, kept.times, most));
     IF longest IS NOT NULL THEN
       RAISE EXCEPTION 'the value of column "%" is too long for the other nodes', longest
         USING ERRCODE = 'program_limit_exceeded', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = longest,

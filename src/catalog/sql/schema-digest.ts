@@ -1,12 +1,8 @@
 import { DIGEST_PREFIX } from '../../postgres/message-prefixes.ts';
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow, ROW_VERSION } from './own-rows.ts';
 import { changedRows } from './row-counts.ts';
 import { MARK_MESSAGE } from './session-marks.ts';
-
-/** The age is quickly had, and leaves few rows to check closely. */
-const isOwn = (row: string): string =>
-  `CASE WHEN age(${row}.xmin) <= 0 THEN ${madeByOwn(`${row}.xmin`)} ELSE false END`;
 
 /** A catalog is scanned only if its count of changed rows says so. The subquery makes that a one-time filter. */
 const mayHaveChanged = (catalog: string): string =>
@@ -23,12 +19,12 @@ const PARTS = Object.entries({
   pg_inherits: 'inhrelid',
 });
 const HAS_CHANGED_PART = PARTS.map(
-  ([catalog, column]) => `EXISTS (SELECT FROM ${catalog} x WHERE x.${column} = c.oid AND ${isOwn('x')} OFFSET 0)`,
+  ([catalog, column]) => `EXISTS (SELECT FROM ${catalog} x WHERE x.${column} = c.oid AND ${isOwnRow('x')} OFFSET 0)`,
 ).join('\n      OR ');
 
 /** The rows `c` of pg_class for an array of OIDs. */
 const relationsOf = (oids: string): string =>
-  `unnest(${oids}) u (oid), LATERAL (SELECT x.tableoid, x.xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c`;
+  `unnest(${oids}) u (oid), LATERAL (SELECT ${ROW_VERSION}, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c`;
 
 /** Each of these conflicts with itself, so no other transaction changes the relation's parts meanwhile. */
 const SCHEMA_LOCKS = `'{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'`;
@@ -124,10 +120,9 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
 LANGUAGE plpgsql ${PINNED} SET jit = off SET plan_cache_mode = force_generic_plan AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   -- An older snapshot may not show all parts of a relation.
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
-  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE ${mayHaveChanged('pg_class')} AND ${isOwn('c')});
+  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE ${mayHaveChanged('pg_class')} AND ${isOwnRow('c')});
   redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY (${SCHEMA_LOCKS}));
   swapped regclass;
@@ -144,8 +139,8 @@ BEGIN
     redefined := ARRAY(SELECT c.oid FROM ${relationsOf('redefined')} WHERE CASE
       WHEN c.relkind = 'S' THEN false
       WHEN NOT sees_all THEN EXISTS (
-        SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = -1 AND ${isOwn('x')})
-      ELSE ${isOwn('c')} OR ${HAS_CHANGED_PART} END);
+        SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = -1 AND ${isOwnRow('x')})
+      ELSE ${isOwnRow('c')} OR ${HAS_CHANGED_PART} END);
   END IF;
   RETURN QUERY SELECT o.kind, o.name FROM (
     SELECT 'privileges on', c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
@@ -155,16 +150,16 @@ BEGIN
     FROM ${relationsOf('redefined')}
     UNION ALL
     SELECT 'function', p.oid::regprocedure::text, p.tableoid, p.oid, p.pronamespace FROM pg_proc p
-    WHERE ${mayHaveChanged('pg_proc')} AND ${isOwn('p')} AND p.oid NOT IN (SELECT t.function
+    WHERE ${mayHaveChanged('pg_proc')} AND ${isOwnRow('p')} AND p.oid NOT IN (SELECT t.function
       FROM multimaster.passing_functions() t)
       -- A signature with a shell type cannot be looked up.
       AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = ANY (p.proargtypes) AND NOT t.typisdefined)
     UNION ALL
     SELECT 'type', t.oid::regtype::text, t.tableoid, t.oid, t.typnamespace FROM pg_type t
-    WHERE ${mayHaveChanged('pg_type')} AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND ${isOwn('t')}
+    WHERE ${mayHaveChanged('pg_type')} AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND ${isOwnRow('t')}
     UNION ALL
     SELECT 'schema', quote_ident(n.nspname), n.tableoid, n.oid, n.oid FROM pg_namespace n
-    WHERE ${mayHaveChanged('pg_namespace')} AND ${isOwn('n')}
+    WHERE ${mayHaveChanged('pg_namespace')} AND ${isOwnRow('n')}
   ) o (kind, name, catalog, object, schema)
   WHERE o.object >= 16384 AND (SELECT n.nspname !~ '^(pg_|multimaster$)' FROM pg_namespace n WHERE n.oid = o.schema)
     AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e'

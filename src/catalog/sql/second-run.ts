@@ -1,7 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-
-/** Row `x` of a catalog was written by this transaction. */
-const IS_NEW = 'age(x.xmin) <= age(pg_current_xact_id()::xid)';
+import { isOwnRow } from './own-rows.ts';
 
 /** The client's text, and the call stack where a function runs the schema statement. */
 export const RUNNING_TEXT = `concat(current_query(), current_setting('multimaster.ddl_context', true))`;
@@ -22,22 +20,22 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra
   SELECT pg_get_expr(c.relpartbound, c.oid) FROM pg_class c WHERE c.oid = (
     SELECT x.inhrelid FROM pg_event_trigger_ddl_commands() d
     JOIN pg_inherits x ON tag = 'ALTER TABLE' AND x.inhparent = d.objid OR tag <> 'ALTER TABLE' AND x.inhrelid = d.objid
-    WHERE d.object_type IN ('table', 'foreign table') AND ${IS_NEW} ORDER BY x.cmin::text::bigint DESC LIMIT 1)
+    WHERE d.object_type IN ('table', 'foreign table') AND ${isOwnRow('x')} ORDER BY x.cmin::text::bigint DESC LIMIT 1)
 $function$;
 
 -- The expressions that the transaction has stored with an object, but for the defaults of columns and domains.
 CREATE OR REPLACE FUNCTION multimaster.new_definitions(object oid) RETURNS SETOF text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
-  SELECT pg_get_ruledef(x.oid) FROM pg_rewrite x WHERE object IN (x.oid, x.ev_class) AND ${IS_NEW}
-  UNION ALL SELECT pg_get_constraintdef(x.oid) FROM pg_constraint x WHERE object IN (x.conrelid, x.contypid) AND ${IS_NEW}
-  UNION ALL SELECT pg_get_indexdef(x.indexrelid) FROM pg_index x WHERE x.indexrelid = object AND ${IS_NEW}
-  UNION ALL SELECT pg_get_triggerdef(x.oid) FROM pg_trigger x WHERE x.oid = object AND ${IS_NEW}
+  SELECT pg_get_ruledef(x.oid) FROM pg_rewrite x WHERE object IN (x.oid, x.ev_class) AND ${isOwnRow('x')}
+  UNION ALL SELECT pg_get_constraintdef(x.oid) FROM pg_constraint x WHERE object IN (x.conrelid, x.contypid) AND ${isOwnRow('x')}
+  UNION ALL SELECT pg_get_indexdef(x.indexrelid) FROM pg_index x WHERE x.indexrelid = object AND ${isOwnRow('x')}
+  UNION ALL SELECT pg_get_triggerdef(x.oid) FROM pg_trigger x WHERE x.oid = object AND ${isOwnRow('x')}
   UNION ALL SELECT concat(pg_get_expr(x.polqual, x.polrelid), pg_get_expr(x.polwithcheck, x.polrelid))
-    FROM pg_policy x WHERE x.oid = object AND ${IS_NEW}
+    FROM pg_policy x WHERE x.oid = object AND ${isOwnRow('x')}
   UNION ALL SELECT concat(pg_get_function_arguments(x.oid), pg_get_function_sqlbody(x.oid))
-    FROM pg_proc x WHERE x.oid = object AND ${IS_NEW}
+    FROM pg_proc x WHERE x.oid = object AND ${isOwnRow('x')}
   UNION ALL SELECT pg_get_expr(x.adbin, x.adrelid) FROM pg_attrdef x JOIN pg_attribute a ON a.attrelid = x.adrelid AND a.attnum = x.adnum
-    WHERE x.adrelid = object AND a.attgenerated <> '' AND ${IS_NEW}
+    WHERE x.adrelid = object AND a.attgenerated <> '' AND ${isOwnRow('x')}
 $function$;
 
 -- Before the event triggers of users, which may insert rows of their own.

@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow, ROW_VERSION } from './own-rows.ts';
 import { getSealed, setSealed } from './seal.ts';
 
 /**
@@ -40,13 +40,12 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_roles(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   told jsonb := coalesce(nullif(${getSealed('told_roles')}, ''), '{}')::jsonb;
   role pg_authid;
   before text;
   gone record;
 BEGIN
-  FOR role IN SELECT a.* FROM pg_authid a WHERE ${madeByOwn('a.xmin')} ORDER BY a.oid LOOP
+  FOR role IN SELECT a.* FROM pg_authid a WHERE ${isOwnRow('a')} ORDER BY a.oid LOOP
     before := known -> 'roles' ->> role.oid::text;
     -- Told without knowing that it had another name.
     IF before <> told ->> ('first ' || role.oid) THEN
@@ -80,7 +79,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_members(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   one record;
 BEGIN
   IF pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass) > 0 THEN
@@ -96,7 +94,7 @@ BEGIN
       (SELECT string_agg(o.key || ' ' || o.value, ', ') FROM jsonb_each_text(to_jsonb(a)) o
         WHERE o.key = 'inherit_option' AND o.value::boolean <> m.rolinherit OR o.key = 'set_option' AND NOT o.value::boolean) AS options
     FROM pg_auth_members a JOIN pg_authid r ON r.oid = a.roleid JOIN pg_authid m ON m.oid = a.member JOIN pg_authid g ON g.oid = a.grantor
-    WHERE ${madeByOwn('a.xmin')} ORDER BY a.ctid
+    WHERE ${isOwnRow('a')} ORDER BY a.ctid
   LOOP
     IF NOT one.admin THEN
       PERFORM multimaster.run_on_others(format('REVOKE ADMIN OPTION FOR %s FROM %s GRANTED BY %s', one.role, one.member, one.grantor));
@@ -111,7 +109,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_settings(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   one record;
 BEGIN
   FOR one IN
@@ -120,11 +117,11 @@ BEGIN
     FROM (
       SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'settings') k
       WHERE pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) > 0
-      UNION SELECT s.setdatabase, s.setrole FROM pg_db_role_setting s WHERE ${madeByOwn('s.xmin')}
+      UNION SELECT s.setdatabase, s.setrole FROM pg_db_role_setting s WHERE ${isOwnRow('s')}
     ) k (database, role)
     LEFT JOIN pg_db_role_setting s ON s.setdatabase = k.database AND s.setrole = k.role
     LEFT JOIN pg_database d ON d.oid = k.database LEFT JOIN pg_authid a ON a.oid = k.role
-    WHERE (k.database = 0 OR d.oid IS NOT NULL) AND (k.role = 0 OR a.oid IS NOT NULL) AND (s.setconfig IS NULL OR ${madeByOwn('s.xmin')})
+    WHERE (k.database = 0 OR d.oid IS NOT NULL) AND (k.role = 0 OR a.oid IS NOT NULL) AND (s.setconfig IS NULL OR ${isOwnRow('s')})
   LOOP
     PERFORM multimaster.run_on_others(format('DELETE FROM pg_catalog.pg_db_role_setting WHERE setdatabase = %s AND setrole = %s', one.database, one.role));
     IF one.settings IS NOT NULL THEN
@@ -136,25 +133,22 @@ $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_comments(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
   PERFORM multimaster.run_on_others(format('COMMENT ON %s %s IS %L', upper(i.type), i.identity, d.description)) FROM (
     SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'comments') k
     WHERE pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
-    UNION SELECT d.classoid, d.objoid FROM pg_shdescription d WHERE ${madeByOwn('d.xmin')}
+    UNION SELECT d.classoid, d.objoid FROM pg_shdescription d WHERE ${isOwnRow('d')}
   ) k (class, object) LEFT JOIN pg_shdescription d ON d.classoid = k.class AND d.objoid = k.object, pg_identify_object(k.class, k.object, 0) i
-  WHERE i.identity IS NOT NULL AND (d.description IS NULL OR ${madeByOwn('d.xmin')});
+  WHERE i.identity IS NOT NULL AND (d.description IS NULL OR ${isOwnRow('d')});
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.tell_database_privileges(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   one record;
 BEGIN
-  FOR one IN SELECT d.oid, d.datname, coalesce(d.datacl, acldefault('d', d.datdba)) AS acl FROM pg_database d WHERE ${madeByOwn('d.xmin')} LOOP
+  FOR one IN SELECT d.oid, d.datname, coalesce(d.datacl, acldefault('d', d.datdba)) AS acl FROM pg_database d WHERE ${isOwnRow('d')} LOOP
     PERFORM multimaster.run_on_others(format('REVOKE ALL ON DATABASE %I FROM %s', one.datname, g.name))
     FROM (SELECT 0::oid UNION SELECT g::oid FROM jsonb_array_elements_text(known -> 'databases' -> one.oid::text -> 'grantees') g
       UNION SELECT x.grantee FROM aclexplode(one.acl) x) p (grantee), multimaster.grantee_name(p.grantee) g (name) WHERE g.name IS NOT NULL;
@@ -175,7 +169,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_shared_objects(objects text DEFAULT NULL, seal text DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   known jsonb := objects::jsonb;
 BEGIN
   IF seal IS DISTINCT FROM multimaster.seal_of(objects) THEN
@@ -184,11 +177,12 @@ BEGIN
   -- What was there before can't be told from what others have made since.
   IF current_setting('transaction_isolation') <> 'read committed' AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
       + pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) + pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
-    OR EXISTS (SELECT FROM pg_database d WHERE ${madeByOwn('d.xmin')}
+    OR EXISTS (SELECT FROM pg_database d WHERE ${isOwnRow('d')}
       AND NOT to_jsonb(d) @> (known -> 'databases' -> d.oid::text) - 'grantees')
     OR EXISTS (SELECT FROM (
-      SELECT xmin FROM pg_tablespace UNION ALL SELECT xmin FROM pg_parameter_acl UNION ALL SELECT xmin FROM pg_shseclabel
-    ) r (maker) WHERE ${madeByOwn('r.maker')})
+      SELECT ${ROW_VERSION} FROM pg_tablespace UNION ALL SELECT ${ROW_VERSION} FROM pg_parameter_acl
+      UNION ALL SELECT ${ROW_VERSION} FROM pg_shseclabel
+    ) r WHERE ${isOwnRow('r')})
   THEN
     RAISE EXCEPTION 'databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement'
       USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and similar statements separately.';

@@ -1,7 +1,7 @@
 import type { CatalogModule } from '../module.ts';
 import { MOVE_LOCK } from './sequence-moves.ts';
 import { LARGE_OBJECT_ROWS } from './large-objects.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow } from './own-rows.ts';
 import { HAS_HAD_OWN_KIND, HAS_HAD_TEMPORARY, MESSAGE_MARK } from './session-marks.ts';
 import { NAME } from './temporary-use.ts';
 import { IS_LAST_LOOK } from './trigger-functions.ts';
@@ -117,7 +117,6 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.place_view(made oid) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   found_view pg_class;
   place name;
 BEGIN
@@ -129,7 +128,7 @@ BEGIN
   ) THEN RETURN; END IF;
   IF found_view.relkind = 'm' THEN
     RAISE EXCEPTION 'materialized views must not use temporary tables or views' USING ERRCODE = 'feature_not_supported';
-  ELSIF NOT (SELECT ${madeByOwn('t.xmin')} FROM pg_type t WHERE t.oid = found_view.reltype) THEN
+  ELSIF NOT (SELECT ${isOwnRow('t')} FROM pg_type t WHERE t.oid = found_view.reltype) THEN
     RAISE EXCEPTION 'permanent view "%" cannot be replaced by one of temporary tables in a coordinated database', found_view.relname
       USING ERRCODE = 'feature_not_supported', HINT = 'Use CREATE TEMPORARY VIEW.';
   END IF;

@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow } from './own-rows.ts';
 
 /** A name in a statement, as a regular expression. */
 export const NAME = String.raw`(?:"(?:[^"]|"")*"|[^\s."(),;]+)`;
@@ -14,7 +14,6 @@ export const TEMPORARY_USE: CatalogModule = {
 CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_use() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
   use record;
 BEGIN
   SELECT pg_describe_object(d.classid, d.objid, d.objsubid) AS object,
@@ -26,7 +25,7 @@ BEGIN
     WHERE s.classid = 'pg_class'::regclass AND c.oid = s.objid
   ) o (catalog, object), LATERAL (
     SELECT x.* FROM pg_depend x
-    WHERE x.refclassid = o.catalog AND x.refobjid = o.object AND x.deptype = 'n' AND ${madeByOwn('x.xmin')}
+    WHERE x.refclassid = o.catalog AND x.refobjid = o.object AND x.deptype = 'n' AND ${isOwnRow('x')}
       AND x.classid = ANY (
         '{pg_class,pg_type,pg_attrdef,pg_constraint,pg_policy,pg_rewrite,pg_trigger}'::regclass[]::oid[])
     OFFSET 0

@@ -1,7 +1,7 @@
 import type { CatalogModule } from '../module.ts';
 import { ALL_CHANGED_ROWS } from './catalog-writes.ts';
 import { LARGE_OBJECT_CATALOGS, LARGE_OBJECT_ROWS } from './large-objects.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow, ROW_VERSION } from './own-rows.ts';
 import { REFUSE_LOCKED_TYPES } from './locked-types.ts';
 import { REFUSE_RENAMED_ROLES } from './renamed-roles.ts';
 import { changedRows } from './row-counts.ts';
@@ -60,8 +60,6 @@ $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.changed_shared_objects(announced bigint) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
-DECLARE
-  own bigint := pg_current_xact_id_if_assigned()::text::bigint;
 BEGIN
   IF announced IS NOT NULL THEN RETURN ${SHARED_ROWS} > announced; END IF;
   IF ${SHARED_ROWS} = 0 AND current_setting('track_counts') = 'on' THEN RETURN false; END IF;
@@ -72,10 +70,10 @@ BEGIN
       'pg_tablespace'::regclass, 'pg_shdescription'::regclass)
   ) OR EXISTS (
     SELECT FROM (
-      SELECT xmin FROM pg_database UNION ALL SELECT xmin FROM pg_tablespace UNION ALL SELECT xmin FROM pg_parameter_acl
-      UNION ALL SELECT xmin FROM pg_shseclabel
-    ) r (maker) WHERE ${madeByOwn('r.maker')}
-  ) OR multimaster.changed_event_triggers(own) IS NOT NULL;
+      SELECT ${ROW_VERSION} FROM pg_database UNION ALL SELECT ${ROW_VERSION} FROM pg_tablespace
+      UNION ALL SELECT ${ROW_VERSION} FROM pg_parameter_acl UNION ALL SELECT ${ROW_VERSION} FROM pg_shseclabel
+    ) r WHERE ${isOwnRow('r')}
+  ) OR multimaster.changed_event_triggers() IS NOT NULL;
 END
 $function$;
 

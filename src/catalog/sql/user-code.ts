@@ -1,6 +1,6 @@
 import type { CatalogModule } from '../module.ts';
 import { SETS_IDENTITY } from './identity-columns.ts';
-import { madeByOwn } from './own-rows.ts';
+import { isOwnRow } from './own-rows.ts';
 
 /** The error of class Transaction Rollback by which a replay learns that a table or a role has changed. */
 export const ROLE_CHANGED = '40MM1';
@@ -175,8 +175,7 @@ BEGIN
         WHEN 'type' THEN (SELECT t.typowner FROM pg_type t WHERE t.oid = c.objid) END))
         -- A new label leaves the row of the type alone.
         AND (c.object_type IN ('schema', 'extension') OR c.object_type = 'type' AND EXISTS (
-          SELECT FROM pg_type t, LATERAL (SELECT pg_current_xact_id()::text::bigint) x (own)
-          WHERE t.oid = c.objid AND t.typtype = 'e' AND ${madeByOwn('t.xmin')}))
+          SELECT FROM pg_type t WHERE t.oid = c.objid AND t.typtype = 'e' AND ${isOwnRow('t')}))
       LIMIT 1);
     IF relation IS NULL THEN RETURN; END IF;
     EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);

@@ -1,6 +1,6 @@
 import { keptAsNotice } from '../../sql/event-triggers.ts';
 import type { CatalogModule } from '../module.ts';
-import { madeByOwn } from './own-rows.ts';
+import { fullXid, isOwnRow } from './own-rows.ts';
 import { TRIGGER_NAMES } from './triggers.ts';
 
 /** Event trigger `e` comes and goes with an extension, whose script runs on every node. */
@@ -9,16 +9,20 @@ const IS_MEMBER = `EXISTS (
 
 /**
  * Run by the other nodes; the arguments of format() are the names that the origin has, and those that it has given up.
- * A name that came and went within the transaction only they still know.
+ * A name that came and went within the transaction only they still know. A node with an older release has no
+ * is_own_row(). The status of `xmin` is enough here, because a trigger that the origin does not have is a recent one.
  */
 const DROP_GONE = `
 DECLARE
-  own bigint := pg_current_xact_id()::text::bigint;
   gone name;
 BEGIN
   FOR gone IN
-    SELECT e.evtname FROM pg_event_trigger e
-    WHERE e.evtname <> ALL (%L::name[]) AND (e.evtname = ANY (%L::name[]) OR ${madeByOwn('e.xmin')}) AND NOT ${IS_MEMBER}
+    SELECT e.evtname FROM pg_event_trigger e, CAST(pg_current_xact_id()::text AS bigint) own
+    WHERE NOT ${IS_MEMBER} AND CASE
+      WHEN e.evtname = ANY (%L::name[]) THEN false
+      WHEN e.evtname = ANY (%L::name[]) THEN true
+      WHEN age(e.xmin) <= age(pg_current_xact_id()::xid)
+        THEN pg_xact_status(${fullXid('e.xmin', 'own')}::text::xid8) = 'in progress' END
   LOOP
     EXECUTE 'DROP EVENT TRIGGER ' || quote_ident(gone);
   END LOOP;
@@ -30,11 +34,12 @@ END`;
  */
 export const USER_EVENT_TRIGGERS: CatalogModule = {
   install: `
+DROP FUNCTION IF EXISTS multimaster.changed_event_triggers(bigint);
 -- Those that the transaction has made, changed or dropped. DROP leaves a lock on what is gone.
-CREATE OR REPLACE FUNCTION multimaster.changed_event_triggers(own bigint) RETURNS oid[]
+CREATE OR REPLACE FUNCTION multimaster.changed_event_triggers() RETURNS oid[]
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT array_agg(c.oid) FROM (
-    SELECT e.oid FROM pg_event_trigger e WHERE ${madeByOwn('e.xmin')}
+    SELECT e.oid FROM pg_event_trigger e WHERE ${isOwnRow('e')}
     UNION SELECT l.objid FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_event_trigger'::regclass
       AND l.mode = 'AccessExclusiveLock'
@@ -57,7 +62,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_event_triggers(known jsonb) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
-  changed oid[] := multimaster.changed_event_triggers(pg_current_xact_id_if_assigned()::text::bigint);
+  changed oid[] := multimaster.changed_event_triggers();
   former name[] := ARRAY(SELECT k.value FROM jsonb_each_text(known -> 'event triggers') k WHERE k.key::oid = ANY (changed));
   one record;
 BEGIN
@@ -93,6 +98,6 @@ $function$;
 `,
   grants: `
 GRANT EXECUTE ON FUNCTION multimaster.event_trigger_for(text) TO PUBLIC;
-GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers(bigint) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.changed_event_triggers() TO PUBLIC;
 `,
 };

@@ -1,4 +1,5 @@
 import type { CatalogModule } from '../module.ts';
+import { isOwnRow } from './own-rows.ts';
 
 /** A statement that changes rows, also within a string that is executed. */
 const WRITES = String.raw`\m(insert\s+into|delete\s+from|merge\s+into|truncate\s|update\s[^;]*\mset\M)`;
@@ -58,8 +59,6 @@ export const computedWith = (table: string): string => `
 export const WRITER_DETAIL = 'The other nodes would write those rows again.';
 export const WRITER_HINT = 'Let a trigger do the writing.';
 
-const IS_NEW = 'age(k.xmin) <= age(pg_current_xact_id()::xid)';
-
 /** Refuses a schema statement that has run such a function for rows that are there: every node runs the statement. */
 export const WRITING_FUNCTIONS: CatalogModule = {
   install: `
@@ -79,7 +78,7 @@ BEGIN
       SELECT FROM pg_class c WHERE c.oid = made.oid AND c.relpersistence = 'p' AND c.relkind IN ('r', 'p', 'm')
         AND (c.relhassubclass OR pg_relation_size(c.oid) > 0));
     writer := ${writerAmong(`SELECT k.conbin::text FROM pg_constraint k
-      WHERE (k.conrelid = made.oid OR k.contypid = made.oid) AND k.convalidated AND ${IS_NEW}
+      WHERE (k.conrelid = made.oid OR k.contypid = made.oid) AND k.convalidated AND ${isOwnRow('k')}
       UNION ALL ${computedWith('made.oid')}`)};
     IF writer IS NOT NULL AND multimaster.is_active() THEN
       RAISE EXCEPTION 'existing rows cannot be checked or indexed by function %, which writes rows', writer

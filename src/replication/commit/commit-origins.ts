@@ -1,3 +1,4 @@
+import { fullXid } from '../../catalog/sql/own-rows.ts';
 import type { LanePositions } from '../../commit/core/commit-progress.ts';
 import { formatLsn, logIndex, lsn, parseLsn, type LogIndex } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
@@ -76,15 +77,14 @@ export async function prepareLanes(control: ControlClient, oid: string, lanes: n
   await create(control, [marker('')]);
   const { rows } = await control.ask<{ isOver: boolean; isOlder: boolean }>(
     `SELECT EXISTS (SELECT FROM pg_catalog.pg_replication_origin WHERE roname = $2) AS "isOver",
-       pg_catalog.age(m.xmin) > pg_catalog.age(
-         (pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot())::pg_catalog.text::pg_catalog.int8 % 4294967296)
-           ::pg_catalog.text::pg_catalog.xid) AS "isOlder"
-     FROM pg_catalog.pg_replication_origin m WHERE m.roname = $1`,
+       ${fullXid('m.xmin', 'pg_catalog.pg_snapshot_xmin(s)::text::bigint')}
+         >= pg_catalog.pg_snapshot_xmax(s)::text::bigint AS "isOlder"
+     FROM pg_catalog.pg_replication_origin m, pg_catalog.pg_current_snapshot() s WHERE m.roname = $1`,
     [marker(''), marker('_used')],
   );
   const [{ isOver, isOlder }] = rows;
   if (!isOver && !isOlder) return false;
-  // Ages are not to be trusted for ever.
+  // The marker's xmin will be assigned again after 2^32 transactions.
   await create(control, [marker('_used')]);
   return true;
 }
