@@ -4259,7 +4259,8 @@ DECLARE
 BEGIN
   IF tg_tag NOT IN ('ALTER TABLE', 'CREATE INDEX', 'ALTER DOMAIN') THEN RETURN; END IF;
   FOR made IN
-    SELECT DISTINCT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid), c.objid) AS oid
+    SELECT DISTINCT coalesce((SELECT i.indrelid FROM pg_index i
+      WHERE c.classid = 'pg_class'::regclass AND i.indexrelid = c.objid), c.objid) AS oid
     FROM pg_event_trigger_ddl_commands() c
     WHERE c.classid IN ('pg_class'::regclass, 'pg_type'::regclass) AND c.schema_name <> 'pg_temp' AND NOT c.in_extension
   LOOP
@@ -4985,9 +4986,20 @@ DECLARE
   before text;
   gone record;
 BEGIN
-  FOR role IN SELECT a.* FROM pg_authid a WHERE (CASE WHEN age(a.xmin) > 0 THEN false
+  -- DROP ROLE leaves a lock on what is gone. A dropped or renamed role comes before a new one that may take its name.
+  FOR gone IN
+    SELECT coalesce(told ->> l.objid::text, known -> 'roles' ->> l.objid::text) AS name FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_authid'::regclass AND l.mode = 'AccessExclusiveLock'
+      AND known IS NOT NULL AND NOT EXISTS (SELECT FROM pg_authid a WHERE a.oid = l.objid)
+  LOOP
+    IF gone.name IS NOT NULL THEN PERFORM multimaster.run_on_others(format('DROP ROLE IF EXISTS %I', gone.name)); END IF;
+  END LOOP;
+  FOR role IN
+    SELECT a.* FROM pg_authid a WHERE (CASE WHEN age(a.xmin) > 0 THEN false
       WHEN age(a.xmin) < 0 AND age(a.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) END) ORDER BY a.oid LOOP
+      ELSE multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) END)
+    ORDER BY coalesce(told -> a.oid::text, known -> 'roles' -> a.oid::text) IS NULL, a.oid
+  LOOP
     before := known -> 'roles' ->> role.oid::text;
     -- Told without knowing that it had another name.
     IF before <> told ->> ('first ' || role.oid) THEN
@@ -5006,15 +5018,6 @@ BEGIN
     told := told || jsonb_build_object(role.oid::text, role.rolname);
   END LOOP;
   PERFORM multimaster.set_sealed('told_roles', transaction_timestamp(), told::text);
-  IF known IS NULL THEN RETURN; END IF;
-  -- DROP ROLE leaves a lock on what is gone.
-  FOR gone IN
-    SELECT coalesce(told ->> l.objid::text, known -> 'roles' ->> l.objid::text) AS name FROM pg_locks l
-    WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_authid'::regclass AND l.mode = 'AccessExclusiveLock'
-      AND NOT EXISTS (SELECT FROM pg_authid a WHERE a.oid = l.objid)
-  LOOP
-    IF gone.name IS NOT NULL THEN PERFORM multimaster.run_on_others(format('DROP ROLE IF EXISTS %I', gone.name)); END IF;
-  END LOOP;
 END
 $function$;
 
@@ -6234,9 +6237,12 @@ DECLARE
     WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
   swapped regclass;
 BEGIN
-  -- No statement leaves a relation with the file of another one.
+  -- No statement leaves a relation with the file of another one of its shape. Once OIDs have wrapped around, the
+  -- number of a file can be the OID of an unrelated relation.
   SELECT c.oid INTO swapped FROM unnest(classes) u (oid), LATERAL (SELECT tableoid, ctid, xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c
-  WHERE CASE WHEN c.relfilenode <> c.oid THEN c.relfilenode IN (SELECT unnest(classes)) END;
+  WHERE CASE WHEN c.relfilenode <> c.oid AND c.relfilenode IN (SELECT unnest(classes)) THEN EXISTS (
+    SELECT FROM pg_class o WHERE o.oid = c.relfilenode AND (o.relkind, o.relnatts) = (c.relkind, c.relnatts)
+      AND (SELECT count(DISTINCT i.indrelid) FROM pg_index i WHERE i.indexrelid IN (o.oid, c.oid)) < 2 OFFSET 0) END;
   IF FOUND THEN
     RAISE feature_not_supported USING
       MESSAGE = format('this change of the files of relation %s cannot be repeated on the other nodes', swapped),

@@ -127,9 +127,12 @@ DECLARE
     WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY (${SCHEMA_LOCKS}));
   swapped regclass;
 BEGIN
-  -- No statement leaves a relation with the file of another one.
+  -- No statement leaves a relation with the file of another one of its shape. Once OIDs have wrapped around, the
+  -- number of a file can be the OID of an unrelated relation.
   SELECT c.oid INTO swapped FROM ${relationsOf('classes')}
-  WHERE CASE WHEN c.relfilenode <> c.oid THEN c.relfilenode IN (SELECT unnest(classes)) END;
+  WHERE CASE WHEN c.relfilenode <> c.oid AND c.relfilenode IN (SELECT unnest(classes)) THEN EXISTS (
+    SELECT FROM pg_class o WHERE o.oid = c.relfilenode AND (o.relkind, o.relnatts) = (c.relkind, c.relnatts)
+      AND (SELECT count(DISTINCT i.indrelid) FROM pg_index i WHERE i.indexrelid IN (o.oid, c.oid)) < 2 OFFSET 0) END;
   IF FOUND THEN
     RAISE feature_not_supported USING
       MESSAGE = format('this change of the files of relation %s cannot be repeated on the other nodes', swapped),

@@ -45,7 +45,18 @@ DECLARE
   before text;
   gone record;
 BEGIN
-  FOR role IN SELECT a.* FROM pg_authid a WHERE ${isOwnRow('a')} ORDER BY a.oid LOOP
+  -- DROP ROLE leaves a lock on what is gone. A dropped or renamed role comes before a new one that may take its name.
+  FOR gone IN
+    SELECT coalesce(told ->> l.objid::text, known -> 'roles' ->> l.objid::text) AS name FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_authid'::regclass AND l.mode = 'AccessExclusiveLock'
+      AND known IS NOT NULL AND NOT EXISTS (SELECT FROM pg_authid a WHERE a.oid = l.objid)
+  LOOP
+    IF gone.name IS NOT NULL THEN PERFORM multimaster.run_on_others(format('DROP ROLE IF EXISTS %I', gone.name)); END IF;
+  END LOOP;
+  FOR role IN
+    SELECT a.* FROM pg_authid a WHERE ${isOwnRow('a')}
+    ORDER BY coalesce(told -> a.oid::text, known -> 'roles' -> a.oid::text) IS NULL, a.oid
+  LOOP
     before := known -> 'roles' ->> role.oid::text;
     -- Told without knowing that it had another name.
     IF before <> told ->> ('first ' || role.oid) THEN
@@ -64,15 +75,6 @@ BEGIN
     told := told || jsonb_build_object(role.oid::text, role.rolname);
   END LOOP;
   PERFORM ${setSealed('told_roles', 'told::text')};
-  IF known IS NULL THEN RETURN; END IF;
-  -- DROP ROLE leaves a lock on what is gone.
-  FOR gone IN
-    SELECT coalesce(told ->> l.objid::text, known -> 'roles' ->> l.objid::text) AS name FROM pg_locks l
-    WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_authid'::regclass AND l.mode = 'AccessExclusiveLock'
-      AND NOT EXISTS (SELECT FROM pg_authid a WHERE a.oid = l.objid)
-  LOOP
-    IF gone.name IS NOT NULL THEN PERFORM multimaster.run_on_others(format('DROP ROLE IF EXISTS %I', gone.name)); END IF;
-  END LOOP;
 END
 $function$;
 

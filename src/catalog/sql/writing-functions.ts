@@ -70,7 +70,8 @@ DECLARE
 BEGIN
   IF tg_tag NOT IN ('ALTER TABLE', 'CREATE INDEX', 'ALTER DOMAIN') THEN RETURN; END IF;
   FOR made IN
-    SELECT DISTINCT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid), c.objid) AS oid
+    SELECT DISTINCT coalesce((SELECT i.indrelid FROM pg_index i
+      WHERE c.classid = 'pg_class'::regclass AND i.indexrelid = c.objid), c.objid) AS oid
     FROM pg_event_trigger_ddl_commands() c
     WHERE c.classid IN ('pg_class'::regclass, 'pg_type'::regclass) AND c.schema_name <> 'pg_temp' AND NOT c.in_extension
   LOOP
