@@ -2416,9 +2416,9 @@ BEGIN
         WHEN 'type' THEN (SELECT t.typowner FROM pg_type t WHERE t.oid = c.objid) END))
         -- A new label leaves the row of the type alone.
         AND (c.object_type IN ('schema', 'extension') OR c.object_type = 'type' AND EXISTS (
-          SELECT FROM pg_type t WHERE t.oid = c.objid AND t.typtype = 'e' AND (CASE WHEN age(t.xmin) > 0 THEN false
-      WHEN age(t.xmin) < 0 AND age(t.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(t.xmin, t.tableoid, t.ctid) END)))
+          SELECT FROM pg_type t WHERE t.oid = c.objid AND t.typtype = 'e' AND (CASE WHEN CASE WHEN age(t.xmin) > 0 THEN false
+      ELSE age(t.xmin) = 0 OR age(t.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(t.xmin, t.tableoid, t.ctid) ELSE false END)))
       LIMIT 1);
     IF relation IS NULL THEN RETURN; END IF;
     EXECUTE format('LOCK TABLE %s IN EXCLUSIVE MODE', relation);
@@ -2929,9 +2929,9 @@ DECLARE
 BEGIN
   SELECT n.value INTO renamed FROM jsonb_each_text(coalesce(nullif(current_setting('multimaster.named_roles', true), ''), '{}')::jsonb) n JOIN pg_authid r ON r.oid = n.key::oid
   -- The function knows what is newer than the snapshot of REPEATABLE READ.
-  WHERE CASE WHEN n.value <> r.rolname OR n.value <> pg_get_userbyid(r.oid) THEN NOT (CASE WHEN age(r.xmin) > 0 THEN false
-      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) END) END;
+  WHERE CASE WHEN n.value <> r.rolname OR n.value <> pg_get_userbyid(r.oid) THEN NOT (CASE WHEN CASE WHEN age(r.xmin) > 0 THEN false
+      ELSE age(r.xmin) = 0 OR age(r.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) ELSE false END) END;
   IF NOT FOUND THEN RETURN; END IF;
   RAISE EXCEPTION 'could not serialize access due to concurrent renaming of role "%"', renamed
     USING ERRCODE = 'serialization_failure', HINT = 'The transaction might succeed if retried.',
@@ -3080,24 +3080,24 @@ BEGIN
     )
     SELECT jsonb_agg(jsonb_build_array(m.kind, t.nspname, t.relname, m.name, m.not_null)) FROM touched t, LATERAL (
       SELECT 'index' AS kind, c.relname AS name, false AS not_null FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-      WHERE i.indrelid = t.oid AND (CASE WHEN age(c.xmin) > 0 THEN false
-      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END)
+      WHERE i.indrelid = t.oid AND (CASE WHEN CASE WHEN age(c.xmin) > 0 THEN false
+      ELSE age(c.xmin) = 0 OR age(c.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) ELSE false END)
       UNION ALL
       SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k
-      WHERE k.conrelid = t.oid AND (CASE WHEN age(k.xmin) > 0 THEN false
-      WHEN age(k.xmin) < 0 AND age(k.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(k.xmin, k.tableoid, k.ctid) END)
+      WHERE k.conrelid = t.oid AND (CASE WHEN CASE WHEN age(k.xmin) > 0 THEN false
+      ELSE age(k.xmin) = 0 OR age(k.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(k.xmin, k.tableoid, k.ctid) ELSE false END)
       UNION ALL
       SELECT 'sequence', c.relname, false FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
       WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid AND d.refobjsubid > 0
-        AND c.relkind = 'S' AND (CASE WHEN age(c.xmin) > 0 THEN false
-      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END)
+        AND c.relkind = 'S' AND (CASE WHEN CASE WHEN age(c.xmin) > 0 THEN false
+      ELSE age(c.xmin) = 0 OR age(c.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) ELSE false END)
       UNION ALL
-      SELECT 'statistics', s.stxname, false FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND (CASE WHEN age(s.xmin) > 0 THEN false
-      WHEN age(s.xmin) < 0 AND age(s.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(s.xmin, s.tableoid, s.ctid) END)
+      SELECT 'statistics', s.stxname, false FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND (CASE WHEN CASE WHEN age(s.xmin) > 0 THEN false
+      ELSE age(s.xmin) = 0 OR age(s.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(s.xmin, s.tableoid, s.ctid) ELSE false END)
       OFFSET 0
     ) m
   );
@@ -3116,9 +3116,9 @@ BEGIN
     RETURN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = to_regclass(format('%I.%I', schema, relation)) AND k.conname = wanted);
   END IF;
   SELECT c.relname INTO other FROM pg_class c
-  WHERE starts_with(c.relname, wanted) AND substr(c.relname, length(wanted) + 1) ~ '^[0-9]+$' AND (CASE WHEN age(c.xmin) > 0 THEN false
-      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END) AND c.oid IN (
+  WHERE starts_with(c.relname, wanted) AND substr(c.relname, length(wanted) + 1) ~ '^[0-9]+$' AND (CASE WHEN CASE WHEN age(c.xmin) > 0 THEN false
+      ELSE age(c.xmin) = 0 OR age(c.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) ELSE false END) AND c.oid IN (
     SELECT i.indexrelid FROM pg_index i WHERE kind = 'index' AND i.indrelid = to_regclass(format('%I.%I', schema, relation))
     UNION ALL
     SELECT d.objid FROM pg_depend d WHERE kind = 'sequence' AND c.relkind = 'S' AND d.classid = 'pg_class'::regclass
@@ -3150,9 +3150,9 @@ BEGIN
     CONTINUE WHEN CASE made.kind
       WHEN 'index' THEN EXISTS (
         SELECT FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-        WHERE i.indrelid = owner AND c.relname = made.name AND (CASE WHEN age(c.xmin) > 0 THEN false
-      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END))
+        WHERE i.indrelid = owner AND c.relname = made.name AND (CASE WHEN CASE WHEN age(c.xmin) > 0 THEN false
+      ELSE age(c.xmin) = 0 OR age(c.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) ELSE false END))
       WHEN 'constraint' THEN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = owner AND k.conname = made.name)
       WHEN 'sequence' THEN EXISTS (
         SELECT FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
@@ -3200,9 +3200,9 @@ BEGIN
     WHERE s.classid = 'pg_class'::regclass AND c.oid = s.objid
   ) o (catalog, object), LATERAL (
     SELECT x.* FROM pg_depend x
-    WHERE x.refclassid = o.catalog AND x.refobjid = o.object AND x.deptype = 'n' AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
+    WHERE x.refclassid = o.catalog AND x.refobjid = o.object AND x.deptype = 'n' AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END)
       AND x.classid = ANY (
         '{pg_class,pg_type,pg_attrdef,pg_constraint,pg_policy,pg_rewrite,pg_trigger}'::regclass[]::oid[])
     OFFSET 0
@@ -4184,40 +4184,44 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.new_bound(tag text) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra_float_digits = 3 AS $function$
   SELECT pg_get_expr(c.relpartbound, c.oid) FROM pg_class c WHERE c.oid = (
-    SELECT x.inhrelid FROM pg_event_trigger_ddl_commands() d
-    JOIN pg_inherits x ON tag = 'ALTER TABLE' AND x.inhparent = d.objid OR tag <> 'ALTER TABLE' AND x.inhrelid = d.objid
-    WHERE d.object_type IN ('table', 'foreign table') AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) ORDER BY x.cmin::text::bigint DESC LIMIT 1)
+    -- OFFSET 0 avoids a test of each partition that the transaction has made before.
+    SELECT p.inhrelid FROM (
+      SELECT x.tableoid, x.ctid, x.xmin, x.inhrelid, x.cmin::text::bigint AS command
+      FROM pg_event_trigger_ddl_commands() d JOIN pg_inherits x
+        ON tag = 'ALTER TABLE' AND x.inhparent = d.objid OR tag <> 'ALTER TABLE' AND x.inhrelid = d.objid
+      WHERE d.object_type IN ('table', 'foreign table') ORDER BY command DESC OFFSET 0
+    ) p WHERE (CASE WHEN CASE WHEN age(p.xmin) > 0 THEN false
+      ELSE age(p.xmin) = 0 OR age(p.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(p.xmin, p.tableoid, p.ctid) ELSE false END) ORDER BY p.command DESC LIMIT 1)
 $function$;
 
 -- The expressions that the transaction has stored with an object, but for the defaults of columns and domains.
 CREATE OR REPLACE FUNCTION multimaster.new_definitions(object oid) RETURNS SETOF text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
-  SELECT pg_get_ruledef(x.oid) FROM pg_rewrite x WHERE object IN (x.oid, x.ev_class) AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
-  UNION ALL SELECT pg_get_constraintdef(x.oid) FROM pg_constraint x WHERE object IN (x.conrelid, x.contypid) AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
-  UNION ALL SELECT pg_get_indexdef(x.indexrelid) FROM pg_index x WHERE x.indexrelid = object AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
-  UNION ALL SELECT pg_get_triggerdef(x.oid) FROM pg_trigger x WHERE x.oid = object AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
+  SELECT pg_get_ruledef(x.oid) FROM pg_rewrite x WHERE object IN (x.oid, x.ev_class) AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END)
+  UNION ALL SELECT pg_get_constraintdef(x.oid) FROM pg_constraint x WHERE object IN (x.conrelid, x.contypid) AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END)
+  UNION ALL SELECT pg_get_indexdef(x.indexrelid) FROM pg_index x WHERE x.indexrelid = object AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END)
+  UNION ALL SELECT pg_get_triggerdef(x.oid) FROM pg_trigger x WHERE x.oid = object AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END)
   UNION ALL SELECT concat(pg_get_expr(x.polqual, x.polrelid), pg_get_expr(x.polwithcheck, x.polrelid))
-    FROM pg_policy x WHERE x.oid = object AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
+    FROM pg_policy x WHERE x.oid = object AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END)
   UNION ALL SELECT concat(pg_get_function_arguments(x.oid), pg_get_function_sqlbody(x.oid))
-    FROM pg_proc x WHERE x.oid = object AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
+    FROM pg_proc x WHERE x.oid = object AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END)
   UNION ALL SELECT pg_get_expr(x.adbin, x.adrelid) FROM pg_attrdef x JOIN pg_attribute a ON a.attrelid = x.adrelid AND a.attnum = x.adnum
-    WHERE x.adrelid = object AND a.attgenerated <> '' AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END)
+    WHERE x.adrelid = object AND a.attgenerated <> '' AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END)
 $function$;
 
 -- Before the event triggers of users, which may insert rows of their own.
@@ -4270,9 +4274,9 @@ BEGIN
     writer := (
   WITH RECURSIVE reached (oid) AS (
     SELECT m[1]::pg_catalog.oid FROM (SELECT k.conbin::text FROM pg_constraint k
-      WHERE (k.conrelid = made.oid OR k.contypid = made.oid) AND k.convalidated AND (CASE WHEN age(k.xmin) > 0 THEN false
-      WHEN age(k.xmin) < 0 AND age(k.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(k.xmin, k.tableoid, k.ctid) END)
+      WHERE (k.conrelid = made.oid OR k.contypid = made.oid) AND k.convalidated AND (CASE WHEN CASE WHEN age(k.xmin) > 0 THEN false
+      ELSE age(k.xmin) = 0 OR age(k.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(k.xmin, k.tableoid, k.ctid) ELSE false END)
       UNION ALL 
   SELECT pg_catalog.unnest(ARRAY[i.indexprs::pg_catalog.text, i.indpred::pg_catalog.text])
   FROM pg_catalog.pg_index i WHERE i.indrelid = made.oid
@@ -4451,9 +4455,9 @@ BEGIN
   EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', relation);
   -- One server does send the rows of CREATE TABLE AS.
   IF NOT is_view AND pg_relation_size(relation) = 0 AND EXISTS (
-    SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = -1 AND (CASE WHEN age(a.xmin) > 0 THEN false
-      WHEN age(a.xmin) < 0 AND age(a.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) END)
+    SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = -1 AND (CASE WHEN CASE WHEN age(a.xmin) > 0 THEN false
+      ELSE age(a.xmin) = 0 OR age(a.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) ELSE false END)
   ) THEN RETURN true; END IF;
   UPDATE pg_class SET relrewrite = oid, relispopulated = true WHERE oid = relation;
   owner := multimaster.role_to_read(relation);
@@ -4520,9 +4524,9 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN QUERY SELECT c.* FROM pg_class c
   WHERE c.relkind = 'r' AND c.relreplident = 'd' AND c.relpersistence <> 't' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()) AND c.oid >= 16384
-    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary) AND (CASE WHEN age(c.xmin) > 0 THEN false
-      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END);
+    AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary) AND (CASE WHEN CASE WHEN age(c.xmin) > 0 THEN false
+      ELSE age(c.xmin) = 0 OR age(c.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) ELSE false END);
 END
 $function$;
 
@@ -4679,9 +4683,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
     LATERAL (SELECT concat(coalesce(d.adbin, t.typdefaultbin)::text,
       CASE WHEN a.atthasmissing AND d.adbin IS NULL THEN format(' :consttype %s', a.atttypid) END) AS expression) e
   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
-    AND (CASE WHEN age(a.xmin) > 0 THEN false
-      WHEN age(a.xmin) < 0 AND age(a.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) END)
+    AND (CASE WHEN CASE WHEN age(a.xmin) > 0 THEN false
+      ELSE age(a.xmin) = 0 OR age(a.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) ELSE false END)
     AND (a.atthasmissing OR NOT only_stored)
     AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
       OR CASE WHEN multimaster.names_moment(concat(current_query(), current_setting('multimaster.ddl_context', true))) THEN multimaster.has_moment(e.expression) END
@@ -4695,9 +4699,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET datestyl
   SELECT multimaster.run_on_others_as(multimaster.owner_of(relation),
     format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
   FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
-  WHERE d.adrelid = relation AND a.attgenerated = '' AND (CASE WHEN age(d.xmin) > 0 THEN false
-      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END)
+  WHERE d.adrelid = relation AND a.attgenerated = '' AND (CASE WHEN CASE WHEN age(d.xmin) > 0 THEN false
+      ELSE age(d.xmin) = 0 OR age(d.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) ELSE false END)
     AND CASE WHEN multimaster.names_moment(concat(current_query(), current_setting('multimaster.ddl_context', true))) THEN multimaster.has_moment(d.adbin::text) END
 $function$;
 
@@ -4881,32 +4885,40 @@ BEGIN
   SELECT jsonb_agg(l.objid::bigint ORDER BY l.objid) INTO removed FROM pg_locks l
   WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_largeobject'::regclass AND l.mode = 'AccessExclusiveLock'
     -- It may have been made anew.
-    AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT ((CASE WHEN age(m.xmin) > 0 THEN false
-      WHEN age(m.xmin) < 0 AND age(m.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) END)));
+    AND NOT EXISTS (SELECT FROM pg_largeobject_metadata m WHERE m.oid = l.objid AND NOT ((CASE WHEN CASE WHEN age(m.xmin) > 0 THEN false
+      ELSE age(m.xmin) = 0 OR age(m.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) ELSE false END)));
   IF removed IS NOT NULL THEN PERFORM multimaster.tell_large_object(jsonb_build_object('removed', removed), NULL); END IF;
   PERFORM multimaster.tell_large_object(jsonb_build_object('object', m.oid::bigint, 'owner', pg_get_userbyid(m.lomowner),
     'acl', m.lomacl::text, 'comment', obj_description(m.oid, 'pg_largeobject')), NULL)
-  FROM pg_largeobject_metadata m WHERE (CASE WHEN age(m.xmin) > 0 THEN false
-      WHEN age(m.xmin) < 0 AND age(m.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) END);
+  FROM pg_largeobject_metadata m WHERE (CASE WHEN CASE WHEN age(m.xmin) > 0 THEN false
+      ELSE age(m.xmin) = 0 OR age(m.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) ELSE false END);
   -- The pages of new objects are found by the index: wherever there was room for them, nothing else is read for most transactions.
-  made := ARRAY(SELECT m.oid FROM pg_largeobject_metadata m WHERE (CASE WHEN age(m.xmin) > 0 THEN false
-      WHEN age(m.xmin) < 0 AND age(m.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) END));
+  made := ARRAY(SELECT m.oid FROM pg_largeobject_metadata m WHERE (CASE WHEN CASE WHEN age(m.xmin) > 0 THEN false
+      ELSE age(m.xmin) = 0 OR age(m.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) ELSE false END));
   FOR one IN SELECT m.loid FROM unnest(made) m (loid) LOOP
     last := -1;
     LOOP
-      SELECT max(p.pageno) AS last, count(*) AS count, multimaster.tell_large_object(
-          jsonb_build_object('object', one.loid::bigint, 'pages', jsonb_agg(jsonb_build_array(p.pageno, length(p.data)) ORDER BY p.pageno)),
-          string_agg(p.data, '' ORDER BY p.pageno)) INTO piece
+      -- The limit comes first, or a plan that sorts would test all remaining pages each time.
+      SELECT max(p.pageno) AS last, count(*) FILTER (WHERE p.is_own) AS count,
+        jsonb_agg(jsonb_build_array(p.pageno, length(p.data)) ORDER BY p.pageno) FILTER (WHERE p.is_own) AS pages,
+        string_agg(p.data, '' ORDER BY p.pageno) FILTER (WHERE p.is_own) AS content INTO piece
       FROM (
-        SELECT o.pageno, o.data FROM pg_largeobject o WHERE o.loid = one.loid AND o.pageno > last AND (CASE WHEN age(o.xmin) > 0 THEN false
-      WHEN age(o.xmin) < 0 AND age(o.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(o.xmin, o.tableoid, o.ctid) END) ORDER BY o.pageno LIMIT 128
+        SELECT o.pageno, o.data, (CASE WHEN CASE WHEN age(o.xmin) > 0 THEN false
+      ELSE age(o.xmin) = 0 OR age(o.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(o.xmin, o.tableoid, o.ctid) ELSE false END) AS is_own FROM (
+          SELECT tableoid, ctid, xmin, x.pageno, x.data FROM pg_largeobject x
+          WHERE x.loid = one.loid AND x.pageno > last AND CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END ORDER BY x.pageno LIMIT 128
+        ) o OFFSET 0
       ) p HAVING count(*) > 0;
       EXIT WHEN NOT FOUND;
       last := piece.last;
+      CONTINUE WHEN piece.count = 0;
+      PERFORM multimaster.tell_large_object(
+        jsonb_build_object('object', one.loid::bigint, 'pages', piece.pages), piece.content);
       written := written - piece.count;
     END LOOP;
   END LOOP;
@@ -4919,9 +4931,9 @@ BEGIN
       FROM (
         SELECT o.loid, o.pageno, o.data, (row_number() OVER (PARTITION BY o.loid ORDER BY o.pageno) - 1) / 128 AS part
         FROM pg_largeobject o
-        WHERE o.ctid >= format('(%s,0)', greatest(behind - 256, 0))::tid AND o.ctid < format('(%s,0)', behind)::tid AND (CASE WHEN age(o.xmin) > 0 THEN false
-      WHEN age(o.xmin) < 0 AND age(o.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(o.xmin, o.tableoid, o.ctid) END)
+        WHERE o.ctid >= format('(%s,0)', greatest(behind - 256, 0))::tid AND o.ctid < format('(%s,0)', behind)::tid AND (CASE WHEN CASE WHEN age(o.xmin) > 0 THEN false
+      ELSE age(o.xmin) = 0 OR age(o.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(o.xmin, o.tableoid, o.ctid) ELSE false END)
           AND o.loid <> ALL (made)
       ) p GROUP BY p.loid, p.part ORDER BY p.loid, p.part
     LOOP
@@ -4995,9 +5007,9 @@ BEGIN
     IF gone.name IS NOT NULL THEN PERFORM multimaster.run_on_others(format('DROP ROLE IF EXISTS %I', gone.name)); END IF;
   END LOOP;
   FOR role IN
-    SELECT a.* FROM pg_authid a WHERE (CASE WHEN age(a.xmin) > 0 THEN false
-      WHEN age(a.xmin) < 0 AND age(a.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) END)
+    SELECT a.* FROM pg_authid a WHERE (CASE WHEN CASE WHEN age(a.xmin) > 0 THEN false
+      ELSE age(a.xmin) = 0 OR age(a.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) ELSE false END)
     ORDER BY coalesce(told -> a.oid::text, known -> 'roles' -> a.oid::text) IS NULL, a.oid
   LOOP
     before := known -> 'roles' ->> role.oid::text;
@@ -5039,9 +5051,9 @@ BEGIN
       (SELECT string_agg(o.key || ' ' || o.value, ', ') FROM jsonb_each_text(to_jsonb(a)) o
         WHERE o.key = 'inherit_option' AND o.value::boolean <> m.rolinherit OR o.key = 'set_option' AND NOT o.value::boolean) AS options
     FROM pg_auth_members a JOIN pg_authid r ON r.oid = a.roleid JOIN pg_authid m ON m.oid = a.member JOIN pg_authid g ON g.oid = a.grantor
-    WHERE (CASE WHEN age(a.xmin) > 0 THEN false
-      WHEN age(a.xmin) < 0 AND age(a.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) END) ORDER BY a.ctid
+    WHERE (CASE WHEN CASE WHEN age(a.xmin) > 0 THEN false
+      ELSE age(a.xmin) = 0 OR age(a.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) ELSE false END) ORDER BY a.ctid
   LOOP
     IF NOT one.admin THEN
       PERFORM multimaster.run_on_others(format('REVOKE ADMIN OPTION FOR %s FROM %s GRANTED BY %s', one.role, one.member, one.grantor));
@@ -5064,15 +5076,15 @@ BEGIN
     FROM (
       SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'settings') k
       WHERE pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) > 0
-      UNION SELECT s.setdatabase, s.setrole FROM pg_db_role_setting s WHERE (CASE WHEN age(s.xmin) > 0 THEN false
-      WHEN age(s.xmin) < 0 AND age(s.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(s.xmin, s.tableoid, s.ctid) END)
+      UNION SELECT s.setdatabase, s.setrole FROM pg_db_role_setting s WHERE (CASE WHEN CASE WHEN age(s.xmin) > 0 THEN false
+      ELSE age(s.xmin) = 0 OR age(s.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(s.xmin, s.tableoid, s.ctid) ELSE false END)
     ) k (database, role)
     LEFT JOIN pg_db_role_setting s ON s.setdatabase = k.database AND s.setrole = k.role
     LEFT JOIN pg_database d ON d.oid = k.database LEFT JOIN pg_authid a ON a.oid = k.role
-    WHERE (k.database = 0 OR d.oid IS NOT NULL) AND (k.role = 0 OR a.oid IS NOT NULL) AND (s.setconfig IS NULL OR (CASE WHEN age(s.xmin) > 0 THEN false
-      WHEN age(s.xmin) < 0 AND age(s.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(s.xmin, s.tableoid, s.ctid) END))
+    WHERE (k.database = 0 OR d.oid IS NOT NULL) AND (k.role = 0 OR a.oid IS NOT NULL) AND (s.setconfig IS NULL OR (CASE WHEN CASE WHEN age(s.xmin) > 0 THEN false
+      ELSE age(s.xmin) = 0 OR age(s.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(s.xmin, s.tableoid, s.ctid) ELSE false END))
   LOOP
     PERFORM multimaster.run_on_others(format('DELETE FROM pg_catalog.pg_db_role_setting WHERE setdatabase = %s AND setrole = %s', one.database, one.role));
     IF one.settings IS NOT NULL THEN
@@ -5088,13 +5100,13 @@ BEGIN
   PERFORM multimaster.run_on_others(format('COMMENT ON %s %s IS %L', upper(i.type), i.identity, d.description)) FROM (
     SELECT (k ->> 0)::oid, (k ->> 1)::oid FROM jsonb_array_elements(known -> 'comments') k
     WHERE pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
-    UNION SELECT d.classoid, d.objoid FROM pg_shdescription d WHERE (CASE WHEN age(d.xmin) > 0 THEN false
-      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END)
+    UNION SELECT d.classoid, d.objoid FROM pg_shdescription d WHERE (CASE WHEN CASE WHEN age(d.xmin) > 0 THEN false
+      ELSE age(d.xmin) = 0 OR age(d.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) ELSE false END)
   ) k (class, object) LEFT JOIN pg_shdescription d ON d.classoid = k.class AND d.objoid = k.object, pg_identify_object(k.class, k.object, 0) i
-  WHERE i.identity IS NOT NULL AND (d.description IS NULL OR (CASE WHEN age(d.xmin) > 0 THEN false
-      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END));
+  WHERE i.identity IS NOT NULL AND (d.description IS NULL OR (CASE WHEN CASE WHEN age(d.xmin) > 0 THEN false
+      ELSE age(d.xmin) = 0 OR age(d.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) ELSE false END));
 END
 $function$;
 
@@ -5103,9 +5115,9 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $func
 DECLARE
   one record;
 BEGIN
-  FOR one IN SELECT d.oid, d.datname, coalesce(d.datacl, acldefault('d', d.datdba)) AS acl FROM pg_database d WHERE (CASE WHEN age(d.xmin) > 0 THEN false
-      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END) LOOP
+  FOR one IN SELECT d.oid, d.datname, coalesce(d.datacl, acldefault('d', d.datdba)) AS acl FROM pg_database d WHERE (CASE WHEN CASE WHEN age(d.xmin) > 0 THEN false
+      ELSE age(d.xmin) = 0 OR age(d.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) ELSE false END) LOOP
     PERFORM multimaster.run_on_others(format('REVOKE ALL ON DATABASE %I FROM %s', one.datname, g.name))
     FROM (SELECT 0::oid UNION SELECT g::oid FROM jsonb_array_elements_text(known -> 'databases' -> one.oid::text -> 'grantees') g
       UNION SELECT x.grantee FROM aclexplode(one.acl) x) p (grantee), multimaster.grantee_name(p.grantee) g (name) WHERE g.name IS NOT NULL;
@@ -5134,16 +5146,16 @@ BEGIN
   -- What was there before can't be told from what others have made since.
   IF current_setting('transaction_isolation') <> 'read committed' AND pg_stat_get_xact_tuples_deleted('pg_auth_members'::regclass)
       + pg_stat_get_xact_tuples_deleted('pg_db_role_setting'::regclass) + pg_stat_get_xact_tuples_deleted('pg_shdescription'::regclass) > 0
-    OR EXISTS (SELECT FROM pg_database d WHERE (CASE WHEN age(d.xmin) > 0 THEN false
-      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END)
+    OR EXISTS (SELECT FROM pg_database d WHERE (CASE WHEN CASE WHEN age(d.xmin) > 0 THEN false
+      ELSE age(d.xmin) = 0 OR age(d.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) ELSE false END)
       AND NOT to_jsonb(d) @> (known -> 'databases' -> d.oid::text) - 'grantees')
     OR EXISTS (SELECT FROM (
       SELECT tableoid, ctid, xmin FROM pg_tablespace UNION ALL SELECT tableoid, ctid, xmin FROM pg_parameter_acl
       UNION ALL SELECT tableoid, ctid, xmin FROM pg_shseclabel
-    ) r WHERE (CASE WHEN age(r.xmin) > 0 THEN false
-      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) END))
+    ) r WHERE (CASE WHEN CASE WHEN age(r.xmin) > 0 THEN false
+      ELSE age(r.xmin) = 0 OR age(r.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) ELSE false END))
   THEN
     RAISE EXCEPTION 'databases and other objects of the whole server cannot be changed inside a function, a DO block or another statement'
       USING ERRCODE = '0A000', HINT = 'Send ALTER DATABASE, GRANT ON PARAMETER and similar statements separately.';
@@ -5190,9 +5202,9 @@ BEGIN
     FOR one IN EXECUTE format($query$
       SELECT CASE i.type WHEN 'statistics object' THEN 'statistics' ELSE replace(i.type, '-', ' ') END AS type, i.identity, pg_get_userbyid(o.%I) AS owner
       FROM %s o, pg_identify_object(%L::regclass, o.oid, 0) i
-      WHERE o.oid >= 16384 AND (CASE WHEN age(o.xmin) > 0 THEN false
-      WHEN age(o.xmin) < 0 AND age(o.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(o.xmin, o.tableoid, o.ctid) END) AND i.type !~ 'toast|index|composite'
+      WHERE o.oid >= 16384 AND (CASE WHEN CASE WHEN age(o.xmin) > 0 THEN false
+      ELSE age(o.xmin) = 0 OR age(o.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(o.xmin, o.tableoid, o.ctid) ELSE false END) AND i.type !~ 'toast|index|composite'
         -- The other nodes have none of the session's temporary objects, nor their schemas.
         AND coalesce(i.schema, i.identity) !~ '^pg_(toast_)?temp(_[0-9]+)?$'
         AND NOT multimaster.is_temporary(%3$L::regclass, o.oid, CASE i.type WHEN 'schema' THEN i.name ELSE i.schema END)
@@ -5231,9 +5243,9 @@ BEGIN
     RETURN;
   END IF;
   -- Once in a transaction, of which each piece of the content comes here.
-  SELECT (CASE WHEN age(m.xmin) > 0 THEN false
-      WHEN age(m.xmin) < 0 AND age(m.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) END) INTO is_marked FROM pg_largeobject_metadata m WHERE m.oid = object;
+  SELECT (CASE WHEN CASE WHEN age(m.xmin) > 0 THEN false
+      ELSE age(m.xmin) = 0 OR age(m.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(m.xmin, m.tableoid, m.ctid) ELSE false END) INTO is_marked FROM pg_largeobject_metadata m WHERE m.oid = object;
   IF NOT is_marked THEN
     UPDATE pg_largeobject_metadata m SET lomowner = m.lomowner WHERE m.oid = object;
   END IF;
@@ -5580,9 +5592,9 @@ DROP FUNCTION IF EXISTS multimaster.changed_event_triggers(bigint);
 CREATE OR REPLACE FUNCTION multimaster.changed_event_triggers() RETURNS oid[]
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
   SELECT array_agg(c.oid) FROM (
-    SELECT e.oid FROM pg_event_trigger e WHERE (CASE WHEN age(e.xmin) > 0 THEN false
-      WHEN age(e.xmin) < 0 AND age(e.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(e.xmin, e.tableoid, e.ctid) END)
+    SELECT e.oid FROM pg_event_trigger e WHERE (CASE WHEN CASE WHEN age(e.xmin) > 0 THEN false
+      ELSE age(e.xmin) = 0 OR age(e.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(e.xmin, e.tableoid, e.ctid) ELSE false END)
     UNION SELECT l.objid FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.locktype = 'object' AND l.classid = 'pg_event_trigger'::regclass
       AND l.mode = 'AccessExclusiveLock'
@@ -5920,9 +5932,9 @@ DECLARE
 BEGIN
   SELECT o.name, o.password <> sha256(convert_to(r.rolpassword, 'UTF8')) AS is_new, r.rolvaliduntil AS until INTO role
   FROM multimaster.own_role o JOIN pg_authid r ON r.rolname = o.name
-  WHERE CASE WHEN o.password IS NOT NULL THEN (CASE WHEN age(r.xmin) > 0 THEN false
-      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) END) END;
+  WHERE CASE WHEN o.password IS NOT NULL THEN (CASE WHEN CASE WHEN age(r.xmin) > 0 THEN false
+      ELSE age(r.xmin) = 0 OR age(r.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) ELSE false END) END;
   IF NOT FOUND THEN RETURN; END IF;
   IF role.is_new IS NULL OR role.until <= clock_timestamp() THEN
     RAISE EXCEPTION 'role "%" must keep a valid password', role.name
@@ -5958,9 +5970,9 @@ BEGIN
   END IF;
   PERFORM multimaster.judge_own_password();
   SELECT d.datname INTO locked FROM pg_database d
-  WHERE CASE WHEN NOT d.datallowconn THEN (CASE WHEN age(d.xmin) > 0 THEN false
-      WHEN age(d.xmin) < 0 AND age(d.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) END) END
+  WHERE CASE WHEN NOT d.datallowconn THEN (CASE WHEN CASE WHEN age(d.xmin) > 0 THEN false
+      ELSE age(d.xmin) = 0 OR age(d.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(d.xmin, d.tableoid, d.ctid) ELSE false END) END
     AND EXISTS (SELECT FROM pg_replication_slots s WHERE s.slot_name = 'pgmm_live_' || d.oid);
   IF FOUND THEN
     RAISE EXCEPTION 'database "%" must allow connections', locked
@@ -5994,9 +6006,9 @@ BEGIN
   LOOP
     longest := multimaster.ask_table(kept.relation, kept.types, 't.xmin, ' || kept.columns,
       format($sql$SELECT (SELECT l.name FROM (VALUES %s) l (name, length) ORDER BY l.length DESC LIMIT 1)
-        FROM source r WHERE (%s) * %s > %L::bigint AND (CASE WHEN age(r.xmin) > 0 THEN false
-      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(r.xmin, NULL, NULL) END) LIMIT 1$sql$,
+        FROM source r WHERE (%s) * %s > %L::bigint AND (CASE WHEN CASE WHEN age(r.xmin) > 0 THEN false
+      ELSE age(r.xmin) = 0 OR age(r.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(r.xmin, NULL, NULL) ELSE false END) LIMIT 1$sql$,
         kept.lengths, kept.length, kept.times, most));
     IF longest IS NOT NULL THEN
       RAISE EXCEPTION 'the value of column "%" is too long for the other nodes', longest
@@ -6035,9 +6047,9 @@ BEGIN
     WHERE pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
   LOOP
     is_used := multimaster.ask_table(kept.relation, kept.types, format('t.xmin, t.%I AS value', kept.attname),
-      $sql$SELECT EXISTS (SELECT FROM source r WHERE r.value IS DISTINCT FROM NULL AND (CASE WHEN age(r.xmin) > 0 THEN false
-      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(r.xmin, NULL, NULL) END))$sql$);
+      $sql$SELECT EXISTS (SELECT FROM source r WHERE r.value IS DISTINCT FROM NULL AND (CASE WHEN CASE WHEN age(r.xmin) > 0 THEN false
+      ELSE age(r.xmin) = 0 OR age(r.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(r.xmin, NULL, NULL) ELSE false END))$sql$);
     IF is_used THEN
       RAISE EXCEPTION 'values of a row type cannot be written in the transaction that creates or alters it in a coordinated database'
         USING ERRCODE = 'feature_not_supported', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = kept.attname,
@@ -6230,9 +6242,9 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers
 DECLARE
   -- An older snapshot may not show all parts of a relation.
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
-  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_class'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND (CASE WHEN age(c.xmin) > 0 THEN false
-      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END));
+  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_class'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_class'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND (CASE WHEN CASE WHEN age(c.xmin) > 0 THEN false
+      ELSE age(c.xmin) = 0 OR age(c.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) ELSE false END));
   redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
     WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
   swapped regclass;
@@ -6252,32 +6264,32 @@ BEGIN
     redefined := ARRAY(SELECT c.oid FROM unnest(redefined) u (oid), LATERAL (SELECT tableoid, ctid, xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c WHERE CASE
       WHEN c.relkind = 'S' THEN false
       WHEN NOT sees_all THEN EXISTS (
-        SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = -1 AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END))
-      ELSE (CASE WHEN age(c.xmin) > 0 THEN false
-      WHEN age(c.xmin) < 0 AND age(c.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) END) OR EXISTS (SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
-      OR EXISTS (SELECT FROM pg_attrdef x WHERE x.adrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
-      OR EXISTS (SELECT FROM pg_constraint x WHERE x.conrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
-      OR EXISTS (SELECT FROM pg_policy x WHERE x.polrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
-      OR EXISTS (SELECT FROM pg_rewrite x WHERE x.ev_class = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
-      OR EXISTS (SELECT FROM pg_trigger x WHERE x.tgrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0)
-      OR EXISTS (SELECT FROM pg_inherits x WHERE x.inhrelid = c.oid AND (CASE WHEN age(x.xmin) > 0 THEN false
-      WHEN age(x.xmin) < 0 AND age(x.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) END) OFFSET 0) END);
+        SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = -1 AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END))
+      ELSE (CASE WHEN CASE WHEN age(c.xmin) > 0 THEN false
+      ELSE age(c.xmin) = 0 OR age(c.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) ELSE false END) OR EXISTS (SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_attrdef x WHERE x.adrelid = c.oid AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_constraint x WHERE x.conrelid = c.oid AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_policy x WHERE x.polrelid = c.oid AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_rewrite x WHERE x.ev_class = c.oid AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_trigger x WHERE x.tgrelid = c.oid AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_inherits x WHERE x.inhrelid = c.oid AND (CASE WHEN CASE WHEN age(x.xmin) > 0 THEN false
+      ELSE age(x.xmin) = 0 OR age(x.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(x.xmin, x.tableoid, x.ctid) ELSE false END) OFFSET 0) END);
   END IF;
   RETURN QUERY SELECT o.kind, o.name FROM (
     SELECT 'privileges on', c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
@@ -6287,22 +6299,22 @@ BEGIN
     FROM unnest(redefined) u (oid), LATERAL (SELECT tableoid, ctid, xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c
     UNION ALL
     SELECT 'function', p.oid::regprocedure::text, p.tableoid, p.oid, p.pronamespace FROM pg_proc p
-    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_proc'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND (CASE WHEN age(p.xmin) > 0 THEN false
-      WHEN age(p.xmin) < 0 AND age(p.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(p.xmin, p.tableoid, p.ctid) END) AND p.oid NOT IN (SELECT t.function
+    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_proc'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_proc'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND (CASE WHEN CASE WHEN age(p.xmin) > 0 THEN false
+      ELSE age(p.xmin) = 0 OR age(p.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(p.xmin, p.tableoid, p.ctid) ELSE false END) AND p.oid NOT IN (SELECT t.function
       FROM multimaster.passing_functions() t)
       -- A signature with a shell type cannot be looked up.
       AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = ANY (p.proargtypes) AND NOT t.typisdefined)
     UNION ALL
     SELECT 'type', t.oid::regtype::text, t.tableoid, t.oid, t.typnamespace FROM pg_type t
-    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_type'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND (CASE WHEN age(t.xmin) > 0 THEN false
-      WHEN age(t.xmin) < 0 AND age(t.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(t.xmin, t.tableoid, t.ctid) END)
+    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_type'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_type'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND (CASE WHEN CASE WHEN age(t.xmin) > 0 THEN false
+      ELSE age(t.xmin) = 0 OR age(t.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(t.xmin, t.tableoid, t.ctid) ELSE false END)
     UNION ALL
     SELECT 'schema', quote_ident(n.nspname), n.tableoid, n.oid, n.oid FROM pg_namespace n
-    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND (CASE WHEN age(n.xmin) > 0 THEN false
-      WHEN age(n.xmin) < 0 AND age(n.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(n.xmin, n.tableoid, n.ctid) END)
+    WHERE (SELECT (pg_catalog.pg_stat_get_xact_tuples_inserted('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated('pg_namespace'::regclass) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass)) > 0 OR current_setting('track_counts') <> 'on') AND (CASE WHEN CASE WHEN age(n.xmin) > 0 THEN false
+      ELSE age(n.xmin) = 0 OR age(n.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(n.xmin, n.tableoid, n.ctid) ELSE false END)
   ) o (kind, name, catalog, object, schema)
   WHERE o.object >= 16384 AND (SELECT n.nspname !~ '^(pg_|multimaster$)' FROM pg_namespace n WHERE n.oid = o.schema)
     AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e'
@@ -6375,9 +6387,9 @@ BEGIN
     SELECT FROM (
       SELECT tableoid, ctid, xmin FROM pg_database UNION ALL SELECT tableoid, ctid, xmin FROM pg_tablespace
       UNION ALL SELECT tableoid, ctid, xmin FROM pg_parameter_acl UNION ALL SELECT tableoid, ctid, xmin FROM pg_shseclabel
-    ) r WHERE (CASE WHEN age(r.xmin) > 0 THEN false
-      WHEN age(r.xmin) < 0 AND age(r.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) END)
+    ) r WHERE (CASE WHEN CASE WHEN age(r.xmin) > 0 THEN false
+      ELSE age(r.xmin) = 0 OR age(r.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(r.xmin, r.tableoid, r.ctid) ELSE false END)
   ) OR multimaster.changed_event_triggers() IS NOT NULL;
 END
 $function$;
@@ -7712,9 +7724,9 @@ BEGIN
   ) THEN RETURN; END IF;
   IF found_view.relkind = 'm' THEN
     RAISE EXCEPTION 'materialized views must not use temporary tables or views' USING ERRCODE = 'feature_not_supported';
-  ELSIF NOT (SELECT (CASE WHEN age(t.xmin) > 0 THEN false
-      WHEN age(t.xmin) < 0 AND age(t.xmin) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(t.xmin, t.tableoid, t.ctid) END) FROM pg_type t WHERE t.oid = found_view.reltype) THEN
+  ELSIF NOT (SELECT (CASE WHEN CASE WHEN age(t.xmin) > 0 THEN false
+      ELSE age(t.xmin) = 0 OR age(t.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(t.xmin, t.tableoid, t.ctid) ELSE false END) FROM pg_type t WHERE t.oid = found_view.reltype) THEN
     RAISE EXCEPTION 'permanent view "%" cannot be replaced by one of temporary tables in a coordinated database', found_view.relname
       USING ERRCODE = 'feature_not_supported', HINT = 'Use CREATE TEMPORARY VIEW.';
   END IF;

@@ -1,5 +1,5 @@
 import type { CatalogModule } from '../module.ts';
-import { isOwnRow } from './own-rows.ts';
+import { isOwnRow, isRecent, ROW_VERSION } from './own-rows.ts';
 import { changedRows } from './row-counts.ts';
 
 /** pg_largeobject_metadata, pg_largeobject. */
@@ -80,14 +80,21 @@ BEGIN
   FOR one IN SELECT m.loid FROM unnest(made) m (loid) LOOP
     last := -1;
     LOOP
-      SELECT max(p.pageno) AS last, count(*) AS count, multimaster.tell_large_object(
-          jsonb_build_object('object', one.loid::bigint, 'pages', jsonb_agg(jsonb_build_array(p.pageno, length(p.data)) ORDER BY p.pageno)),
-          string_agg(p.data, '' ORDER BY p.pageno)) INTO piece
+      -- The limit comes first, or a plan that sorts would test all remaining pages each time.
+      SELECT max(p.pageno) AS last, count(*) FILTER (WHERE p.is_own) AS count,
+        jsonb_agg(jsonb_build_array(p.pageno, length(p.data)) ORDER BY p.pageno) FILTER (WHERE p.is_own) AS pages,
+        string_agg(p.data, '' ORDER BY p.pageno) FILTER (WHERE p.is_own) AS content INTO piece
       FROM (
-        SELECT o.pageno, o.data FROM pg_largeobject o WHERE o.loid = one.loid AND o.pageno > last AND ${isOwnRow('o')} ORDER BY o.pageno LIMIT ${PAGES}
+        SELECT o.pageno, o.data, ${isOwnRow('o')} AS is_own FROM (
+          SELECT ${ROW_VERSION}, x.pageno, x.data FROM pg_largeobject x
+          WHERE x.loid = one.loid AND x.pageno > last AND ${isRecent('x.xmin')} ORDER BY x.pageno LIMIT ${PAGES}
+        ) o OFFSET 0
       ) p HAVING count(*) > 0;
       EXIT WHEN NOT FOUND;
       last := piece.last;
+      CONTINUE WHEN piece.count = 0;
+      PERFORM multimaster.tell_large_object(
+        jsonb_build_object('object', one.loid::bigint, 'pages', piece.pages), piece.content);
       written := written - piece.count;
     END LOOP;
   END LOOP;

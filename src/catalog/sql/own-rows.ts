@@ -1,10 +1,13 @@
 import type { CatalogModule } from '../module.ts';
 
-/** The function is called only for the few rows whose `xmin` was assigned since this transaction's ID. */
+/** SQL: a quick test that all own rows pass, and few others. It tells whether an ID was assigned since this one. */
+export const isRecent = (xmin: string): string =>
+  `CASE WHEN age(${xmin}) > 0 THEN false
+      ELSE age(${xmin}) = 0 OR age(${xmin}) > (SELECT age(multimaster.future_xid())) END`;
+
 const isOwn = (xmin: string, catalog: string, ctid: string): string =>
-  `(CASE WHEN age(${xmin}) > 0 THEN false
-      WHEN age(${xmin}) < 0 AND age(${xmin}) <= (SELECT age(multimaster.future_xid())) THEN false
-      ELSE multimaster.is_own_row(${xmin}, ${catalog}, ${ctid}) END)`;
+  `(CASE WHEN ${isRecent(xmin)}
+      THEN multimaster.is_own_row(${xmin}, ${catalog}, ${ctid}) ELSE false END)`;
 
 /** SQL: whether this transaction, or a subtransaction of it, has written a visible row of a system catalog. */
 export const isOwnRow = (row: string): string => isOwn(`${row}.xmin`, `${row}.tableoid`, `${row}.ctid`);
@@ -13,8 +16,8 @@ export const isOwnRow = (row: string): string => isOwn(`${row}.xmin`, `${row}.ta
 export const ROW_VERSION = 'tableoid, ctid, xmin';
 
 /**
- * SQL: the same for a user's table, where COPY FREEZE can freeze the transaction's own rows. It is also true of a frozen
- * row whose `xmin` is in use again, so the caller may only raise an error. The next attempt has another ID.
+ * SQL: the same for a user's table, where COPY FREEZE can freeze the transaction's own rows. It is also true of a
+ * frozen row whose `xmin` is in use again, so the caller may only raise an error. The next attempt has another ID.
  */
 export const mayBeOwnRow = (row: string): string => isOwn(`${row}.xmin`, 'NULL', 'NULL');
 

@@ -18,9 +18,13 @@ export const SECOND_RUN: CatalogModule = {
 CREATE OR REPLACE FUNCTION multimaster.new_bound(tag text) RETURNS text
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra_float_digits = 3 AS $function$
   SELECT pg_get_expr(c.relpartbound, c.oid) FROM pg_class c WHERE c.oid = (
-    SELECT x.inhrelid FROM pg_event_trigger_ddl_commands() d
-    JOIN pg_inherits x ON tag = 'ALTER TABLE' AND x.inhparent = d.objid OR tag <> 'ALTER TABLE' AND x.inhrelid = d.objid
-    WHERE d.object_type IN ('table', 'foreign table') AND ${isOwnRow('x')} ORDER BY x.cmin::text::bigint DESC LIMIT 1)
+    -- OFFSET 0 avoids a test of each partition that the transaction has made before.
+    SELECT p.inhrelid FROM (
+      SELECT x.tableoid, x.ctid, x.xmin, x.inhrelid, x.cmin::text::bigint AS command
+      FROM pg_event_trigger_ddl_commands() d JOIN pg_inherits x
+        ON tag = 'ALTER TABLE' AND x.inhparent = d.objid OR tag <> 'ALTER TABLE' AND x.inhrelid = d.objid
+      WHERE d.object_type IN ('table', 'foreign table') ORDER BY command DESC OFFSET 0
+    ) p WHERE ${isOwnRow('p')} ORDER BY p.command DESC LIMIT 1)
 $function$;
 
 -- The expressions that the transaction has stored with an object, but for the defaults of columns and domains.
