@@ -46,6 +46,8 @@ export class LivedInCluster {
       asSuperuser: true,
       serverSettings: [...EAGER_AUTOVACUUM, ...(options.serverSettings ?? [])],
       prepare: async (dataDir, node) => {
+        // Single-user mode would continue with the OIDs of built-in objects.
+        await age(bin, dataDir, { oid: 16_384 });
         await inSingleUserMode(bin, dataDir, OLD_OBJECTS);
         await age(bin, dataDir, AGES[node - 1]);
       },
