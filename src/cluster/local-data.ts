@@ -148,6 +148,10 @@ export class LocalData implements ReplicaEvents {
     }
   }
 
+  forgetDatabase(database: string): void {
+    this.#decodingReported.delete(database);
+  }
+
   // ---- what peers send
 
   /** To be called before the core gets the announcement: it may ask for the replay at once. */

@@ -37,6 +37,8 @@ export interface DatabasesOptions {
   readonly parked: () => readonly { readonly database: string }[];
   /** Beside the replica. */
   readonly tenants: () => readonly Tenant[];
+  /** Releases what the other parts keep in memory for a database that has been dropped. */
+  readonly dropped: (key: string) => void;
   /** Whether another node says that it has dropped this database. */
   readonly isDroppedElsewhere: (key: string) => Promise<boolean>;
   readonly log: Logger;
@@ -274,6 +276,7 @@ export class Databases implements ServerObjects {
     if (!isCreated(key)) this.#former = new Set([...this.#former, key]);
     this.#known = this.#known?.filter((one) => one.key !== key);
     this.#aside.delete(key);
+    this.#options.dropped(key);
   }
 
   async recordKey(name: string): Promise<void> {

@@ -185,6 +185,11 @@ export class Proxy {
       replica: () => this.#replica,
       parked: () => this.#node.core.logState.parked.list(),
       tenants: () => [this.#subscriptions, this.#jobs, this.#sequences],
+      dropped: (key) => {
+        for (const part of [history, data, this.#catchUp, this.#order, this.#sequences, this.#commits.advisoryLocks])
+          part?.forgetDatabase(key);
+        this.#workers?.changed();
+      },
     });
     this.#admission = new ServerAdmission(config, {
       identity: this.#identity,

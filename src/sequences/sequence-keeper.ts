@@ -54,6 +54,11 @@ export class SequenceKeeper implements Sequences {
     this.#nextScan.delete(database);
   }
 
+  forgetDatabase(database: string): void {
+    // A scan may have run since `leave`.
+    this.#nextScan.delete(database);
+  }
+
   get nodes(): readonly NodeId[] {
     return this.#options.nodes();
   }

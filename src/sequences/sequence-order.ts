@@ -44,6 +44,10 @@ export class SequenceOrder implements SequenceFronts {
     for (const { timer } of this.#timers.values()) clearTimeout(timer);
   }
 
+  forgetDatabase(database: string): void {
+    this.#current.delete(database);
+  }
+
   fetch(database: string, targets: readonly string[]): Promise<void> {
     return withTimeout(this.#fetch(database, targets), PATIENCE, undefined);
   }

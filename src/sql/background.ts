@@ -12,6 +12,11 @@ export interface NamesMessage {
   readonly followsLocks: boolean;
 }
 
+export interface ReleaseMessage {
+  readonly type: 'release';
+  readonly classifier: number;
+}
+
 export interface Request {
   readonly type: 'request';
   readonly id: number;
@@ -85,6 +90,11 @@ export class BackgroundThread {
     const id = ++this.#id;
     worker.postMessage({ type: 'request', id, classifier, text: shared(text), reading } satisfies Request);
     return new Promise((resolve, reject) => this.#waiting.set(id, { statements: [], resolve, reject }));
+  }
+
+  release(classifier: number): void {
+    if (this.#known.delete(classifier))
+      this.#worker?.postMessage({ type: 'release', classifier } satisfies ReleaseMessage);
   }
 
   #begin(): Worker {

@@ -1,5 +1,5 @@
 import { parentPort } from 'node:worker_threads';
-import type { Answer, NamesMessage, Request } from './background.ts';
+import type { Answer, NamesMessage, ReleaseMessage, Request } from './background.ts';
 import { NOTHING_HIDDEN } from './advisory.ts';
 import { classifyLong } from './classify-long.ts';
 import type { KnownNames } from './classify-long.ts';
@@ -24,7 +24,8 @@ function judge({ classifier, text, reading }: Request): Statement[] | undefined 
   }
 }
 
-async function take(message: NamesMessage | Request): Promise<void> {
+async function take(message: NamesMessage | ReleaseMessage | Request): Promise<void> {
+  if (message.type === 'release') return void names.delete(message.classifier);
   if (message.type === 'names') {
     const { safety, followsLocks } = message;
     const hidden = followsLocks ? (safety.hiddenAdvisory ?? NOTHING_HIDDEN) : undefined;
@@ -45,6 +46,6 @@ async function take(message: NamesMessage | Request): Promise<void> {
 }
 
 let last = Promise.resolve();
-parentPort?.on('message', (message: NamesMessage | Request) => {
+parentPort?.on('message', (message: NamesMessage | ReleaseMessage | Request) => {
   last = last.then(() => take(message));
 });

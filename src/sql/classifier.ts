@@ -146,6 +146,11 @@ export class Classifier {
     return result;
   }
 
+  /** Frees the background thread's copy of the names. The classifier remains usable. */
+  release(): void {
+    THREAD.release(this.#number);
+  }
+
   /** Any text, in a thread of its own. Undefined for a syntax error; rejects with NotJudged. */
   classifyLater(text: Uint8Array, reading: Reading): Promise<Judged> {
     const names = { safety: this.#safety(), followsLocks: this.#followLocks };

@@ -128,6 +128,10 @@ export class NodeLocks implements ClusterLocks {
     for (const standIn of this.#standIns.values()) standIn.progressed();
   }
 
+  forgetDatabase(database: string): void {
+    this.#standIns.delete(database);
+  }
+
   #standIn(database: string): LockStandIn {
     const known = this.#standIns.get(database);
     if (known !== undefined) return known;

@@ -421,6 +421,13 @@ export class CatchUp {
     return [...entries.values()];
   }
 
+  forgetDatabase(database: string): void {
+    const partial = this.#cursors.get(database)?.partial;
+    if (partial !== undefined) this.#options.spool.release(partial.key);
+    this.#cursors.delete(database);
+    this.#damaged.delete(database);
+  }
+
   stop(): void {
     this.#stopped = true;
   }

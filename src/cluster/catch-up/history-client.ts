@@ -103,6 +103,10 @@ export class HistoryClient {
     if (next !== undefined) this.#current.set(database, next);
   }
 
+  forgetDatabase(database: string): void {
+    this.#current.delete(database);
+  }
+
   /** Whether a donor says that the database does not exist any more. */
   async isDropped(database: string, after: LogIndex): Promise<boolean> {
     try {

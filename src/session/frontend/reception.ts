@@ -5,7 +5,7 @@ import type { Logger } from '../../runtime/log.ts';
 import { tuneSocket, waitForSlowReader } from '../../runtime/sockets.ts';
 import type { KeepaliveSettings } from '../../runtime/sockets.ts';
 import { Classifier } from '../../sql/classifier.ts';
-import type { SafetyNames } from '../../sql/names.ts';
+import { NOTHING_KNOWN, type SafetyNames } from '../../sql/names.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
 import { startupMessage } from '../../wire/startup-packet.ts';
 import { Authentication } from '../access/authentication.ts';
@@ -343,6 +343,7 @@ export class Reception {
   #classifier(database: string): Classifier {
     const known = this.#classifiers.get(database);
     if (known !== undefined) return known;
+    this.#releaseClassifiers();
     const classifier = new Classifier(
       () => this.#options.safety(database),
       this.#options.commits.advisoryLocks !== undefined,
@@ -350,6 +351,15 @@ export class Reception {
     );
     this.#classifiers.set(database, classifier);
     return classifier;
+  }
+
+  /** Releases the classifiers of dropped databases. In a worker, `safety` also discards the copy of their names. */
+  #releaseClassifiers(): void {
+    for (const [database, classifier] of this.#classifiers) {
+      if (this.#options.safety(database) !== NOTHING_KNOWN) continue;
+      this.#classifiers.delete(database);
+      classifier.release();
+    }
   }
 }
 
