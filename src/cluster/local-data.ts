@@ -113,7 +113,8 @@ export class LocalData implements ReplicaEvents {
         return replica.rollbackPrepared(effect.gid, effect.database);
       case 'overrule-backend':
         return void replica.overruleBackend(effect.pid, effect.error).then((hasEnded) => {
-          if (hasEnded) observer.conflict('client_aborted', tableOf(effect.error));
+          if (hasEnded)
+            observer.conflict('client_aborted', { database: effect.database, table: tableOf(effect.error) });
         });
       case 'recover':
         catchUp.reset();

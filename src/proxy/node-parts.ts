@@ -176,9 +176,9 @@ export function createObserver(
       if (phases.commit !== undefined) commit.observe(phases.commit);
       total.observe(phases.total);
     },
-    conflict: (kind, table) => {
+    conflict: (kind, place) => {
       metrics.conflicts[kind].inc();
-      if (table !== undefined) conflicts.add(table);
+      if (place?.table !== undefined) conflicts.add(place.database, place.table);
     },
     lease: {
       waited: (seconds, isHeld) => {

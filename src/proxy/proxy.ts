@@ -186,8 +186,8 @@ export class Proxy {
       parked: () => this.#node.core.logState.parked.list(),
       tenants: () => [this.#subscriptions, this.#jobs, this.#sequences],
       dropped: (key) => {
-        for (const part of [history, data, this.#catchUp, this.#order, this.#sequences, this.#commits.advisoryLocks])
-          part?.forgetDatabase(key);
+        const parts = [history, data, conflicts, this.#catchUp, this.#order, this.#sequences, commits.advisoryLocks];
+        for (const part of parts) part?.forgetDatabase(key);
         this.#workers?.changed();
       },
     });
@@ -199,7 +199,7 @@ export class Proxy {
     });
     this.#catchUp = this.#createCatchUp(log, history, spool);
     const cloneClient = new CloneClient((to, message) => this.#links.send(to, message));
-    const conflicts = new ConflictLog();
+    const conflicts = new ConflictLog((key) => this.#databases.nameOf(key));
     const reporter = createReporter(config, log, this.#raft, this.#databases);
     const observer = createObserver(this.#metrics, conflicts, reporter);
     const data = this.#createLocalData({ history, cloneClient, observer });

@@ -33,7 +33,9 @@ COMMENT ON VIEW multimaster.table_waits IS 'the statements here that wait for th
 
 CREATE OR REPLACE VIEW multimaster.conflicts AS
   SELECT c."table", c.count, c.last
-  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'conflicts') c ("table" text, count bigint, last timestamptz);
+  FROM pg_catalog.jsonb_to_recordset(multimaster.answers() -> 'cluster' -> 'conflicts')
+    c (database text, "table" text, count bigint, last timestamptz)
+  WHERE c.database = pg_catalog.current_database();
 COMMENT ON VIEW multimaster.conflicts IS 'conflicts that clients of this node have lost since its proxy was started, by table';
 
 CREATE OR REPLACE VIEW multimaster.events AS

@@ -79,8 +79,8 @@ export interface CommitObserver {
   finished(outcome: 'committed' | 'aborted' | 'unknown', sqlstate: string | undefined, phases: CommitPhases): void;
   /** For the log and for traces. */
   readonly ended: CommitEnded;
-  /** `table`: where that is known of a client's transaction. */
-  conflict(kind: Conflict, table?: string): void;
+  /** `place` is where a client's transaction has lost the conflict. */
+  conflict(kind: Conflict, place?: { readonly database: string; readonly table: string | undefined }): void;
   /** One entry of the log commits so many transactions of this node. */
   decided(transactions: number): void;
   readonly lease: LeaseObserver;
@@ -420,7 +420,10 @@ export class ClientCommits implements Commits {
     faultPoint('coordinator.answer.before-send');
     const sqlstate = outcome.type === 'committed' ? undefined : outcome.error.sqlstate;
     if (outcome.type !== 'committed' && sqlstate === '40001' && own.prepared !== undefined)
-      this.#options.observer.conflict('prepared_aborted', reports.tableOf(outcome.error));
+      this.#options.observer.conflict('prepared_aborted', {
+        database: own.database,
+        table: reports.tableOf(outcome.error),
+      });
     this.#options.observer.finished(outcome.type, sqlstate, phasesOf(own));
     this.#options.observer.ended(own, outcome);
     if (outcome.type !== 'committed') return own.resolve({ type: outcome.type, error: toPgError(outcome.error) });

@@ -92,7 +92,7 @@ export type ParticipantEffect =
   | { readonly type: 'vote'; readonly to: NodeId; readonly gid: Gid; readonly error?: ErrorReport | undefined }
   | { readonly type: 'rollback-prepared'; readonly gid: Gid; readonly database: string }
   /** This backend's transaction has to give way to `gid`. */
-  | { readonly type: 'overrule-backend'; readonly pid: number; readonly error: ErrorReport }
+  | { readonly type: 'overrule-backend'; readonly pid: number; readonly database: string; readonly error: ErrorReport }
   /** The replay waits for a table lock, which its origin has to know. */
   | { readonly type: 'awaits'; readonly to: NodeId; readonly gid: Gid }
   /** This node's own transaction is in the way of one that the log commits. */
@@ -437,7 +437,7 @@ export class Participant {
         t.doomed = { type: 'vote', error: reports.overruled(holder.precedence!, precedence, table) };
         return this.#emit({ type: 'cancel-apply', gid: t.gid });
       }
-      return this.#emit({ type: 'overrule-backend', pid: holder.pid, error: reports.overruled(t.gid, t.name, table) });
+      return this.#abortBackend(t, holder.pid, table);
     }
     const unit = this.#view.unitOf(holder.gid);
     const other = parseGid(unit);
@@ -461,10 +461,13 @@ export class Participant {
    * and where it was itself parked without this node, what was prepared here on its rows meanwhile has to go.
    */
   #clearWay(t: Foreign, holder: Extract<Holder, { type: 'transaction' }>, table: string | undefined): void {
-    for (const pid of holder.between ?? [])
-      this.#emit({ type: 'overrule-backend', pid, error: reports.overruled(t.gid, t.name, table) });
+    for (const pid of holder.between ?? []) this.#abortBackend(t, pid, table);
     if (!this.#view.isSettled(holder.gid))
       this.#emit({ type: 'abort', gid: holder.gid, error: reports.lostToParked(t.gid, table) });
+  }
+
+  #abortBackend({ gid, name, database }: Foreign, pid: number, table: string | undefined): void {
+    this.#emit({ type: 'overrule-backend', pid, database, error: reports.overruled(gid, name, table) });
   }
 
   /** Whether its locks go without anyone having to give way. */

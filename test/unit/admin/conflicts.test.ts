@@ -6,18 +6,29 @@ import { epoch, nodeId } from '../../../src/runtime/ids.ts';
 
 it('counts them by table, most first, and forgets the quietest', () => {
   let now = 0;
-  const log = new ConflictLog(() => now);
-  for (const table of ['a', 'b', 'b']) log.add(table);
+  const log = new ConflictLog(String, () => now);
+  for (const table of ['a', 'b', 'b']) log.add('app', table);
   now = 1000;
-  log.add('c');
+  log.add('app', 'c');
   expect(log.list).toEqual([
-    { table: 'b', count: 2, last: '1970-01-01T00:00:00.000Z' },
-    { table: 'a', count: 1, last: '1970-01-01T00:00:00.000Z' },
-    { table: 'c', count: 1, last: '1970-01-01T00:00:01.000Z' },
+    { database: 'app', table: 'b', count: 2, last: '1970-01-01T00:00:00.000Z' },
+    { database: 'app', table: 'a', count: 1, last: '1970-01-01T00:00:00.000Z' },
+    { database: 'app', table: 'c', count: 1, last: '1970-01-01T00:00:01.000Z' },
   ]);
-  for (let i = 0; i < 200; i++) log.add(`t${i}`);
+  for (let i = 0; i < 200; i++) log.add('app', `t${i}`);
   expect(log.list).toHaveLength(200);
   expect(log.list.some(({ table }) => table === 'a')).toBe(false);
+});
+
+it('counts the tables of each database apart, until it is dropped', () => {
+  const log = new ConflictLog((key) => `name of ${key}`);
+  for (const database of ['a', 'b', 'b']) log.add(database, 't');
+  expect(log.list).toMatchObject([
+    { database: 'name of b', count: 2 },
+    { database: 'name of a', count: 1 },
+  ]);
+  log.forgetDatabase('b');
+  expect(log.list).toMatchObject([{ database: 'name of a' }]);
 });
 
 it('learns the table from what the client is told', () => {
