@@ -1,8 +1,10 @@
 import { execFile } from 'node:child_process';
 import { chown, cp, mkdir, open, readdir, readFile, rename, rm, stat } from 'node:fs/promises';
+import { uptime } from 'node:os';
 import { dirname, join, relative } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
+import { readProc } from '../runtime/proc.ts';
 import type { Manifest } from './base-backup/manifest.ts';
 import type { Tablespace } from './base-backup/tablespaces.ts';
 import { checkFile, exists, filesBelow, forEachFile, sync } from './files.ts';
@@ -174,8 +176,18 @@ export class DataDirectory {
     const file = join(this.path, 'postmaster.pid');
     if (!(await exists(file))) return undefined;
     const pid = Number.parseInt(await readFile(file, 'utf8'), 10);
-    return isAlive(pid) ? pid : undefined;
+    return isAlive(pid) && !(await isReused(pid, file)) ? pid : undefined;
   }
+}
+
+/**
+ * True if a power failure has left the file, and another program has the process ID now. Neither sign is enough alone:
+ * the clock may have jumped, and the server may run in a container with process IDs of its own.
+ */
+async function isReused(pid: number, file: string): Promise<boolean> {
+  const program = readProc(`${pid}/comm`);
+  if (program === undefined || /postgres|postmaster/.test(program)) return false;
+  return (await stat(file)).mtimeMs < Date.now() - 1000 * uptime();
 }
 
 function isAlive(pid: number): boolean {

@@ -1,5 +1,6 @@
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { readProc } from './proc.ts';
 
 /** Another process uses the directory. */
 export class DirectoryInUse extends Error {
@@ -13,6 +14,8 @@ export interface Holder {
    * that can't be had.
    */
   readonly began: string | null;
+  /** The kernel's boot ID. A service may get the same process ID at the same tick after each boot. */
+  readonly boot?: string | undefined;
   /** It reads its configuration anew on SIGHUP, which ends others, proxies of earlier versions among them. */
   readonly reloads?: boolean;
 }
@@ -26,9 +29,14 @@ const FILE = 'pgmm.lock';
 export function lockDirectory(directory: string, { reloads = false } = {}): () => void {
   mkdirSync(directory, { recursive: true });
   const path = join(directory, FILE);
-  const own = JSON.stringify({ pid: process.pid, began: beganAt(process.pid), reloads } satisfies Holder);
+  const own = JSON.stringify({
+    pid: process.pid,
+    began: beganAt(process.pid),
+    boot: bootId(),
+    reloads,
+  } satisfies Holder);
   const holder = readHolder(path);
-  if (holder !== undefined && holder.pid !== process.pid && isAlive(holder)) {
+  if (holder !== undefined && holder.pid !== process.pid && isAlive(holder, path)) {
     throw new DirectoryInUse(`${directory} is in use by process ${holder.pid} (${path})`);
   }
   rmSync(path, { force: true });
@@ -41,8 +49,9 @@ export function lockDirectory(directory: string, { reloads = false } = {}): () =
 
 /** The process that uses the directory; undefined while there is none. */
 export function lockHolder(directory: string): Holder | undefined {
-  const holder = readHolder(join(directory, FILE));
-  return holder !== undefined && isAlive(holder) ? holder : undefined;
+  const path = join(directory, FILE);
+  const holder = readHolder(path);
+  return holder !== undefined && isAlive(holder, path) ? holder : undefined;
 }
 
 function readHolder(path: string): Holder | undefined {
@@ -56,22 +65,25 @@ function readHolder(path: string): Holder | undefined {
   }
 }
 
-function isAlive({ pid, began }: Holder): boolean {
+function isAlive({ pid, began, boot }: Holder, path: string): boolean {
+  if (boot !== undefined && boot !== (bootId() ?? boot)) return false;
+  const now = beganAt(pid);
+  if (began !== null && now !== null) return now === began;
   try {
     process.kill(pid, 0);
+    return true;
   } catch (error) {
-    return (error as NodeJS.ErrnoException).code === 'EPERM';
+    if ((error as NodeJS.ErrnoException).code !== 'EPERM') return false;
+    // The process is another user's, so it has not written a file that this user owns.
+    const owner = statSync(path, { throwIfNoEntry: false })?.uid;
+    return owner !== undefined && owner !== process.geteuid?.();
   }
-  const now = beganAt(pid);
-  return began === null || now === null || now === began;
 }
+
+const bootId = (): string | undefined => readProc('sys/kernel/random/boot_id');
 
 /** "starttime" of proc(5), the 22nd field; the second one may hold spaces. */
 function beganAt(pid: number): string | null {
-  try {
-    const stat = readFileSync(`/proc/${pid}/stat`, 'latin1');
-    return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19];
-  } catch {
-    return null; // no such process, or no /proc on this system
-  }
+  const stat = readProc(`${pid}/stat`);
+  return stat?.slice(stat.lastIndexOf(')') + 2).split(' ')[19] ?? null;
 }

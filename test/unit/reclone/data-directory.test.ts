@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { DataDirectory } from '../../../src/reclone/data-directory.ts';
@@ -97,6 +97,17 @@ describe('putting a copy in the place of the data', () => {
     expect(read('base/1/2')).toBe('new');
     expect(existsSync(data.copy)).toBe(false);
   });
+
+  it.runIf(process.platform === 'linux')(
+    'is not served by a program that got the process ID after a reboot',
+    async () => {
+      const file = join(data.path, 'postmaster.pid');
+      writeFileSync(file, `${process.pid}\n`);
+      expect(await data.isServed()).toBe(true);
+      utimesSync(file, 0, 0);
+      expect(await data.isServed()).toBe(false);
+    },
+  );
 
   it('leaves the data alone while PostgreSQL cannot be stopped', async () => {
     await complete();

@@ -1,5 +1,5 @@
-import { spawn } from 'node:child_process';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { spawn, spawnSync } from 'node:child_process';
+import { chownSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { DirectoryInUse, lockDirectory, lockHolder } from '../../../src/runtime/directory-lock.ts';
@@ -37,6 +37,24 @@ describe('the lock of a directory', () => {
     await ended;
     lockDirectory(dir)();
   });
+
+  it.runIf(process.platform === 'linux')('is free after a reboot, although process ID and start time recur', () => {
+    lockDirectory(dir);
+    writeFileSync(file(), JSON.stringify({ ...lockHolder(dir), boot: 'an earlier boot' }));
+    expect(lockHolder(dir)).toBeUndefined();
+  });
+
+  it.runIf(process.geteuid?.() === 0).each(['-1', null])(
+    "is free if another user's process has the ID (start time %s)",
+    (began) => {
+      const nobody = 65_534;
+      writeFileSync(file(), JSON.stringify({ pid: process.pid, began }));
+      for (const path of [dir, file()]) chownSync(path, nobody, nobody);
+      const module = new URL('../../../dist/runtime/directory-lock.js', import.meta.url).href;
+      const script = `import('${module}').then((m) => { process.setuid(${nobody}); m.lockDirectory('.')(); })`;
+      expect(spawnSync(process.execPath, ['-e', script], { cwd: dir, encoding: 'utf8' })).toMatchObject({ status: 0 });
+    },
+  );
 
   it('is taken over when it was left half written', () => {
     writeFileSync(file(), '{"pid"');
