@@ -183,7 +183,7 @@ export const DESCRIPTIONS: Readonly<Record<string, string>> = {
     'History kept for absent nodes, up to whichever limit is reached first. A node that is absent for longer needs ' +
     '`pgmm reclone`.',
   'retention.wal': "WAL that this node's server keeps. Leave this much room on its disk.",
-  'retention.time': 'How long a commit is kept.',
+  'retention.time': 'How long a commit is kept, in the running time of the proxy.',
 
   reclone: "How this node's data is replaced with a copy. See docs/how-to/reclone.md.",
   'reclone.mode': 'With `automatic`, the proxy takes a copy when it cannot catch up. With `off`, only on request.',

@@ -1,3 +1,4 @@
+import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest';
 import { HistorySlot } from '../../src/replication/history/history-slot.ts';
@@ -77,6 +78,32 @@ describe('the note of what a history slot has', () => {
     await advance();
     expect(done).toContain('moved on');
   });
+
+  it.each([
+    { hours: 24, restartsAt: [] },
+    { hours: 24, restartsAt: [10, 20] },
+  ])(
+    'gives up an absent node after $hours hours, with restarts at $restartsAt',
+    async ({ hours, restartsAt }: { hours: number; restartsAt: number[] }) => {
+      const { server, options } = await setUp();
+      vi.mocked(durable.replaceDurably).mockImplementation((path, text) => writeFile(path, text));
+      const retention = { wal: 2 ** 50, time: hours * 3_600_000 };
+      const perHour = 360;
+      let slot = await HistorySlot.open(options);
+      let round = 0;
+      for (; slot.from === 5 && round < 2 * hours * perHour; round++) {
+        if (restartsAt.includes(round / perHour)) {
+          server.now = 0;
+          slot = await HistorySlot.open(options);
+        }
+        server.now += 3_600_000 / perHour;
+        server.position = `${(round + 1).toString(16)}/0`;
+        await slot.advance(() => logIndex(6 + round), options.committed, logIndex(5), retention);
+      }
+      expect(round / perHour).toBeCloseTo(hours, 1);
+      expect(slot.from).toBe(6);
+    },
+  );
 
   it('rests after a step that took long, unless it keeps more than it may', async () => {
     const { done, server, options } = await setUp();

@@ -1,18 +1,9 @@
-import { readFileSync } from 'node:fs';
 import type { ControlClient } from '../../postgres/control-client.ts';
-import { removeDurably, replaceDurably } from '../../runtime/durable-file.ts';
-import { formatLsn, logIndex, parseLsn, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
+import { removeDurably } from '../../runtime/durable-file.ts';
+import { formatLsn, parseLsn, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
 import { findSlot, isUsable } from '../slots/slots.ts';
-
-interface Sample {
-  /** Monotonic milliseconds. */
-  readonly at: number;
-  /** Every COMMIT PREPARED of a higher index was sent after `position` was read. */
-  readonly index: LogIndex;
-  readonly position: Lsn;
-  /** Transactions that were in progress then have lower ids. */
-  readonly nextXid: bigint;
-}
+import { readNote, writeNote } from './history-note.ts';
+import { addSample, type Sample } from './wal-samples.ts';
 
 /** How much is kept for nodes that are away. */
 export interface Retention {
@@ -44,8 +35,8 @@ export interface HistorySlotOptions {
   readonly committed: () => Promise<LogIndex>;
 }
 
-/** Samples that are kept; older ones are thinned out, which only makes the slot advance in larger steps. */
-const MAX_SAMPLES = 1000;
+/** Milliseconds between two recordings of the samples while a node is behind. */
+const RECORD_INTERVAL = 60_000;
 /** Bytes of WAL for which advancing the slot, which decodes them once more, is worth it. */
 const STEP = 16n * 1024n * 1024n;
 /**
@@ -81,6 +72,9 @@ export class HistorySlot {
   #from: LogIndex;
   #confirmed: Lsn;
   #samples: Sample[] = [];
+  /** The samples of the note, until the first new sample shows that the server has their WAL. */
+  #restored: readonly Sample[] = [];
+  #recordedAt = -Infinity;
   /** One look at a time: a new slot waits for what is in progress in the server. */
   #busy = false;
   /** Monotonic milliseconds. */
@@ -105,8 +99,12 @@ export class HistorySlot {
   static async open(options: HistorySlotOptions): Promise<HistorySlot> {
     const { control, name, file, committed } = options;
     const found = await findSlot(control, name);
-    if (isUsable(found))
-      return new HistorySlot(options, name, file, readNote(file) ?? (await committed()), found.confirmed);
+    if (isUsable(found)) {
+      const note = readNote(file);
+      const kept = new HistorySlot(options, name, file, note?.from ?? (await committed()), found.confirmed);
+      kept.#restored = note?.samples ?? [];
+      return kept;
+    }
     const slot = new HistorySlot(options, name, file, 0 as LogIndex, ZERO_LSN);
     await slot.#beginAnew(committed);
     return slot;
@@ -123,10 +121,11 @@ export class HistorySlot {
     const from = await committed();
     const created = await findSlot(this.#control, this.name);
     if (created === undefined) throw new Error(`slot ${this.name} was dropped outside the proxy`);
-    await replaceDurably(this.#file, noteOf(from));
+    await writeNote(this.#file, { from, samples: [] });
     this.#from = from;
     this.#confirmed = created.confirmed;
     this.#samples = [];
+    this.#restored = [];
   }
 
   /** WAL that was durable when this was last looked at. */
@@ -162,7 +161,11 @@ export class HistorySlot {
     this.#busy = true;
     try {
       const found = await findSlot(this.#control, this.name);
-      if (isUsable(found)) return await this.#moveOn(handedOut, needed, retention);
+      if (isUsable(found)) {
+        const surrender = await this.#moveOn(handedOut, needed, retention);
+        if (this.#isRecordingDue(needed)) await this.#record(this.#from, needed);
+        return surrender;
+      }
       await this.#beginAnew(committed);
       return { reason: 'server', needed, from: this.#from };
     } finally {
@@ -175,8 +178,9 @@ export class HistorySlot {
     const oldest = BigInt(rows[0].oldest);
     const nextXid = oldest + BigInt(rows[0].age);
     const newest = { at: performance.now(), index: handedOut(), position: parseLsn(rows[0].position), nextXid };
-    this.#samples.push(newest);
-    if (this.#samples.length > MAX_SAMPLES) this.#samples = this.#samples.filter((_, i) => i % 2 === 1);
+    this.#samples.push(...this.#restored.filter(({ position }) => position <= newest.position));
+    this.#restored = [];
+    addSample(this.#samples, newest);
     const unneeded = this.#samples.filter(({ index }) => index <= needed);
     const wanted = unneeded.findLast((one) => one.nextXid <= oldest || one.at <= newest.at - WAIT_FOR_WRITERS);
     const overdue = this.#overdue(newest, retention);
@@ -185,7 +189,7 @@ export class HistorySlot {
     if (passed === undefined || passed.position - this.#confirmed < STEP) return undefined;
     if (overdue === undefined && newest.at < this.#restsUntil) return undefined;
     // First the note: after a crash between the two it promises too little, never too much.
-    await replaceDurably(this.#file, noteOf(passed.index));
+    await this.#record(passed.index, needed);
     this.#from = passed.index;
     await this.#control.ask('SELECT pg_catalog.pg_replication_slot_advance($1, $2)', [
       this.name,
@@ -198,24 +202,22 @@ export class HistorySlot {
     return isSurrender ? { reason: 'retention', needed, from: passed.index } : undefined;
   }
 
+  #isRecordingDue(needed: LogIndex): boolean {
+    const limit = performance.now() - RECORD_INTERVAL;
+    return this.#recordedAt <= limit && this.#samples.some(({ at, index }) => index > needed && at <= limit);
+  }
+
+  /** The samples that a node still needs are recorded too, so that a restart does not begin `retention.time` again. */
+  async #record(from: LogIndex, needed: LogIndex): Promise<void> {
+    await writeNote(this.#file, { from, samples: this.#samples.filter(({ index }) => index > Math.max(from, needed)) });
+    this.#recordedAt = performance.now();
+  }
+
   /** The newest sample up to which nothing is kept any more. */
   #overdue(newest: Sample, { wal, time }: Retention): Sample | undefined {
     const limit = newest.position - BigInt(wal);
     const old = this.#samples.filter(({ at, position }) => position <= limit || at <= newest.at - time).at(-1);
     // Of what was written before this program began no sample tells: the first one stands for all of it.
     return old ?? (this.#confirmed < limit ? this.#samples.at(0) : undefined);
-  }
-}
-
-const noteOf = (from: LogIndex): string => JSON.stringify({ from });
-
-/** Undefined when there is no note: then only what is committed from now on can be promised. */
-function readNote(file: string): LogIndex | undefined {
-  try {
-    const { from } = (JSON.parse(readFileSync(file, 'utf8')) ?? {}) as { from?: unknown };
-    return Number.isSafeInteger(from) && (from as number) >= 0 ? logIndex(from as number) : undefined;
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT' || error instanceof SyntaxError) return undefined;
-    throw error;
   }
 }

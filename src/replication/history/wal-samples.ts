@@ -1,0 +1,30 @@
+import type { LogIndex, Lsn } from '../../runtime/ids.ts';
+
+/** A position in the WAL to which the history slot can advance. */
+export interface Sample {
+  /** Monotonic milliseconds. */
+  readonly at: number;
+  /** Every COMMIT PREPARED of a higher index was sent after `position` was read. */
+  readonly index: LogIndex;
+  readonly position: Lsn;
+  /** Transactions that were in progress then have lower ids. */
+  readonly nextXid: bigint;
+}
+
+const MAX_SAMPLES = 1000;
+/** The newest samples are all kept, because the slot follows them while no node is away. */
+const RECENT = 200;
+
+/**
+ * Appends a sample. Beyond the limit, it removes the one that leaves the smallest gap in time and in WAL, so that the
+ * others cover the whole history evenly. The oldest sample always stays.
+ */
+export function addSample(samples: Sample[], newest: Sample): void {
+  if (samples.push(newest) <= MAX_SAMPLES) return;
+  const time = Math.max(1, newest.at - samples[0].at);
+  const wal = Math.max(1, Number(newest.position - samples[0].position));
+  const gaps = samples
+    .slice(2, -RECENT)
+    .map(({ at, position }, i) => (at - samples[i].at) / time + Number(position - samples[i].position) / wal);
+  samples.splice(gaps.indexOf(Math.min(...gaps)) + 1, 1);
+}
