@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { Config } from '../config/schema.ts';
 import type { NodeId } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
+import type { Bookmark, Place } from './bookmark.ts';
 import type { Chunk, Range } from './chunk.ts';
 import type { ChunkReader } from './chunk-reader.ts';
 import { compareChunk, type Readings } from './compare-chunk.ts';
@@ -34,6 +35,7 @@ export interface ComparisonOptions {
   readonly peers: () => readonly NodeId[];
   readonly reader: Pick<ChunkReader, 'tables' | 'read'>;
   readonly digests: Pick<PeerDigests, 'ask'>;
+  readonly bookmark: Bookmark;
   readonly log: Logger;
 }
 
@@ -78,33 +80,50 @@ export class Comparison {
   }
 
   async #run(): Promise<never> {
+    const progress = this.#options.bookmark.read() ?? { pausedAt: Date.now() };
+    await this.#waitUntil(() => true);
+    // The differences that were found before a restart are lost, so a whole pass follows the resumed one at once.
+    await ('pausedAt' in progress ? this.#awaitPass(progress.pausedAt) : this.#pass(progress));
     for (;;) {
-      const since = performance.now();
-      await this.#waitUntil(() => performance.now() - since >= this.#options.settings().interval);
-      await this.#pass();
+      this.#last = await this.#pass();
+      await this.#awaitPass(Date.now());
     }
   }
 
-  async #pass(): Promise<void> {
+  async #awaitPass(pausedAt: number): Promise<void> {
+    const { bookmark, settings } = this.#options;
+    const elapsed = Math.max(0, Date.now() - pausedAt);
+    const since = performance.now() - elapsed;
+    await bookmark.write({ pausedAt: Date.now() - elapsed });
+    await this.#waitUntil(() => performance.now() - since >= settings().interval);
+  }
+
+  /** Databases and tables are compared in sorted order, so `from` may name one that has been dropped. */
+  async #pass(from?: Place): Promise<Omit<ComparisonStatus, 'differences'>> {
     const { databases, reader, nameOf } = this.#options;
     const skipped: ComparisonStatus['skipped'][number][] = [];
     const gone = new Set(this.#found.keys());
-    for (const database of databases()) {
+    for (const database of databases().toSorted()) {
+      if (from !== undefined && database < from.database) continue;
+      const start = database === from?.database ? from : { table: null, after: null };
       const skip = (table: string | null, error: unknown): [] => {
         this.#stop.signal.throwIfAborted();
         skipped.push({ database: nameOf(database), object: objectOf(table), reason: (error as Error).message });
         return [];
       };
-      for (const table of [null, ...(await reader.tables(database).catch((error: unknown) => skip(null, error)))]) {
+      const tables: string[] = await reader.tables(database).catch((error: unknown) => skip(null, error));
+      for (const table of [null, ...tables.toSorted()]) {
+        if ((table ?? '') < (start.table ?? '')) continue;
+        const after = table === start.table ? start.after : null;
         const key = JSON.stringify([database, table]);
         gone.delete(key);
-        await this.#compare(key, { database, table, after: null, through: null }).catch((error: unknown) =>
+        await this.#compare(key, { database, table, after, through: null }).catch((error: unknown) =>
           skip(table, error),
         );
       }
     }
     for (const key of gone) this.#found.delete(key);
-    this.#last = { skipped: skipped.slice(0, MOST_SHOWN), completedAt: new Date().toISOString() };
+    return { skipped: skipped.slice(0, MOST_SHOWN), completedAt: new Date().toISOString() };
   }
 
   /** A difference is shown at once, and forgotten only when all of the table has been compared with that node again. */
@@ -112,9 +131,10 @@ export class Comparison {
     const known = this.#found.get(key) ?? [];
     const found: Difference[] = [];
     const compared = new Set<number>(this.#options.peers());
-    let after: Range['after'] = null;
+    let after: Range['after'] = whole.after;
     do {
       await this.#pause();
+      await this.#options.bookmark.write({ database: whole.database, table: whole.table, after });
       const chunk = await this.#readNext({ ...whole, after });
       if (chunk === null) return;
       const range = { ...whole, after, through: chunk.through };

@@ -1,5 +1,6 @@
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
 import { COMPARISON_SINCE } from '../commit/core/protocol-version.ts';
+import { Bookmark } from '../comparison/bookmark.ts';
 import { ChunkReader } from '../comparison/chunk-reader.ts';
 import { Comparison } from '../comparison/comparison.ts';
 import { PeerDigests } from '../comparison/peer-digests.ts';
@@ -30,6 +31,7 @@ export function createComparison(
     digests,
     nameOf,
     log,
+    bookmark: new Bookmark(config.dataDir, log),
     settings: () => config.comparison,
     databases: () => replica.databases,
     peers: () => {

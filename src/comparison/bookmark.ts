@@ -1,0 +1,48 @@
+import { join } from 'node:path';
+import { z } from 'zod';
+import { replaceDurably } from '../runtime/durable-file.ts';
+import type { Logger } from '../runtime/log.ts';
+import { readNoted } from '../runtime/noted.ts';
+import type { Range } from './chunk.ts';
+
+/** The start of a chunk. */
+export type Place = Omit<Range, 'through'>;
+
+/** Either the chunk that a pass has reached, or when the pause before a pass began, in milliseconds since 1970. */
+export type Progress = Place | { readonly pausedAt: number };
+
+const PROGRESS: z.ZodType<Progress> = z.union([
+  z.object({ database: z.string(), table: z.string().nullable(), after: z.array(z.string()).nullable() }),
+  z.object({ pausedAt: z.number() }),
+]);
+
+/** Keeps the progress of the comparison in `data_dir`. The comparison goes on if the file cannot be used. */
+export class Bookmark {
+  readonly #file: string;
+  readonly #log: Logger;
+  #isFailing = false;
+
+  constructor(directory: string, log: Logger) {
+    this.#file = join(directory, 'comparison.json');
+    this.#log = log;
+  }
+
+  read(): Progress | undefined {
+    try {
+      return readNoted(this.#file, PROGRESS);
+    } catch (error) {
+      this.#log.warn({ err: error }, `could not read ${this.#file}, so the comparison begins at the first table`);
+      return undefined;
+    }
+  }
+
+  async write(progress: Progress): Promise<void> {
+    try {
+      await replaceDurably(this.#file, JSON.stringify(progress));
+      this.#isFailing = false;
+    } catch (error) {
+      if (!this.#isFailing) this.#log.warn({ err: error }, `could not write ${this.#file}`);
+      this.#isFailing = true;
+    }
+  }
+}
