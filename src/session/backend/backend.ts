@@ -41,6 +41,8 @@ export class Backend<Socket extends BackendControl = BackendControl> {
   key: CancelKey | undefined;
   /** The OID of multimaster.probe(), once the first probe has returned it. */
   probeOid: number | undefined;
+  /** A text has set a timeout with SET LOCAL. This stays true, because the text may be a prepared statement. */
+  usesLocalTimeouts = false;
   /** Set if a cursor WITH HOLD was ever declared, or a statement prepared that declares one. */
   holdsCursors: HoldableCursors | undefined;
   /** True if LISTEN or UNLISTEN was ever run. */

@@ -59,7 +59,7 @@ function refuse(context: Context, style: Style, refusal: PgError): Procedure<Com
 function* commitWrite(context: Context, style: Style, written: Written): Procedure<CommitError> {
   const features = usesFeatures(context, written) ? yield* readyFeatures(context, style, written) : NO_FEATURES;
   if (Buffer.isBuffer(features)) return yield* abortWith(context, style, features);
-  const timeout = waitsForTables(context) ? yield* readTimeout(context, style) : undefined;
+  const timeout = readsTimeoutEarly(context) ? yield* readTimeout(context, style) : undefined;
   if (context.aborted !== undefined) return yield* abortWith(context, style, takeAbort(context));
   const { held, listening } = features;
   const { commits, database, locksSince } = context;
@@ -191,14 +191,14 @@ function* probeAgain(
   return failure;
 }
 
-/** True if the replay is likely to lock tables, so that the timeouts are read while SET LOCAL still applies. */
-const waitsForTables = ({ transaction, gate }: Context): boolean =>
-  transaction.isLeased && transaction.stands && gate === undefined;
+/** PREPARE ends SET LOCAL. So the timeouts are read before it if the session uses that, or the replay locks tables. */
+const readsTimeoutEarly = ({ transaction, gate, backend }: Context): boolean =>
+  (backend.usesLocalTimeouts || (transaction.isLeased && transaction.stands)) && gate === undefined;
 
 /** The replay waits for a table lock. Whatever would end that wait on one server rolls the transaction back. */
 function* awaitReplay(context: Context, style: Style, pending: PendingCommit, isOver: () => boolean): Procedure {
   if (context.backend.isLost) return;
-  const timeout = waitsForTables(context) ? undefined : yield* readTimeout(context, style);
+  const timeout = readsTimeoutEarly(context) ? undefined : yield* readTimeout(context, style);
   if (timeout !== undefined) pending.interrupt(timeout.error, timeout.after);
   const error = yield* waitActively(context, {
     style,

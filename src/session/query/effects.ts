@@ -4,6 +4,7 @@ import type { StatementKind } from '../../sql/kinds.ts';
 import type { Context } from '../context.ts';
 import type { Classification, Classified } from './classify.ts';
 import { noteModes } from '../features/lease.ts';
+import { setsLocalTimeout } from '../features/timeouts.ts';
 
 const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 
@@ -11,6 +12,7 @@ const EXPORTS_SNAPSHOT = new Needle('pg_export_snapshot(');
 export function recordText(context: Context, query: Classification, bytes: Buffer, start: number, end: number): void {
   if (context.link.status === 'T' && EXPORTS_SNAPSHOT.find(bytes, start, end) >= 0)
     context.transaction.mustBeHeld = true;
+  context.backend.usesLocalTimeouts ||= setsLocalTimeout(bytes, start, end);
   context.backend.noteCursors(query.holdsCursor);
 }
 
