@@ -5,6 +5,7 @@ import { text } from 'node:stream/consumers';
 import pino from 'pino';
 import { describe, expect, it, onTestFinished } from 'vitest';
 import { createListener, type Listener } from '../../../src/session/frontend/listener.ts';
+import { NOTHING_KNOWN, type SafetyNames } from '../../../src/sql/names.ts';
 import { readyForQuery } from '../../../src/wire/backend-messages.ts';
 import { startupMessage } from '../../../src/wire/startup-packet.ts';
 import { send } from '../../postgres/session-raw.ts';
@@ -15,7 +16,12 @@ const HOST = '127.0.0.1';
 const PROTOCOL_3_0 = 196_608;
 const STARTUP = startupMessage(PROTOCOL_3_0, new Map([['user', 'app']]));
 
-function listenerFor(serverPort: number, bench: Bench, lines: unknown[]): Listener {
+function listenerFor(
+  serverPort: number,
+  bench: Bench,
+  lines: unknown[],
+  safety: (database: string) => SafetyNames = () => bench.names,
+): Listener {
   const { commits, ddl, locks } = bench.options;
   return createListener({
     listen: { host: HOST, port: 0 },
@@ -26,7 +32,7 @@ function listenerFor(serverPort: number, bench: Bench, lines: unknown[]): Listen
     ddl,
     locks,
     registry: { add: () => undefined, remove: () => undefined },
-    safety: () => bench.names,
+    safety,
     log: pino({}, { write: (line) => void lines.push(JSON.parse(line)) }),
   });
 }
@@ -61,6 +67,26 @@ async function openSession(): Promise<{ bench: Bench; client: Socket; backend: S
   await answered;
   return { bench, client, backend, logged: once(client, 'close').then(() => lines) };
 }
+
+it('keeps the classifiers of existing databases only', async () => {
+  const bench = new Bench();
+  const server = createServer((socket) => socket.once('data', () => socket.end())).listen(0, HOST);
+  await once(server, 'listening');
+  const checked: string[] = [];
+  const listener = listenerFor((server.address() as AddressInfo).port, bench, [], (database) => {
+    checked.push(database);
+    return database === 'kept' ? { ...bench.names } : NOTHING_KNOWN;
+  });
+  const port = await listener.start();
+  onTestFinished(() => listener.stop(0).then(() => void server.close()));
+  for (const database of ['kept', 'first', 'second', 'third']) {
+    checked.length = 0;
+    const client = connect(port, HOST);
+    client.write(startupMessage(PROTOCOL_3_0, new Map([['user', database]])));
+    await text(client);
+  }
+  expect(checked.filter((database) => database !== 'third')).toEqual(['kept', 'second']);
+});
 
 describe('a listener that stops', () => {
   it("answers 57P03 to the clients in the kernel's queue, so that libpq tries its next host", async () => {
