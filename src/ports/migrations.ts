@@ -18,7 +18,10 @@ export interface Migration extends Pick<ForeseenLocks, 'locks' | 'when'> {
 /** A lock on an existing relation, whose name is qualified and quoted. */
 export type RelationLock = readonly [relation: string, mode: StrongMode];
 
-/** A client's transaction that holds a conflicting lock. */
+/** As in pg_blocking_pids(), the process ID that stands for a prepared transaction. */
+export const PREPARED_PID = 0;
+
+/** A transaction that holds a conflicting lock. */
 export interface TableUser {
   readonly pid: number;
   /** Its virtual transaction ID. */

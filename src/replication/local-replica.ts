@@ -367,7 +367,7 @@ export class LocalReplica {
 
   async tableUsers(database: string, locks: readonly RelationLock[]): Promise<TableUser[]> {
     const { lockQueries } = await this.#connected(database);
-    return await lockQueries.tableUsers(locks, (pid) => this.#options.victim(pid)?.isClient === true);
+    return await lockQueries.tableUsers(locks, (pid) => this.#options.victim(pid));
   }
 
   async #connected(database: string): Promise<DatabaseReplica> {

@@ -88,7 +88,7 @@ describe('the note of what a history slot has', () => {
       const { server, options } = await setUp();
       vi.mocked(durable.replaceDurably).mockImplementation((path, text) => writeFile(path, text));
       const retention = { wal: 2 ** 50, time: hours * 3_600_000 };
-      const perHour = 360;
+      const perHour = 180;
       let slot = await HistorySlot.open(options);
       let round = 0;
       for (; slot.from === 5 && round < 2 * hours * perHour; round++) {

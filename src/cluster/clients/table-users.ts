@@ -16,7 +16,7 @@ export interface TableUsersOptions {
   readonly log: Logger;
 }
 
-/** Asks all members which of their clients use some tables, and answers such questions. */
+/** Asks all members which of their transactions use some tables, and answers such questions. */
 export class TableUsers {
   readonly #options: TableUsersOptions;
   readonly #waitsInProxy: (pid: number) => boolean;

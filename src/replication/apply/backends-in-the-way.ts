@@ -31,9 +31,7 @@ export class BackendsInTheWay {
       : victim.abort(new PgError(sqlstate, message, { detail, hint }));
   }
 
-  /**
-   * Somebody connected to PostgreSQL behind the proxy's back holds a lock that a committed or older transaction needs.
-   */
+  /** A process that serves no session of the proxy can only be made to release its locks by terminating it. */
   async #terminate(pid: number, error: ErrorReport): Promise<boolean> {
     const { databases, log } = this.#options;
     for (const database of databases()) {

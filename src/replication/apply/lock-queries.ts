@@ -1,11 +1,12 @@
+import type { ConflictVictim } from '../../ports/conflicts.ts';
 import type { Migration, RelationLock, TableUser } from '../../ports/migrations.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { Gid } from '../../runtime/ids.ts';
-import { APPLICATION_NAME } from '../commit/origins.ts';
 import { readDecoderBlockers, type DecoderBlocker } from '../decode/decoder-blockers.ts';
 import type { ApplyPool } from './apply-pool.ts';
 import { BackendsAtWork } from './at-work.ts';
 import { findBlockers, readAllWaits, type Blocked } from './blockers.ts';
+import { PROCESS_KIND, readProcessKinds, type ProcessKind } from './process-kinds.ts';
 import { findUsers, resolveLocks, type ResolvedLocks } from './table-users.ts';
 
 type Replaying = Pick<ApplyPool, 'runningSince' | 'gidOf'>;
@@ -47,12 +48,19 @@ export class LockQueries {
     return readAllWaits(this.#client);
   }
 
+  processKinds(pids: readonly number[]): Promise<ReadonlyMap<number, ProcessKind>> {
+    return readProcessKinds(this.#client, pids);
+  }
+
   resolveLocks(migration: Migration): Promise<ResolvedLocks> {
     return resolveLocks(this.#client, migration);
   }
 
-  tableUsers(locks: readonly RelationLock[], isClient: (pid: number) => boolean): Promise<TableUser[]> {
-    return findUsers(this.#client, locks, isClient);
+  tableUsers(
+    locks: readonly RelationLock[],
+    sessionOf: (pid: number) => ConflictVictim | undefined,
+  ): Promise<TableUser[]> {
+    return findUsers(this.#client, locks, sessionOf);
   }
 
   /** Covers the decoders of all databases. */
@@ -63,9 +71,8 @@ export class LockQueries {
   /** Terminates a backend that blocks a replay, unless it is one of the proxy's own connections. */
   async terminateBackend(pid: number): Promise<boolean> {
     const { rowCount } = await this.#client.ask(
-      `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity
-       WHERE pid = $1 AND backend_type = 'client backend'
-         AND (application_name NOT LIKE '${APPLICATION_NAME} %' OR application_name = '${APPLICATION_NAME} verify')`,
+      `SELECT pg_catalog.pg_terminate_backend(pid) FROM pg_catalog.pg_stat_activity a
+       WHERE pid = $1 AND ${PROCESS_KIND} <> 'proxy'`,
       [pid],
     );
     return rowCount === 1;

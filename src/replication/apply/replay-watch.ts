@@ -3,10 +3,12 @@ import { isLeased } from '../../commit/seniority.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConflictVictim } from '../../ports/conflicts.ts';
+import { PREPARED_PID } from '../../ports/migrations.ts';
 import type { ReplicaEvents } from '../events.ts';
 import type { Blocked } from './blockers.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
 import type { WantedTable } from './hot-rows.ts';
+import type { ProcessKind } from './process-kinds.ts';
 
 export interface ReplayWatchOptions {
   /** Milliseconds after which a replay that isn't done is looked at for what it waits for. */
@@ -30,6 +32,10 @@ const LONG = 1000;
 const PATIENCE_AT_WORK = 50;
 /** Looks in a row that find nobody in the way, after which a replay is left alone twice as long. */
 const IN_VAIN = 8;
+/** Milliseconds between two warnings about directly prepared transactions. */
+const WARNING_INTERVAL = 60_000;
+
+type Kinds = ReadonlyMap<number, ProcessKind>;
 
 interface Patience {
   readonly holder: string;
@@ -45,6 +51,7 @@ export class ReplayWatch {
   readonly #patience = new Map<Gid, Patience>();
   #lookedAtWork = 0;
   #inVain = 0;
+  #warnedAt = -Infinity;
   #stopped = false;
 
   constructor(options: ReplayWatchOptions) {
@@ -90,11 +97,13 @@ export class ReplayWatch {
         this.#inVain += 1;
         const before = new Map(due.map((gid) => [gid, this.#patience.get(gid)]));
         for (const gid of due) this.#wait(gid, '', before.get(gid), PATIENCE_AT_WORK);
-        for (const { gid, blocked: found } of await blocked) {
+        const waits = await blocked;
+        const kinds = await this.#kindsOf(waits, database);
+        for (const { gid, blocked: found } of waits) {
           const { holder } = found;
           this.#inVain = 0;
           if (found.wanted !== undefined) this.#options.wanted(database.key, found.wanted);
-          this.#report(gid, found, database);
+          this.#report(gid, { ...found, holder: this.#holderOf(found) }, database, kinds);
           this.#wait(gid, holder.type === 'prepared' ? holder.gid : String(holder.pid), before.get(gid), MAX_PATIENCE);
         }
       }
@@ -130,14 +139,33 @@ export class ReplayWatch {
     }
   }
 
+  /** Classifies the blockers that are neither sessions nor replays. Usually there is none, and no query is sent. */
+  #kindsOf(waits: readonly { blocked: Blocked }[], { pool, lockQueries }: DatabaseReplica): Promise<Kinds> {
+    const pids = waits.flatMap(({ blocked: { holder, between } }) =>
+      holder.type === 'backend' ? [...between, holder.pid] : between,
+    );
+    return lockQueries.processKinds(pids.filter((pid) => (this.#options.victim(pid) ?? pool.gidOf(pid)) === undefined));
+  }
+
+  /** The cluster cannot end a directly prepared transaction, so that counts as a process of the server. */
+  #holderOf({ holder, table }: Blocked): Blocked['holder'] {
+    if (holder.type === 'backend' || parseGid(holder.gid) !== undefined) return holder;
+    if (performance.now() - this.#warnedAt >= WARNING_INTERVAL) {
+      this.#warnedAt = performance.now();
+      this.#options.log.warn({ gid: holder.gid, table }, 'a replay waits for a directly prepared transaction');
+    }
+    return { type: 'backend', pid: PREPARED_PID };
+  }
+
   /** True if the replay waits for this backend's table lock. Without the lease, it loses against one that has it. */
-  #awaits(gid: Gid, pid: number): boolean {
+  #awaits(gid: Gid, pid: number, kinds: Kinds): boolean {
     const { victim, mayBeAwaited } = this.#options;
+    if (isOfServer(pid, kinds) || kinds.get(pid) === 'direct') return true;
     if (!mayBeAwaited(pid)) return false;
     return isLeased(gid, Date.now()) || (victim(pid)?.usesLease === true && victim(pid)?.precedence === undefined);
   }
 
-  #report(gid: Gid, { holder, between, table, isTableLock }: Blocked, database: DatabaseReplica): void {
+  #report(gid: Gid, { holder, between, table, isTableLock }: Blocked, database: DatabaseReplica, kinds: Kinds): void {
     const { events, victim } = this.#options;
     const other =
       holder.type === 'prepared' ? (holder.gid as Gid) : (database.pool.gidOf(holder.pid) ?? victim(holder.pid)?.held);
@@ -151,7 +179,7 @@ export class ReplayWatch {
     }
     // As on one server, a schema statement waits for those who use its table.
     const users = pids.filter((pid) => database.pool.gidOf(pid) === undefined);
-    if (isTableLock && users.length > 0 && users.every((pid) => this.#awaits(gid, pid))) {
+    if (isTableLock && users.length > 0 && users.every((pid) => this.#awaits(gid, pid, kinds))) {
       database.pool.noteWaiting(gid);
       for (const pid of users) events.blocked(gid, { type: 'backend', pid, isAwaited: true }, table);
       if (other !== undefined) events.blocked(gid, { type: 'transaction', gid: other, between: [] }, table);
@@ -162,17 +190,25 @@ export class ReplayWatch {
       if (precedence !== undefined && isOlder(precedence, gid))
         return events.blocked(gid, { type: 'backend', pid, precedence }, table);
     }
+    // A process of the server cannot retry as a client does, so only a committed transaction ends it.
+    const meet = (pid: number): void => {
+      const isAwaited = isOfServer(pid, kinds);
+      if (isAwaited) database.pool.noteWaiting(gid);
+      events.blocked(gid, { type: 'backend', pid, isAwaited }, table);
+    };
     const clients = between.filter((pid) => database.pool.gidOf(pid) === undefined);
     if (other === undefined) {
-      if (holder.type === 'backend') events.blocked(gid, { type: 'backend', pid: holder.pid }, table);
+      if (holder.type === 'backend') meet(holder.pid);
     } else {
       events.blocked(gid, { type: 'transaction', gid: other, between: clients }, table);
       if (!isOlder(gid, other)) return;
     }
     // Whoever queues before the replay would get the row next and have to give way then.
-    for (const pid of clients) events.blocked(gid, { type: 'backend', pid }, table);
+    for (const pid of clients) meet(pid);
   }
 }
+
+const isOfServer = (pid: number, kinds: Kinds): boolean => pid === PREPARED_PID || kinds.get(pid) === 'server';
 
 function isOlder(gid: Gid, other: Gid): boolean {
   const [a, b] = [parseGid(gid), parseGid(other)];

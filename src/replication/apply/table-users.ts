@@ -1,7 +1,8 @@
-import type { Migration, RelationLock, TableUser } from '../../ports/migrations.ts';
+import type { ConflictVictim } from '../../ports/conflicts.ts';
+import { PREPARED_PID, type Migration, type RelationLock, type TableUser } from '../../ports/migrations.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { StrongMode } from '../../sql/lock-modes.ts';
-import { APPLICATION_NAME } from '../commit/origins.ts';
+import { PROCESS_KIND, type ProcessKind } from './process-kinds.ts';
 
 /** The locks of a migration, with the names resolved. */
 export interface ResolvedLocks {
@@ -62,16 +63,27 @@ WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND n.nspname NOT LIKE 'pg\\_%' AND
     AND h.mode IN ('AccessExclusiveLock', pg_catalog.replace(pg_catalog.initcap(l.mode), ' ', '') || 'Lock'))
 GROUP BY n.nspname, c.relname, c.relkind, l.mode ORDER BY pg_catalog.min(l.place)`;
 
-/** The conditions on the modes are the table "Conflicting Lock Modes" of PostgreSQL's manual. */
+/**
+ * The conditions on the modes are the table "Conflicting Lock Modes" of PostgreSQL's manual. A leader stands for its
+ * parallel workers. Ordinary autovacuum is left out, because PostgreSQL cancels it only for a waiter in the lock queue.
+ */
 const USERS = `
-SELECT DISTINCT ON (l.pid) l.pid, l.virtualtransaction AS transaction, w.relation,
-  coalesce(1000 * pg_catalog.date_part('epoch', pg_catalog.clock_timestamp() - a.xact_start), 0) AS age,
+WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks WHERE granted)
+SELECT DISTINCT ON (l.pid, l.virtualtransaction) coalesce(l.pid, ${PREPARED_PID}) AS pid,
+  l.virtualtransaction AS transaction, w.relation,
+  coalesce(1000 * pg_catalog.date_part('epoch', pg_catalog.clock_timestamp() - coalesce(a.xact_start, p.prepared)), 0)
+    AS age,
   a.wait_event_type IS NOT DISTINCT FROM 'Lock' AS "isWaiting",
-  a.application_name = '${APPLICATION_NAME} verify' AS verifies
+  ${PROCESS_KIND} AS kind
 FROM ROWS FROM (pg_catalog.unnest($1::text[]), pg_catalog.unnest($2::text[])) w (relation, mode)
-JOIN pg_catalog.pg_locks l ON l.relation = pg_catalog.to_regclass(w.relation) AND l.locktype = 'relation' AND l.granted
-JOIN pg_catalog.pg_stat_get_activity(NULL) a ON a.pid = l.pid
+JOIN locks l ON l.relation = pg_catalog.to_regclass(w.relation) AND l.locktype = 'relation'
+LEFT JOIN pg_catalog.pg_stat_get_activity(NULL) a ON a.pid = l.pid
+LEFT JOIN (locks x JOIN pg_catalog.pg_prepared_xact() p ON p.transaction = x.transactionid)
+  ON l.pid IS NULL AND x.virtualtransaction = l.virtualtransaction
 WHERE l.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database())
+  AND CASE WHEN l.pid IS NULL THEN p.gid NOT LIKE 'pgmm:%'
+    WHEN a.backend_type = 'autovacuum worker' THEN a.query LIKE '%(to prevent wraparound)'
+    ELSE a.backend_type <> 'parallel worker' END
   AND CASE l.mode
     WHEN 'SIReadLock' THEN false
     WHEN 'AccessShareLock' THEN w.mode = 'ACCESS EXCLUSIVE'
@@ -100,17 +112,21 @@ export async function resolveLocks(client: ControlClient, migration: Migration):
   };
 }
 
-/** Returns the clients whose locks conflict with these, and the sessions of `pgmm verify`, which a replay would end. */
+/** Returns the transactions whose locks conflict with these, except the proxy's own. */
 export async function findUsers(
   client: ControlClient,
   locks: readonly RelationLock[],
-  isClient: (pid: number) => boolean,
+  sessionOf: (pid: number) => ConflictVictim | undefined,
 ): Promise<TableUser[]> {
   const values = [locks.map(([relation]) => relation), locks.map(([, mode]) => mode)];
-  const { rows } = await client.ask<TableUser & { verifies: boolean }>({
+  const { rows } = await client.ask<TableUser & { kind: ProcessKind }>({
     name: 'pgmm_table_users',
     text: USERS,
     values,
   });
-  return rows.flatMap(({ verifies, ...user }) => (verifies || isClient(user.pid) ? [user] : []));
+  return rows.flatMap(({ kind, ...user }) => {
+    const session = sessionOf(user.pid);
+    const counts = session === undefined ? kind !== 'proxy' : session.isClient === true;
+    return counts ? [user] : [];
+  });
 }

@@ -1,3 +1,4 @@
+import { PREPARED_PID } from '../../ports/migrations.ts';
 import type { Migration, Migrations, MigrationStep, NodeUser, RelationLock } from '../../ports/migrations.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { DDL, type StatementKind } from '../../sql/kinds.ts';
@@ -145,7 +146,8 @@ const inAscii = (relation: string): string =>
 /** `error` is that of the session's timeout, or undefined for NOWAIT. */
 function timedOut({ relation, pid, node }: NodeUser, error: PgError | undefined): PgError {
   const name = relation.replace(/^(?:(?:"[^"]*")+|[^.]*)\."?|"$/g, '').replaceAll('""', '"');
-  const detail = `Process ${pid} on node ${node} holds a lock on ${relation}.`;
+  const holder = pid === PREPARED_PID ? 'A prepared transaction' : `Process ${pid}`;
+  const detail = `${holder} on node ${node} holds a lock on ${relation}.`;
   return new PgError(error?.sqlstate ?? '55P03', error?.message ?? `could not obtain lock on relation "${name}"`, {
     detail,
   });

@@ -60,7 +60,7 @@ export class ServedClients {
     return this.#backends.has(pid);
   }
 
-  /** The worker is gone. A backend that still runs a statement is ended like any stranger's, if it is in the way. */
+  /** The worker is gone. A backend that still runs a statement counts as a direct session. */
   settle(): void {
     this.#isGone = true;
     for (const pid of this.#backends) this.#ports.registry.remove(pid);

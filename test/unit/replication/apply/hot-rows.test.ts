@@ -75,6 +75,7 @@ it('a replay that is known to lose is not begun, once PostgreSQL has shown a con
     },
     lockQueries: {
       blocked: () => Promise.resolve([{ gid: begun[0], blocked }]),
+      processKinds: () => Promise.resolve(new Map()),
       atWork: () => Promise.resolve([]),
     },
   };
