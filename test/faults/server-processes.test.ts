@@ -133,7 +133,7 @@ describe('a lock on another node that no client of the proxy holds', () => {
       expect(await endOf(client.query(update))).toBe('55P03');
     }
     for (const limit of ['SET LOCAL lock_timeout = 300', `SELECT set_config('lock_timeout', '300', true)`])
-      expect(await endOf(c.batch(1, 'BEGIN', limit, update, 'COMMIT'))).toBe('55P03');
+      await expect(c.batch(1, 'BEGIN', limit, update, 'COMMIT')).rejects.toMatchObject({ sqlstate: '55P03' });
     const written = endOf(c.on(1, update));
     await finds(`SELECT FROM pg_locks WHERE NOT granted`);
     for (const node of [2, 3]) await c.on(node, 'INSERT INTO other VALUES (1)');

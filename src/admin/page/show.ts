@@ -114,7 +114,8 @@ function doubt({ inDoubt, inDoubtCounts }) {
 /** A witness has no clients, and so no list. */
 function conflicts(s) {
   return (s.conflicts || []).slice(0, MOST).map(({ database, table, count, last }) =>
-    [table + ' in ' + database, 'clients of this node lost ' + plural(count, 'conflict') + ', the last at ' + time(last)]);
+    [table + ' in ' + database,
+      'clients of this node lost ' + plural(count, 'conflict') + ', the last at ' + time(last)]);
 }
 
 const EVENTS = {

@@ -13,7 +13,8 @@ export const PROCESS_KIND = `CASE
   WHEN a.application_name LIKE '${APPLICATION_NAME} %' THEN 'proxy'
   WHEN a.backend_type = 'client backend' THEN 'direct' ELSE 'server' END`;
 
-const KINDS = `SELECT a.pid, ${PROCESS_KIND} AS kind FROM pg_catalog.pg_stat_get_activity(NULL) a WHERE a.pid = ANY ($1)`;
+const KINDS = `
+SELECT a.pid, ${PROCESS_KIND} AS kind FROM pg_catalog.pg_stat_get_activity(NULL) a WHERE a.pid = ANY ($1)`;
 
 export async function readProcessKinds(
   client: ControlClient,
