@@ -50,7 +50,12 @@ async function unlessStuck<Result>(step: Promise<Result>): Promise<Result> {
   return await Promise.race([step, limit]);
 }
 
-const servers = await LivedInCluster.start({ postgresBin, main, settings: { raft: SMALL_LOG, session: { workers } } });
+const servers = await LivedInCluster.start({
+  postgresBin,
+  main,
+  settings: { raft: SMALL_LOG, session: { workers } },
+  env: { PGMM_TEST_PRELOAD: new URL('report-heap.mjs', import.meta.url).href },
+});
 const { cluster } = servers;
 const [{ version }] = await queryOnce<{ version: string }>(
   cluster.node(1).postgresUri,

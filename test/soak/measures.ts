@@ -23,9 +23,11 @@ interface Measure extends Series {
 }
 
 const MB = 2 ** 20;
-const RETAINED_WAL = 'SELECT pg_current_wal_lsn() - min(restart_lsn) AS bytes FROM pg_replication_slots';
-const OWN_TABLES = `SELECT sum(pg_total_relation_size(oid)) AS bytes FROM pg_class
-  WHERE relnamespace = 'multimaster'::regnamespace AND relkind = 'r'`;
+const RETAINED_WAL = `SELECT (pg_current_wal_lsn() - min(restart_lsn)) / ${MB} AS value FROM pg_replication_slots`;
+const OF_OWN_TABLES = `FROM pg_class WHERE relnamespace = 'multimaster'::regnamespace AND relkind = 'r'`;
+const OWN_TABLES = `SELECT sum(pg_total_relation_size(oid)) / ${MB} AS value ${OF_OWN_TABLES}`;
+const OWN_ROWS = `SELECT sum(substring(query_to_xml('SELECT count(*) FROM ' || oid::regclass, false, true, '')::text,
+    '<count>([0-9]+)')::int) AS value ${OF_OWN_TABLES}`;
 
 const sum = (values: readonly number[]): number => values.reduce((a, b) => a + b, 0);
 const residentMb = (pid: number): number =>
@@ -50,16 +52,21 @@ export class Measures {
     };
     const ofServer = (sql: string, databases: readonly string[]) => async (node: number) => {
       const uris = databases.map((database) => inDatabase(cluster.node(node).postgresUri, database));
-      const rows = await Promise.all(uris.map((uri) => queryOnce<{ bytes: string }>(uri, sql)));
-      return sum(rows.map(([{ bytes }]) => Number(bytes))) / MB;
+      const rows = await Promise.all(uris.map((uri) => queryOnce<{ value: string }>(uri, sql)));
+      return sum(rows.map(([{ value }]) => Number(value)));
     };
-    const dataDir = (node: number): number => directoryMb(new PlaygroundDirectory(cluster.dir).node(node).proxyData);
+    const files = new PlaygroundDirectory(cluster.dir);
+    const dataDir = (node: number): number => directoryMb(files.node(node).proxyData);
+    const heap = (node: number): number => Number(readFileSync(join(files.node(node).dir, 'heap-bytes'), 'utf8')) / MB;
+    const lasting = [cluster.database, BUSY_DATABASE];
     this.series = [
       { title: 'Resident memory of the proxy, MB', noise: 10, read: ofProxy(residentMb) },
+      { title: 'Heap after garbage collection, MB', noise: 2, read: heap },
       { title: 'File descriptors of the proxy', noise: 3, read: ofProxy(descriptors) },
       { title: 'Size of data_dir, MB', noise: 0.5, read: dataDir },
+      { title: 'Tables of the proxy, MB', noise: 0.1, read: ofServer(OWN_TABLES, lasting) },
+      { title: 'Rows in the tables of the proxy', noise: 10, read: ofServer(OWN_ROWS, lasting) },
       { title: 'WAL retained by slots, MB', noise: 32, read: ofServer(RETAINED_WAL, [cluster.database]) },
-      { title: 'Tables of the proxy, MB', noise: 0.1, read: ofServer(OWN_TABLES, [cluster.database, BUSY_DATABASE]) },
       {
         title: 'Median latency of a small write, ms',
         isLogarithmic: true,

@@ -14,7 +14,7 @@ import { Tenant } from './tenant.ts';
 
 const LEVELS: readonly Level[] = ['READ COMMITTED', 'REPEATABLE READ', 'READ COMMITTED', 'SERIALIZABLE'];
 const PAUSE_MS = 800;
-const SAMPLES_PER_ROUND = 6;
+const SAMPLES_PER_ROUND = 9;
 const SAMPLE_INTERVAL_MS = 5000;
 const ROUNDS_WITHOUT_REPETITION = 10;
 const HEAL_TIMEOUT_MS = 180_000;
@@ -79,15 +79,22 @@ export class Soak {
     this.#record('busy database', this.#servers.busy.sessions);
   }
 
-  async #operate(tenant: Tenant, fault: Fault): Promise<void> {
+  async #replaceTenant(tenant: Tenant): Promise<void> {
     await this.#tenant?.drop(this.#rng.pick(NODES));
     await tenant.create(this.#rng.pick(NODES));
     this.#tenant = tenant;
     this.#record('tenant', await tenant.write());
+  }
+
+  async #sample(): Promise<void> {
     for (let i = 0; i < SAMPLES_PER_ROUND; i++) {
       await sleep(SAMPLE_INTERVAL_MS);
       await this.measures.sample(this.minute);
     }
+  }
+
+  async #operate(tenant: Tenant, fault: Fault): Promise<void> {
+    await Promise.all([this.#replaceTenant(tenant), this.#sample()]);
     this.faultMinutes.push(this.minute);
     await fault.begin();
     const writing = tenant.write();
