@@ -34,6 +34,28 @@ export const CASES: Readonly<Record<string, readonly (string | Request)[]>> = {
     'INSERT INTO p VALUES (1, 2); INSERT INTO p VALUES (2, 1); COMMIT',
     'TABLE p',
   ],
+  ...Object.fromEntries(
+    ['DROP', 'DELETE ROWS'].flatMap((action) =>
+      Object.entries({
+        'a cursor': 'DECLARE c CURSOR FOR TABLE x; COMMIT',
+        'a cursor and a write': `DECLARE c CURSOR FOR TABLE x; ${COPY_X}; COMMIT`,
+        'a cursor WITH HOLD': 'DECLARE c CURSOR WITH HOLD FOR TABLE x; COMMIT; FETCH c',
+        "a function's cursor": 'DO $$DECLARE c refcursor; BEGIN OPEN c FOR TABLE x; END$$; COMMIT AND CHAIN',
+        'a cursor in an unprepared write': `${TRUE_TEMPORARY}; DECLARE c CURSOR FOR TABLE x; ${COPY_X}; COMMIT`,
+        'SET TRANSACTION READ ONLY': `${COPY_X}; SET TRANSACTION READ ONLY; COMMIT`,
+      }).map(([name, end]): [string, string[]] => [
+        `ON COMMIT ${action} beside ${name}`,
+        [`BEGIN; CREATE TEMP TABLE x ON COMMIT ${action} AS SELECT 1 AS i`, end, 'TABLE x', 'ROLLBACK'],
+      ]),
+    ),
+  ),
+  'ON COMMIT DELETE ROWS in a READ ONLY transaction': [
+    'CREATE TEMP TABLE x (i int) ON COMMIT DELETE ROWS',
+    'BEGIN; INSERT INTO x VALUES (1); ROLLBACK',
+    'BEGIN READ ONLY; TABLE x; COMMIT',
+    'BEGIN READ ONLY; INSERT INTO x VALUES (1); COMMIT',
+    'TABLE x',
+  ],
   'a deferred trigger of a temporary table behind a savepoint': [
     'CREATE TEMP TABLE x (i int)',
     ...trigger('x', WRITE),

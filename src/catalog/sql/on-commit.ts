@@ -59,8 +59,8 @@ BEGIN
 END
 $function$;
 
--- Deferred triggers come first. If some may be pending, this only checks the clauses and returns false: the session
--- then calls it again after the commit.
+-- Deferred triggers come first. If some may be pending, a cursor uses a table, or the transaction is read-only, this
+-- only checks the clauses and returns false: the session then calls it again after the commit.
 CREATE OR REPLACE FUNCTION multimaster.apply_on_commit(triggers_have_run boolean) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
 DECLARE
@@ -80,8 +80,13 @@ BEGIN
         reference.child, reference.parent);
   END IF;
   IF NOT triggers_have_run AND multimaster.has_pending_triggers() THEN RETURN false; END IF;
-  PERFORM multimaster.drop_at_commit();
-  PERFORM multimaster.empty_at_commit(${tablesOf('empty')});
+  BEGIN
+    PERFORM multimaster.drop_at_commit();
+    PERFORM multimaster.empty_at_commit(${tablesOf('empty')});
+  EXCEPTION WHEN object_in_use OR read_only_sql_transaction THEN
+    IF triggers_have_run THEN RAISE; END IF;
+    RETURN false;
+  END;
   RETURN true;
 END
 $function$;

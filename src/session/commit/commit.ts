@@ -19,7 +19,7 @@ import { reportToken } from '../features/reads.ts';
 import { renewBlocks, settleClaims } from '../features/sequences.ts';
 import { admitSerializable } from '../features/serializable.ts';
 import { tellSharedObjects } from '../features/shared-objects.ts';
-import { applyOnCommit, isOnCommitDue } from '../features/temporary-tables.ts';
+import { applyOnCommit, isOnCommitDue, terminateBeforeOnCommit } from '../features/temporary-tables.ts';
 import { readCursors, readProbe, sendFullProbe } from './probe.ts';
 import type { Probe, ProbeResult, Written } from './probe.ts';
 import { failureOf, abortWith, takeAbort } from './rollback.ts';
@@ -107,8 +107,9 @@ function* commitWrite(context: Context, style: Style, written: Written): Procedu
     if (hasStepsAfterCommit(context)) yield* afterCommit(context, style, gid, outcome.index, listening);
   } else if (outcome.error.sqlstate === '40001') context.noteLoss();
   else if (showsRow(outcome.error)) outcome = { ...outcome, error: yield* checkDetail(context, style, outcome.error) };
-  context.forgetTransaction();
   context.hooks.count(outcome.type);
+  if (outcome.type === 'unknown' && isOnCommitDue(context)) yield* terminateBeforeOnCommit(context, outcome.error);
+  context.forgetTransaction();
   return outcome.type === 'committed' ? undefined : errorResponse(outcome.error);
 }
 
@@ -122,7 +123,10 @@ function* commitRead(context: Context, style: Style): Procedure<CommitError> {
   yield* answered(...listening, commit);
   const failed = listening.find((segment) => segment.failed !== undefined)?.failed;
   if (failed !== undefined) return yield* abortWith(context, style, failed);
-  if (commit.failed === undefined) context.link.keepReadOnly();
+  if (commit.failed === undefined) {
+    context.link.keepReadOnly();
+    if (isOnCommitDue(context)) yield* applyOnCommit(context, style);
+  }
   context.forgetTransaction();
   context.hooks.count('read_only');
   return commit.failed === undefined ? undefined : failureOf(context, commit.failed);

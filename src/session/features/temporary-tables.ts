@@ -1,4 +1,5 @@
 import type { AnnouncedDdl } from '../../ports/schema.ts';
+import { PgError } from '../../runtime/errors.ts';
 import { concernedRelations } from '../../sql/concerned-relations.ts';
 import type { StatementKind } from '../../sql/kinds.ts';
 import { parse } from '../../sql/parser.ts';
@@ -34,7 +35,7 @@ export function sendOnCommit(context: Context, style: Style): void {
     transaction.onCommit = context.injectFixed(style, `SELECT multimaster.apply_on_commit(${gate !== undefined})`);
 }
 
-/** True if the ON COMMIT clauses have waited for deferred triggers. */
+/** True if the ON COMMIT clauses could not be carried out within the transaction. */
 export const isOnCommitDue = ({ transaction }: Context): boolean => transaction.onCommit?.rows.at(0)?.[0] === 'f';
 
 const LATE_ON_COMMIT = [
@@ -53,6 +54,17 @@ export function* applyOnCommit(context: Context, style: Style): Procedure {
   if (err === undefined) return;
   context.hooks.log.error({ err }, 'terminating a session: could not carry out ON COMMIT for its temporary tables');
   context.backend.socket.destroy();
+}
+
+/**
+ * Ends the session with the error of an unknown outcome. The transaction keeps the tables locked and may commit at any
+ * time, so the next statement could find rows that ON COMMIT should have removed.
+ */
+export function* terminateBeforeOnCommit(context: Context, { sqlstate, message, detail, hint }: PgError): Procedure {
+  const reason = 'The session is terminated because the ON COMMIT actions of its temporary tables cannot run.';
+  context.onLost(new PgError(sqlstate, message, { severity: 'FATAL', detail: [detail, reason].join(' '), hint }));
+  // Messages that the client has already sent must not be processed.
+  for (;;) yield;
 }
 
 /** Such a statement comes next, which the end of the transaction has to attend to. */
