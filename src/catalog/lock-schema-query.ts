@@ -1,5 +1,6 @@
 import type { Role } from '../sql/scopes/schema.ts';
-import { HARMLESS_LIBRARIES, IS_VOLATILE } from './reach.ts';
+import { IS_VOLATILE } from './compiled-functions.ts';
+import { HARMLESS_LIBRARIES } from './reach.ts';
 
 /** The rows of a query as JSON, in which an oid would be a string and an int8 is a number. */
 const rows = (query: string): string => `(SELECT coalesce(pg_catalog.json_agg(r), '[]') FROM (${query}) r)`;

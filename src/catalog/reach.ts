@@ -1,17 +1,11 @@
 import type { ClientBase } from 'pg';
 import type { Reach } from '../sql/reach.ts';
+import { MAY_WRITE } from './compiled-functions.ts';
 
 /** Volatile functions of PostgreSQL's that change nothing. */
 const HARMLESS = 'random,random_normal,clock_timestamp,timeofday,gen_random_uuid,uuidv4,uuidv7,currval,lastval';
 /** Libraries of contrib with none but such. */
 export const HARMLESS_LIBRARIES = '$libdir/uuid-ossp,$libdir/pgcrypto';
-
-/**
- * SQL: whether a user's function `p` in language `l` counts as volatile. PostgreSQL does not keep a stable function in
- * C from writing, and one that returns nothing is called for its effect.
- */
-export const IS_VOLATILE = `(p.provolatile = 'v'
-  OR l.lanname IN ('c', 'internal') AND p.prorettype = 'pg_catalog.void'::pg_catalog.regtype)`;
 
 /** In the tree of an expression: nextval() (1574) of a constant regclass (2205), whose sequence pg_depend knows. */
 const KNOWN_NEXTVAL = String.raw`:funcid 1574 [^{]*\{CONST :consttype 2205 `;
@@ -29,7 +23,7 @@ WITH RECURSIVE function AS (
     WHEN p.oid < 16384 THEN (p.provolatile = 'v' OR p.proname ~ '_to_xml') AND p.proname <> ALL ('{${HARMLESS}}')
     -- Whatever a user's function is declared to be, it may call one that writes.
     ELSE l.lanname NOT IN ('c', 'internal') OR p.prokind = 'a'
-      OR ${IS_VOLATILE} AND coalesce(p.probin, '') <> ALL ('{${HARMLESS_LIBRARIES}}') END
+      OR ${MAY_WRITE} AND coalesce(p.probin, '') <> ALL ('{${HARMLESS_LIBRARIES}}') END
 ), expression (relation, tree) AS (
   SELECT adrelid, pg_catalog.regexp_replace(adbin::text, '${KNOWN_NEXTVAL}', '', 'g') FROM pg_catalog.pg_attrdef
   UNION ALL SELECT conrelid, conbin::text FROM pg_catalog.pg_constraint

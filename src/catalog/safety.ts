@@ -2,7 +2,7 @@ import type { ClientBase } from 'pg';
 import { mayNameByOid, mentionsLocks, releasesWhatItTakes, wordsOf, type HiddenLocks } from '../sql/advisory.ts';
 import { migrates, type Routine } from '../sql/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
-import { IS_VOLATILE } from './reach.ts';
+import { MAY_WRITE } from './compiled-functions.ts';
 import { RememberedAnswers } from './remembered-answers.ts';
 import { DEFERRED_MAKERS } from './sql/held.ts';
 import { DEFERS_TRIGGERS } from './sql/last-look.ts';
@@ -59,13 +59,13 @@ SELECT p.oid::int8::float8 AS oid, p.proname AS name,
     SELECT FROM pg_catalog.pg_aggregate a JOIN pg_catalog.pg_proc f
       ON f.oid IN (a.aggtransfn, a.aggfinalfn, a.aggcombinefn, a.aggserialfn, a.aggdeserialfn, a.aggmtransfn, a.aggminvtransfn, a.aggmfinalfn)
     WHERE a.aggfnoid = p.oid AND f.provolatile = 'v' AND f.oid >= 16384
-  ) ELSE ${IS_VOLATILE} END AS volatile,
+  ) ELSE ${MAY_WRITE} END AS volatile,
   CASE WHEN p.provolatile <> 'v' AND l.lanname NOT IN ('c', 'internal') THEN
     pg_catalog.concat(${CALLED}, ' ', p.prosrc) END AS body
 FROM pg_catalog.pg_proc p
 JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
 JOIN pg_catalog.pg_language l ON l.oid = p.prolang
-WHERE p.oid >= ${FIRST_OF_USERS} AND ${NOT_BUILT_IN}`;
+WHERE p.oid >= ${FIRST_OF_USERS} AND (${NOT_BUILT_IN} OR l.lanname = 'c')`;
 
 /** What expressions call, by the catalog that holds them. The kinds are resolved to functions below. */
 const CALLS = `
@@ -116,7 +116,7 @@ interface CallRow {
 /** Reads what the database's functions and views say about themselves. To be repeated after DDL. */
 export async function loadSafety(client: ClientBase, known = new RememberedAnswers(client)): Promise<FunctionSafety> {
   await known.refresh();
-  const functions = await known.ask<FunctionRow>(FUNCTIONS, 'functions');
+  const functions = await known.ask<FunctionRow>(FUNCTIONS, 'functions', 'callers');
   const volatileNames = closeOverBodies(functions);
   const calls = await known.ask<CallRow>(CALLS, 'callers');
   const called = await loadCalled(client, calls);

@@ -14,6 +14,7 @@ const NAMES = [
   ...['pg_notify', 'loread', 'lowrite'],
   // They run a query that is in a string, or behind a cursor, or one over a whole table, schema or database.
   ...['query_to_xml', 'query_to_xmlschema', 'query_to_xml_and_xmlschema', 'cursor_to_xml', 'cursor_to_xmlschema'],
+  ...['table', 'schema', 'database'].flatMap((source) => [`${source}_to_xml`, `${source}_to_xml_and_xmlschema`]),
   ...['ts_rewrite', 'ts_stat'],
   // Indexes and statistics.
   ...['brin_summarize_new_values', 'brin_summarize_range', 'brin_desummarize_range', 'gin_clean_pending_list'],

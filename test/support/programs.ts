@@ -23,6 +23,7 @@ const NEEDS = {
   pg_dump: onPath('pg_dump'),
   'redis-server': onPath('redis-server'),
   chromium: onPath('chromium'),
+  gcc: onPath('gcc'),
   curl: onPath('curl'),
   haproxy: () => existsSync('/usr/sbin/haproxy'),
   pgbouncer: () => existsSync('/usr/sbin/pgbouncer'),

@@ -1,4 +1,5 @@
 import { CATALOGS } from '../../sql/catalog-writes.ts';
+import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';
 import type { CatalogModule } from '../module.ts';
 import { changedRows } from './row-counts.ts';
 import { AWAIT_MOVES } from './sequence-moves.ts';
@@ -21,9 +22,7 @@ const LOCKED = `SELECT l.relation, k.catalog FROM pg_locks l,
 /** By the object id of what is locked: how many rows of its catalog were changed when that was accounted for. */
 const EXPLAINED = `coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb`;
 
-/**
- * Goes up with every schema statement that begins while catalogs are locked; no rollback takes a count of scans back.
- */
+/** Goes up with every schema statement that begins; no rollback takes a count of scans back. */
 const BEGUN = `pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text`;
 
 /** DISCARD TEMP drops objects without an event trigger, and leaves this lock. */
@@ -36,7 +35,40 @@ const IS_CLIENT = `(current_setting('multimaster.proxy', true) IS NOT DISTINCT F
 const BEGIN_STATEMENT = `IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
     PERFORM multimaster.refuse_catalog_writes();
   END IF;
-  IF current_setting('multimaster.locked_catalogs', true) <> '' THEN PERFORM FROM multimaster.begun; END IF;`;
+  PERFORM FROM multimaster.begun;`;
+
+/** Goes up when an object is dropped. */
+const DROPPED_ROWS = `(pg_stat_get_xact_tuples_deleted('pg_depend'::regclass)
+  + pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass))`;
+
+/**
+ * A function in C can drop an object without an event trigger, which leaves only a lock on what is gone. Schema
+ * statements leave such locks too. So either the transaction has run none, or rows were deleted after the last one.
+ */
+const REFUSE_UNSEEN_DROP = `IF (CASE WHEN current_setting('multimaster.dropped_rows', true) <> ''
+    THEN ${DROPPED_ROWS}::text <> current_setting('multimaster.dropped_rows', true)
+      AND ${BEGUN} = current_setting('multimaster.begun', true)
+    ELSE ${DROPPED_ROWS} > 0 OR NOT is_counted END) AND ${IS_CLIENT}
+  THEN
+    IF (
+      SELECT bool_or(l.mode = 'AccessExclusiveLock' AND CASE
+          WHEN l.locktype = 'relation' THEN pg_table_is_visible(l.relation) IS NULL
+          WHEN l.classid = ANY (${ALL}) THEN pg_describe_object(l.classid, l.objid, 0) IS NULL END)
+        AND bool_or(CASE l.mode
+          -- RESET ALL has cleared the count.
+          WHEN 'AccessShareLock' THEN l.relation = 'multimaster.begun'::regclass
+            AND coalesce(current_setting('multimaster.dropped_rows', true), '') = ''
+          -- DROP EVENT TRIGGER and CLUSTER fire no event trigger either.
+          WHEN 'AccessExclusiveLock' THEN l.classid = 'pg_event_trigger'::regclass
+            OR (SELECT i.indisclustered FROM pg_index i WHERE i.indexrelid = l.relation) END) IS NOT TRUE
+      FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype IN ('relation', 'object')
+    ) AND NOT ${HAS_DISCARDED}
+      AND EXISTS (SELECT FROM pg_proc p WHERE p.oid >= 16384 AND ${IS_UNKNOWN_CODE})
+    THEN
+      RAISE feature_not_supported USING MESSAGE = 'a function cannot drop an object without a schema statement',
+        DETAIL = 'The other nodes would keep the object.', HINT = 'Use a DROP statement.';
+    END IF;
+  END IF;`;
 
 /** Changed rows of pg_class from which on a transaction has so many locks that reading them all takes too long. */
 const MANY_RELATIONS = 2000;
@@ -82,7 +114,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   changed text := ${ALL_CHANGED_ROWS};
 BEGIN
-  PERFORM set_config('multimaster.begun', ${BEGUN}, true);
+  PERFORM set_config('multimaster.begun', ${BEGUN}, true),
+    set_config('multimaster.dropped_rows', ${DROPPED_ROWS}::text, true);
   IF changed = current_setting('multimaster.catalog_rows', true) AND current_setting('track_counts') = 'on' THEN
     RETURN;
   END IF;
@@ -104,6 +137,7 @@ DECLARE
 BEGIN
   IF is_counted AND ${ALL_CHANGED_ROWS} = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
   THEN RETURN; END IF;
+  ${REFUSE_UNSEEN_DROP}
   SELECT l.catalog INTO written FROM (${LOCKED}) l, LATERAL (SELECT (${EXPLAINED} -> l.relation::text)::bigint) e (rows)
   WHERE CASE WHEN e.rows IS NULL THEN ${changedRows('l.catalog')} > coalesce((${EXPLAINED} -> l.catalog::text)::bigint, 0) OR NOT is_counted
       ELSE l.relation = l.catalog AND ${changedRows('l.catalog')} > e.rows AND l.catalog <> 'pg_class'::regclass

@@ -435,6 +435,8 @@ DECLARE
   relation regclass;
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
+  -- For catalog-writes.ts: DROP INDEX CONCURRENTLY has begun in an earlier transaction.
+  IF tg_tag = 'DROP INDEX' THEN PERFORM FROM multimaster.begun; END IF;
   FOR dropped IN
     SELECT d.classid, d.objid, d.object_type, d.address_names FROM pg_event_trigger_dropped_objects() d
     WHERE NOT d.is_temporary AND d.object_type IN ('table', 'sequence', 'table constraint')
