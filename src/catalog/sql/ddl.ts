@@ -90,7 +90,6 @@ DECLARE
   called text := substr(stack, strpos(stack, E'\\n') + 1);
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
-  is_described boolean := tag IN ('CREATE TABLE AS', 'SELECT INTO');
   texts jsonb := coalesce(nullif(${getSealed('ddl_texts')}, ''), '{}')::jsonb;
   -- For a statement that is written here, and not by the client.
   described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
@@ -110,10 +109,15 @@ BEGIN
     WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\\n]*)" statement');
   END IF;
   -- A table that is made like a temporary one. At the top level it comes without a call stack.
-  IF tag = 'CREATE TABLE' THEN
-    is_described := strpos(stack, E'\\n') = 0 OR multimaster.copies_temporary(concat(called, sources[1]));
+  IF tag = 'CREATE TABLE' AND (strpos(stack, E'\\n') = 0 OR multimaster.copies_temporary(concat(called, sources[1])))
+  THEN
+    PERFORM multimaster.write_statement(
+      described || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', p.statement)))
+    FROM multimaster.describe_with_parts(
+      (SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE TABLE')) p ORDER BY p.step;
+    RETURN;
   END IF;
-  IF is_described THEN
+  IF tag IN ('CREATE TABLE AS', 'SELECT INTO') THEN
     SELECT described || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
     FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table';
   ELSIF strpos(stack, E'\\n') = 0 THEN
@@ -133,11 +137,6 @@ BEGIN
       repeat(chr(92), CASE body #>> '{settings,standard_conforming_strings}' WHEN 'off' THEN 2 ELSE 1 END)));
   END IF;
   PERFORM multimaster.write_statement(body || jsonb_build_object('number', coalesce((texts -> md5(called))::int, 0)));
-  IF tag = 'CREATE TABLE' AND is_described THEN
-    PERFORM multimaster.write_statement(body || jsonb_build_object('tag', 'CREATE INDEX', 'number', 0, 'stack', format('SQL statement "%s"', pg_get_indexdef(i.indexrelid))))
-    FROM pg_index i WHERE i.indrelid IN (SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass)
-      AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = i.indexrelid);
-  END IF;
 END
 $function$;
 
