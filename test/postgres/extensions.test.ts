@@ -14,10 +14,10 @@ const PACKAGES = ['cron', 'partman', 'postgis-3', 'repack'] as const;
 /** pg_cron starts a job once a minute. */
 const NEXT_MINUTE = { timeout: 150_000, interval: 500 };
 
-/** The statements of the manual's recipe for pg_cron. */
-function recipe(): string[] {
+/** The statements of the manual's recipes, from a heading on. */
+function recipe(heading: string): string[] {
   const page = readFileSync('docs/reference/extensions.md', 'utf8');
-  return [...page.slice(page.indexOf('## pg_cron')).matchAll(/```sql\n([^`]*)```/g)].map(([, sql]) => sql);
+  return [...page.slice(page.indexOf(`## ${heading}`)).matchAll(/```sql\n([^`]*)```/g)].map(([, sql]) => sql);
 }
 
 describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))('extensions', () => {
@@ -38,6 +38,19 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
     await c.run(`SELECT topology.TopoGeo_AddPolygon('city', ST_MakeEnvelope(0, 0, 1 / 3.0, 1, 4326))`);
     await c.run(`SELECT topology.TopoGeo_AddLineString('city', 'SRID=4326;LINESTRING(0 0.5, 1 0.5)')`);
     expect(await c.rows('SELECT count(*) FROM city.face WHERE face_id > 0')).toEqual([['2']]);
+    await c.expectSame();
+  });
+
+  it("PostGIS is upgraded by the manual's recipe", async () => {
+    const versions = `SELECT extversion FROM pg_extension WHERE extname ~ '^postgis'`;
+    const before = await c.rows(versions);
+    await c.run(
+      `CREATE OR REPLACE FUNCTION postgis_scripts_installed() RETURNS text LANGUAGE sql AS $$SELECT '3.3.0'$$`,
+    );
+    expect(await c.refusal(1, 'SELECT postgis_extensions_upgrade()')).toMatchObject({ code: '0A000' });
+    for (const name of ['postgis', 'postgis_topology']) await c.run(recipe('PostGIS')[0].replaceAll('postgis', name));
+    expect(await c.rows(versions)).toEqual(before);
+    expect(await c.rows('SELECT postgis_scripts_installed() = postgis_scripts_released()')).toEqual([['t']]);
     await c.expectSame();
   });
 
@@ -115,7 +128,7 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
     // Until the proxy has read the catalogs again, it coordinates every call.
     await waitFor('a stable function runs as a read', async () => {
       const before = await c.cluster.intercepted(1, 'wrapped');
-      await c.on(1, 'SELECT repack.version()');
+      await c.on(1, 'SELECT postgis_lib_version()');
       return (await c.cluster.intercepted(1, 'wrapped')) === before;
     });
     const refusal = await c.refusal(1, `SELECT repack.repack_index_swap(${Number(id)})`);
@@ -140,7 +153,7 @@ describe.runIf(has(...PACKAGES.map((name) => `postgresql-15-${name}` as const)))
     await c.each('CREATE EXTENSION pg_cron', 'CREATE TABLE run (job text, at timestamptz DEFAULT now())');
     await c.on(1, `SELECT cron.schedule('direct', '* * * * *', $$INSERT INTO run VALUES ('direct')$$)`);
     await c.on(1, `UPDATE cron.job SET nodeport = ${c.cluster.node(2).postgresPort}`);
-    const [setup, schedule] = recipe();
+    const [setup, schedule] = recipe('pg_cron');
     await c.on(1, setup);
     // On one machine each proxy has another port, so each gets a job of its own.
     for (const node of [1, 2, 3]) {
