@@ -1884,7 +1884,9 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   changed text := (SELECT sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c);
 BEGIN
-  PERFORM set_config('multimaster.begun', pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text, true);
+  PERFORM set_config('multimaster.begun', pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text, true),
+    set_config('multimaster.dropped_rows', (pg_stat_get_xact_tuples_deleted('pg_depend'::regclass)
+  + pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass))::text, true);
   IF changed = current_setting('multimaster.catalog_rows', true) AND current_setting('track_counts') = 'on' THEN
     RETURN;
   END IF;
@@ -1908,6 +1910,34 @@ DECLARE
 BEGIN
   IF is_counted AND (SELECT sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c) = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
   THEN RETURN; END IF;
+  IF (CASE WHEN current_setting('multimaster.dropped_rows', true) <> ''
+    THEN (pg_stat_get_xact_tuples_deleted('pg_depend'::regclass)
+  + pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass))::text <> current_setting('multimaster.dropped_rows', true)
+      AND pg_stat_get_xact_numscans('multimaster.begun'::regclass)::text = current_setting('multimaster.begun', true)
+    ELSE (pg_stat_get_xact_tuples_deleted('pg_depend'::regclass)
+  + pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass)) > 0 OR NOT is_counted END) AND (current_setting('multimaster.proxy', true) IS NOT DISTINCT FROM 'on')
+  THEN
+    IF (
+      SELECT bool_or(l.mode = 'AccessExclusiveLock' AND CASE
+          WHEN l.locktype = 'relation' THEN pg_table_is_visible(l.relation) IS NULL
+          WHEN l.classid = ANY ('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) THEN pg_describe_object(l.classid, l.objid, 0) IS NULL END)
+        AND bool_or(CASE l.mode
+          -- RESET ALL has cleared the count.
+          WHEN 'AccessShareLock' THEN l.relation = 'multimaster.begun'::regclass
+            AND coalesce(current_setting('multimaster.dropped_rows', true), '') = ''
+          -- DROP EVENT TRIGGER and CLUSTER fire no event trigger either.
+          WHEN 'AccessExclusiveLock' THEN l.classid = 'pg_event_trigger'::regclass
+            OR (SELECT i.indisclustered FROM pg_index i WHERE i.indexrelid = l.relation) END) IS NOT TRUE
+      FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype IN ('relation', 'object')
+    ) AND NOT EXISTS (SELECT FROM pg_locks d WHERE d.pid = pg_backend_pid()
+  AND d.classid = 'pg_namespace'::regclass AND d.objid = pg_my_temp_schema() AND d.mode = 'AccessExclusiveLock')
+      AND EXISTS (SELECT FROM pg_proc p WHERE p.oid >= 16384 AND (p.probin !~ '^([$]libdir/)?(_int|bloom|btree_gin|btree_gist|citext|cube|earthdistance|fuzzystrmatch|hstore|isn|ltree|pg_stat_statements|pg_trgm|pgcrypto|seg|unaccent|uuid-ossp|postgis|postgis_raster|postgis_sfcgal|postgis_topology|vector)(-[0-9.]+)?$'
+  OR p.prosrc ~* '^RASTER_.*mapalgebra' AND p.probin IS NOT NULL))
+    THEN
+      RAISE feature_not_supported USING MESSAGE = 'a function cannot drop an object without a schema statement',
+        DETAIL = 'The other nodes would keep the object.', HINT = 'Use a DROP statement.';
+    END IF;
+  END IF;
   SELECT l.catalog INTO written FROM (SELECT l.relation, k.catalog FROM pg_locks l,
     LATERAL (SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = l.relation), l.relation)) k (catalog)
   WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation < 16384 AND k.catalog = ANY ('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[])) l, LATERAL (SELECT (coalesce(nullif(current_setting('multimaster.locked_catalogs', true), ''), '{}')::jsonb -> l.relation::text)::bigint) e (rows)
@@ -1949,7 +1979,7 @@ BEGIN
   IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
     PERFORM multimaster.refuse_catalog_writes();
   END IF;
-  IF current_setting('multimaster.locked_catalogs', true) <> '' THEN PERFORM FROM multimaster.begun; END IF;
+  PERFORM FROM multimaster.begun;
 END
 $function$;
 
@@ -1965,7 +1995,7 @@ BEGIN
   IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
     PERFORM multimaster.refuse_catalog_writes();
   END IF;
-  IF current_setting('multimaster.locked_catalogs', true) <> '' THEN PERFORM FROM multimaster.begun; END IF;
+  PERFORM FROM multimaster.begun;
   PERFORM set_config('event_triggers', 'off', true);
   EXECUTE statement;
   PERFORM set_config('event_triggers', 'on', true), multimaster.note_catalog_locks();
@@ -3308,7 +3338,6 @@ DECLARE
   called text := substr(stack, strpos(stack, E'\n') + 1);
   body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
   sources text[];
-  is_described boolean := tag IN ('CREATE TABLE AS', 'SELECT INTO');
   texts jsonb := coalesce(nullif(multimaster.get_sealed('ddl_texts', transaction_timestamp()), ''), '{}')::jsonb;
   -- For a statement that is written here, and not by the client.
   described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
@@ -3328,10 +3357,15 @@ BEGIN
     WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\n]*)" statement');
   END IF;
   -- A table that is made like a temporary one. At the top level it comes without a call stack.
-  IF tag = 'CREATE TABLE' THEN
-    is_described := strpos(stack, E'\n') = 0 OR multimaster.copies_temporary(concat(called, sources[1]));
+  IF tag = 'CREATE TABLE' AND (strpos(stack, E'\n') = 0 OR multimaster.copies_temporary(concat(called, sources[1])))
+  THEN
+    PERFORM multimaster.write_statement(
+      described || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', p.statement)))
+    FROM multimaster.describe_with_parts(
+      (SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE TABLE')) p ORDER BY p.step;
+    RETURN;
   END IF;
-  IF is_described THEN
+  IF tag IN ('CREATE TABLE AS', 'SELECT INTO') THEN
     SELECT described || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
     FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table';
   ELSIF strpos(stack, E'\n') = 0 THEN
@@ -3351,11 +3385,6 @@ BEGIN
       repeat(chr(92), CASE body #>> '{settings,standard_conforming_strings}' WHEN 'off' THEN 2 ELSE 1 END)));
   END IF;
   PERFORM multimaster.write_statement(body || jsonb_build_object('number', coalesce((texts -> md5(called))::int, 0)));
-  IF tag = 'CREATE TABLE' AND is_described THEN
-    PERFORM multimaster.write_statement(body || jsonb_build_object('tag', 'CREATE INDEX', 'number', 0, 'stack', format('SQL statement "%s"', pg_get_indexdef(i.indexrelid))))
-    FROM pg_index i WHERE i.indrelid IN (SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass)
-      AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = i.indexrelid);
-  END IF;
 END
 $function$;
 
@@ -3653,6 +3682,8 @@ DECLARE
   relation regclass;
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
+  -- For catalog-writes.ts: DROP INDEX CONCURRENTLY has begun in an earlier transaction.
+  IF tg_tag = 'DROP INDEX' THEN PERFORM FROM multimaster.begun; END IF;
   FOR dropped IN
     SELECT d.classid, d.objid, d.object_type, d.address_names FROM pg_event_trigger_dropped_objects() d
     WHERE NOT d.is_temporary AND d.object_type IN ('table', 'sequence', 'table constraint')
@@ -4488,34 +4519,92 @@ END
 $function$;
 
 -- ==== MADE_TABLES: install
+-- The sequences of a table's serial and identity columns.
+CREATE OR REPLACE FUNCTION multimaster.column_sequences(relation regclass)
+RETURNS TABLE (sequence regclass, attname name, is_identity boolean, type regtype, options text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT s.seqrelid::regclass, a.attname, d.deptype = 'i', s.seqtypid::regtype,
+    format('INCREMENT %s MINVALUE %s MAXVALUE %s START %s CACHE %s %sCYCLE',
+      s.seqincrement, s.seqmin, s.seqmax, s.seqstart, s.seqcache, CASE WHEN NOT s.seqcycle THEN 'NO ' END)
+  FROM pg_depend d JOIN pg_sequence s ON s.seqrelid = d.objid
+    JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
+  WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = relation AND d.classid = 'pg_class'::regclass
+$function$;
+
 -- What a query makes has columns only; what is made like a temporary table may have constraints too.
 CREATE OR REPLACE FUNCTION multimaster.describe_columns(relation regclass) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT (
-    SELECT string_agg(format('%I %s%s%s%s%s', a.attname, format_type(a.atttypid, a.atttypmod), multimaster.describe_options(a.attfdwoptions),
+  SELECT concat_ws(', ', (
+    SELECT string_agg(format('%I %s%s%s%s%s%s', a.attname, format_type(a.atttypid, a.atttypmod), multimaster.describe_options(a.attfdwoptions),
       (SELECT format(' COLLATE %I.%I', s.nspname, k.collname) FROM pg_collation k JOIN pg_namespace s ON s.oid = k.collnamespace
        WHERE k.oid = a.attcollation AND k.oid <> t.typcollation),
       (SELECT format(CASE a.attgenerated WHEN '' THEN ' DEFAULT %s' WHEN 's' THEN ' GENERATED ALWAYS AS (%s) STORED' ELSE ' GENERATED ALWAYS AS (%s)' END,
         pg_get_expr(f.adbin, f.adrelid)) FROM pg_attrdef f WHERE f.adrelid = c.oid AND f.adnum = a.attnum),
+      (SELECT format(' GENERATED %s AS IDENTITY (SEQUENCE NAME %s %s)',
+        CASE a.attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, q.sequence, q.options)
+       FROM multimaster.column_sequences(relation) q WHERE a.attidentity <> '' AND q.attname = a.attname),
       CASE WHEN a.attnotnull AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'n' AND a.attnum = ANY (k.conkey))
         THEN ' NOT NULL' END), ', ' ORDER BY a.attnum)
     FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
-    WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
-  ) || coalesce((
-    SELECT string_agg(format(', CONSTRAINT %I %s', k.conname, pg_get_constraintdef(k.oid)), '' ORDER BY k.oid) FROM pg_constraint k WHERE k.conrelid = c.oid
-  ), '')
+    WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attislocal
+  ), (
+    SELECT string_agg(format('CONSTRAINT %I %s', k.conname, pg_get_constraintdef(k.oid)), ', ' ORDER BY k.oid)
+    FROM pg_constraint k WHERE k.conrelid = c.oid AND k.conislocal
+  ))
   FROM pg_class c WHERE c.oid = relation
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.describe_table(relation regclass) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
-  SELECT format('CREATE TABLE %I.%I (%s) USING %I%s', n.nspname, c.relname, multimaster.describe_columns(relation), m.amname, ' WITH (' || (
+  SELECT concat(format('CREATE TABLE %I.%I (%s)', n.nspname, c.relname, multimaster.describe_columns(relation)), (
+    SELECT ' INHERITS (' || string_agg(i.inhparent::regclass::text, ', ' ORDER BY i.inhseqno) || ')'
+    FROM pg_inherits i WHERE i.inhrelid = c.oid
+  ), ' PARTITION BY ' || pg_get_partkeydef(c.oid), ' USING ' || quote_ident(m.amname), ' WITH (' || (
     SELECT string_agg(format('%s=%L', split_part(o, '=', 1), substr(o, strpos(o, '=') + 1)), ', ') FROM (
       SELECT unnest(c.reloptions) UNION ALL SELECT 'toast.' || unnest(x.reloptions) FROM pg_class x WHERE x.oid = c.reltoastrelid
     ) options (o)
-  ) || ')')
-  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_am m ON m.oid = c.relam
+  ) || ')', (SELECT format(' TABLESPACE %I', s.spcname) FROM pg_tablespace s WHERE s.oid = c.reltablespace))
+  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN pg_am m ON m.oid = c.relam
   WHERE c.oid = relation
+$function$;
+
+-- The statements that repeat all that CREATE TABLE has made, to be run in the order of their steps.
+CREATE OR REPLACE FUNCTION multimaster.describe_with_parts(relation regclass)
+RETURNS TABLE (step integer, statement text) LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  WITH serial AS (SELECT * FROM multimaster.column_sequences(relation) q WHERE NOT q.is_identity),
+  indexes AS (
+    SELECT c.tableoid, c.* FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid WHERE i.indrelid = relation)
+  SELECT 1, format('CREATE SEQUENCE %s AS %s %s', q.sequence, q.type, q.options) FROM serial q
+  UNION ALL SELECT 2, multimaster.describe_table(relation)
+  UNION ALL SELECT 3, format('ALTER SEQUENCE %s OWNED BY %s.%I', q.sequence, relation, q.attname) FROM serial q
+  -- In some releases LIKE gives an identity a sequence of type bigint, whatever the type of its column.
+  UNION ALL SELECT 3, format('ALTER SEQUENCE %s AS %s MINVALUE %s MAXVALUE %s', q.sequence, q.type, s.seqmin, s.seqmax)
+  FROM multimaster.column_sequences(relation) q JOIN pg_sequence s ON s.seqrelid = q.sequence
+    JOIN pg_attribute a ON a.attrelid = relation AND a.attname = q.attname WHERE a.atttypid <> q.type
+  UNION ALL SELECT 3, format('ALTER TABLE %s ALTER %I SET %s', relation, a.attname, clause)
+  FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid, unnest(ARRAY[
+    'STORAGE ' || CASE a.attstorage WHEN t.typstorage THEN NULL
+      WHEN 'p' THEN 'PLAIN' WHEN 'e' THEN 'EXTERNAL' WHEN 'm' THEN 'MAIN' ELSE 'EXTENDED' END,
+    'COMPRESSION ' || CASE a.attcompression WHEN 'p' THEN 'pglz' WHEN 'l' THEN 'lz4' END]) clause
+  WHERE a.attrelid = relation AND a.attnum > 0 AND clause IS NOT NULL
+  UNION ALL SELECT 4, pg_get_indexdef(i.oid) FROM indexes i WHERE NOT EXISTS (
+    SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.conindid = i.oid AND k.contype <> 'f')
+  UNION ALL SELECT 4, pg_get_statisticsobjdef(s.oid) FROM pg_statistic_ext s WHERE s.stxrelid = relation
+  -- The definition of a key lacks the options of its index.
+  UNION ALL SELECT 5, format('ALTER INDEX %s SET (%s)', i.oid::regclass, (
+    SELECT string_agg(format('%I = %L', o.option_name, o.option_value), ', ') FROM pg_options_to_table(i.reloptions) o))
+  FROM indexes i JOIN pg_constraint k ON k.conrelid = relation AND k.conindid = i.oid AND k.contype IN ('p', 'u')
+  WHERE i.reloptions IS NOT NULL
+  UNION ALL SELECT 5, format('ALTER INDEX %s SET TABLESPACE %I', i.oid::regclass, s.spcname)
+  FROM indexes i JOIN pg_tablespace s ON s.oid = i.reltablespace
+  UNION ALL SELECT 5, format('COMMENT ON %s %s IS %L', o.kind,
+    (pg_identify_object(d.classoid, d.objoid, d.objsubid)).identity, d.description)
+  FROM (
+    SELECT 'COLUMN', 'pg_class'::regclass::oid, relation::oid
+    UNION ALL SELECT 'INDEX', i.tableoid, i.oid FROM indexes i
+    UNION ALL SELECT 'CONSTRAINT', k.tableoid, k.oid FROM pg_constraint k WHERE k.conrelid = relation
+    UNION ALL SELECT 'STATISTICS', s.tableoid, s.oid FROM pg_statistic_ext s WHERE s.stxrelid = relation
+  ) o (kind, catalog, object) JOIN pg_description d ON d.classoid = o.catalog AND d.objoid = o.object
 $function$;
 
 -- A table that an event trigger has seen has an identity that replay can go by.
@@ -7974,8 +8063,8 @@ BEGIN
 END
 $function$;
 
--- Deferred triggers come first. If some may be pending, this only checks the clauses and returns false: the session
--- then calls it again after the commit.
+-- Deferred triggers come first. If some may be pending, a cursor uses a table, or the transaction is read-only, this
+-- only checks the clauses and returns false: the session then calls it again after the commit.
 CREATE OR REPLACE FUNCTION multimaster.apply_on_commit(triggers_have_run boolean) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $function$
 DECLARE
@@ -8001,11 +8090,16 @@ BEGIN
         reference.child, reference.parent);
   END IF;
   IF NOT triggers_have_run AND multimaster.has_pending_triggers() THEN RETURN false; END IF;
-  PERFORM multimaster.drop_at_commit();
-  PERFORM multimaster.empty_at_commit(ARRAY(
+  BEGIN
+    PERFORM multimaster.drop_at_commit();
+    PERFORM multimaster.empty_at_commit(ARRAY(
     SELECT c.oid::regclass FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
     WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'multimaster.empty_at_commit'::regproc
       AND d.classid = 'pg_class'::regclass AND c.relnamespace = pg_my_temp_schema() ORDER BY c.oid));
+  EXCEPTION WHEN object_in_use OR read_only_sql_transaction THEN
+    IF triggers_have_run THEN RAISE; END IF;
+    RETURN false;
+  END;
   RETURN true;
 END
 $function$;
