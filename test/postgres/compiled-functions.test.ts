@@ -17,8 +17,9 @@ long erase(const unsigned long *call) {
   return 1;
 }`;
 
+/** The name is split, so that the proxy cannot find it in the text. */
 const crosstab = (oid: number): string =>
-  `SELECT * FROM crosstab('SELECT 1, 1, lo_' || 'create(${oid})::text') c (k int, v text)`;
+  `SELECT * FROM crosstab('SELECT 1, 1, l' || 'o_create(${oid})::text') c (k int, v text)`;
 const erase = (catalog: string, oid: string): string => `SELECT erase('${catalog}', ${oid})`;
 const ERASE_TABLE = erase('pg_class', `'victim'::regclass`);
 
@@ -52,6 +53,10 @@ describe.runIf(has('postgresql-15', 'gcc'))('a stable function in C', () => {
       'CREATE TABLE t (k int, v text); CREATE TABLE victim (id int PRIMARY KEY CONSTRAINT positive CHECK (id > 0))',
       'CREATE SCHEMA vacant; ALTER TABLE victim CLUSTER ON victim_pkey',
     );
+    await waitFor('a write takes the fast path', async () => {
+      await c.on(1, 'INSERT INTO t VALUES (0)');
+      return (await c.cluster.intercepted(1, 'confined')) > 0;
+    });
     await awaitPlainRead(`SELECT abs(1)`);
   });
   afterAll(async () => {
