@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { BOTH_VERSIONS } from '../support/postgres.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 
@@ -37,6 +37,7 @@ describe.each(BOTH_VERSIONS)('a table LIKE a temporary one, on $name', ({ postgr
       ),
     );
   });
+  afterEach(() => c.on(1, 'DISCARD TEMP'));
   afterAll(() => c.stop());
 
   it.each([
@@ -52,8 +53,8 @@ describe.each(BOTH_VERSIONS)('a table LIKE a temporary one, on $name', ({ postgr
     await c.on(1, sql, 'INSERT INTO made DEFAULT VALUES');
     await c.on(2, 'INSERT INTO made DEFAULT VALUES');
     expect(await c.rows('SELECT m::text FROM made m ORDER BY 1')).toHaveLength(2);
-    await c.on(1, 'DISCARD TEMP');
     await c.rows(DETAILS);
+    // The comments and statistics of the temporary tables are no difference.
     await c.expectSame();
   });
 });

@@ -156,10 +156,17 @@ SELECT 'sequence definition ' || s.seqrelid::regclass AS object, ${all(
 FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relpersistence <> 't' AND ${USER_SCHEMA}`;
 
+/** Whether object `i` outlasts its session. A statistics object on a temporary table can be in any schema. */
+const isPermanent = (catalog: string, object: string): string => `i.identity !~ '(^| on )pg_temp_[0-9]+[.]'
+  AND NOT EXISTS (
+    SELECT FROM pg_statistic_ext s JOIN pg_class c ON c.oid = s.stxrelid
+    WHERE s.tableoid = ${catalog} AND s.oid = ${object} AND pg_is_other_temp_schema(c.relnamespace))`;
+
 /** Kinds of object for which it is enough that they exist, have an owner and are what they are named. */
 const identified = (catalog: string, definition: string, where = 'true'): string => `
 SELECT i.type || ' ' || i.identity AS object, ${definition} AS definition
-FROM ${catalog} o, pg_identify_object('${catalog}'::regclass, o.oid, 0) i WHERE o.oid >= 16384 AND ${where}`;
+FROM ${catalog} o, pg_identify_object('${catalog}'::regclass, o.oid, 0) i
+WHERE o.oid >= 16384 AND ${where} AND ${isPermanent('o.tableoid', 'o.oid')}`;
 
 const others = [
   identified('pg_extension', all('o.extversion', 'o.extnamespace::regnamespace')),
@@ -190,7 +197,7 @@ const others = [
 const comments = `
 SELECT 'comment on ' || i.type || ' ' || i.identity AS object, d.description AS definition
 FROM pg_description d, pg_identify_object(d.classoid, d.objoid, d.objsubid) i
-WHERE (d.objoid >= 16384 OR d.classoid = 'pg_namespace'::regclass) AND i.identity IS NOT NULL
+WHERE (d.objoid >= 16384 OR d.classoid = 'pg_namespace'::regclass) AND ${isPermanent('d.classoid', 'd.objoid')}
   AND i.schema IS DISTINCT FROM 'multimaster' AND i.identity <> 'multimaster' AND i.identity NOT LIKE '%multimaster.%'`;
 
 /** Of the server as a whole. A password's stored form has a salt of its own on every server. */
