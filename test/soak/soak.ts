@@ -6,6 +6,7 @@ import type { Finding } from '../consistency/workloads/workload.ts';
 import { Nemesis, type Fault } from '../faults/nemesis.ts';
 import { Rng } from '../sim/rng.ts';
 import { NODES, type LivedInCluster } from '../support/lived-in/cluster.ts';
+import { queryOnce } from '../support/query-once.ts';
 import { WriteProbe } from '../support/ready.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { Journal } from './journal.ts';
@@ -17,6 +18,8 @@ const PAUSE_MS = 800;
 const SAMPLES_PER_ROUND = 9;
 const SAMPLE_INTERVAL_MS = 5000;
 const ROUNDS_WITHOUT_REPETITION = 10;
+/** The proxy keeps so many finished jobs. A soak begins with a full table, which would otherwise grow for an hour. */
+const KEPT_JOBS = 100;
 const HEAL_TIMEOUT_MS = 180_000;
 /** No fault kills the proxy of this node, since a restart would hide a leak. */
 const LONG_LIVED_NODE = 1;
@@ -46,7 +49,9 @@ export class Soak {
   }
 
   static async start(servers: LivedInCluster, seed: number): Promise<Soak> {
-    return new Soak(servers, await WriteProbe.create(servers.cluster), await Journal.start(servers.target()), seed);
+    const probe = await WriteProbe.create(servers.cluster);
+    for (let job = 0; job < KEPT_JOBS; job++) await queryOnce(servers.cluster.node(3).uri, 'REINDEX TABLE archive.t0');
+    return new Soak(servers, probe, await Journal.start(servers.target()), seed);
   }
 
   get minute(): number {
