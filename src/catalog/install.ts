@@ -6,6 +6,7 @@ import type { CatalogModule } from './module.ts';
 import { CATALOG_WRITES } from './sql/catalog-writes.ts';
 import { CHANGE_STREAMS } from './sql/change-streams.ts';
 import { CLUSTER_VIEWS } from './sql/cluster-views.ts';
+import { CLUSTERED_INDEXES } from './sql/clustered-indexes.ts';
 import { DDL } from './sql/ddl.ts';
 import { EARLY_TRIGGERS } from './sql/early-triggers.ts';
 import { EXACT_VALUES, hasInexactColumn } from './sql/exact-values.ts';
@@ -148,6 +149,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   LARGE_OBJECTS,
   SHARED_OBJECTS,
   OWNERS,
+  CLUSTERED_INDEXES,
   REPLAYED_LARGE_OBJECTS,
   CLUSTER_VIEWS,
   GATE,

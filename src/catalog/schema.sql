@@ -3113,6 +3113,10 @@ BEGIN
       WHERE i.indrelid = t.oid AND (CASE WHEN CASE WHEN age(c.xmin) > 0 THEN false
       ELSE age(c.xmin) = 0 OR age(c.xmin) > (SELECT age(multimaster.future_xid())) END
       THEN multimaster.is_own_row(c.xmin, c.tableoid, c.ctid) ELSE false END)
+        -- CLUSTER or REINDEX inside a function rebuilds an old index on this node alone.
+        AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND (CASE WHEN CASE WHEN age(a.xmin) > 0 THEN false
+      ELSE age(a.xmin) = 0 OR age(a.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(a.xmin, a.tableoid, a.ctid) ELSE false END) OFFSET 0)
       UNION ALL
       SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k
       WHERE k.conrelid = t.oid AND (CASE WHEN CASE WHEN age(k.xmin) > 0 THEN false
@@ -5309,6 +5313,23 @@ BEGIN
 END
 $function$;
 
+-- ==== CLUSTERED_INDEXES: install
+CREATE OR REPLACE FUNCTION multimaster.send_clustered_indexes() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
+  PERFORM multimaster.run_on_others(format('DO %L', format(
+    'BEGIN IF NOT indisclustered FROM pg_catalog.pg_index
+       WHERE indexrelid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(%L)::pg_catalog.oid
+     THEN ALTER TABLE %s CLUSTER ON %I; END IF; END', c.oid::regclass, i.indrelid::regclass, c.relname)))
+  FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+  WHERE CASE WHEN i.indisclustered THEN (CASE WHEN CASE WHEN age(i.xmin) > 0 THEN false
+      ELSE age(i.xmin) = 0 OR age(i.xmin) > (SELECT age(multimaster.future_xid())) END
+      THEN multimaster.is_own_row(i.xmin, i.tableoid, i.ctid) ELSE false END) END
+    AND c.oid >= 16384 AND c.relnamespace <> pg_my_temp_schema();
+END
+$function$;
+
 -- ==== REPLAYED_LARGE_OBJECTS: install
 CREATE OR REPLACE FUNCTION multimaster.replay_large_object(change jsonb, content bytea) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -6513,6 +6534,9 @@ BEGIN
   IF (pg_catalog.pg_stat_get_xact_tuples_inserted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2613)) > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.tell_large_objects(); END IF;
   PERFORM multimaster.tell_owners();
   IF pg_stat_get_xact_tuples_inserted(1259) > 0 THEN PERFORM multimaster.tell_new_tables(); END IF;
+  IF pg_stat_get_xact_tuples_inserted('pg_class'::regclass) > 0
+    AND pg_stat_get_xact_tuples_updated('pg_index'::regclass) > 0 OR current_setting('track_counts') <> 'on'
+  THEN PERFORM multimaster.send_clustered_indexes(); END IF;
   IF (SELECT sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c) <> '0' OR current_setting('track_counts') <> 'on' THEN
     PERFORM multimaster.tell_digest(); END IF;
   IF announced IS NULL AND multimaster.changes_only_temporary() THEN
@@ -8470,6 +8494,9 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_shared_objects(text, text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.note_owners() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.owners_changed() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.tell_owners() TO PUBLIC;
+
+-- ==== CLUSTERED_INDEXES: grants
+GRANT EXECUTE ON FUNCTION multimaster.send_clustered_indexes() TO PUBLIC;
 
 -- ==== CLUSTER_VIEWS: grants
 GRANT SELECT ON multimaster.nodes TO PUBLIC;

@@ -115,6 +115,7 @@ export const HARMLESS: Readonly<Record<string, string>> = {
   ),
   ...group(
     "It takes no arguments, and sends the other nodes what the catalogs show of the caller's own changes.",
+    'send_clustered_indexes()',
     'tell_digest()',
     'tell_large_objects()',
     'tell_owners()',

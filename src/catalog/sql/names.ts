@@ -30,6 +30,8 @@ BEGIN
     SELECT jsonb_agg(jsonb_build_array(m.kind, t.nspname, t.relname, m.name, m.not_null)) FROM touched t, LATERAL (
       SELECT 'index' AS kind, c.relname AS name, false AS not_null FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
       WHERE i.indrelid = t.oid AND ${isOwnRow('c')}
+        -- CLUSTER or REINDEX inside a function rebuilds an old index on this node alone.
+        AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND ${isOwnRow('a')} OFFSET 0)
       UNION ALL
       SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k
       WHERE k.conrelid = t.oid AND ${isOwnRow('k')}

@@ -1,5 +1,6 @@
 import type { CatalogModule } from '../module.ts';
 import { ALL_CHANGED_ROWS } from './catalog-writes.ts';
+import { SEND_CLUSTERED_INDEXES } from './clustered-indexes.ts';
 import { LARGE_OBJECT_CATALOGS, LARGE_OBJECT_ROWS } from './large-objects.ts';
 import { isOwnRow, ROW_VERSION } from './own-rows.ts';
 import { REFUSE_LOCKED_TYPES } from './locked-types.ts';
@@ -94,6 +95,7 @@ BEGIN
   IF ${LARGE_OBJECT_ROWS} > 0 OR current_setting('track_counts') <> 'on' THEN PERFORM multimaster.tell_large_objects(); END IF;
   PERFORM multimaster.tell_owners();
   IF pg_stat_get_xact_tuples_inserted(1259) > 0 THEN PERFORM multimaster.tell_new_tables(); END IF;
+  ${SEND_CLUSTERED_INDEXES}
   IF ${ALL_CHANGED_ROWS} <> '0' OR current_setting('track_counts') <> 'on' THEN
     PERFORM multimaster.tell_digest(); END IF;
   IF announced IS NULL AND multimaster.changes_only_temporary() THEN
