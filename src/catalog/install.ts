@@ -41,6 +41,7 @@ import { OWN_ROWS } from './sql/own-rows.ts';
 import { OWN_TRIGGERS } from './sql/own-triggers.ts';
 import { OWNERS } from './sql/owners.ts';
 import { PARTITION_MOVES } from './sql/partition-moves.ts';
+import { REACHED_SOURCE } from './sql/reached-source.ts';
 import { PERFORM } from './sql/perform.ts';
 import { PINNED_SETTINGS } from './sql/pinned-settings.ts';
 import { PROXY_CALLS } from './sql/proxy-calls.ts';
@@ -138,6 +139,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   WAIVED_CHECKS,
   REPLAY_AS,
   TABLE_INFO,
+  REACHED_SOURCE,
   PARTITION_MOVES,
   SECOND_RUN,
   WRITING_FUNCTIONS,

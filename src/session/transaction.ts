@@ -26,6 +26,8 @@ export class Transaction {
   definesLocks = false;
   /** The routines that it has defined, and that take an advisory lock for the session and release it. */
   releasing: Set<string> | undefined;
+  /** The functions that it has called, and that the server has yet to check for the same. */
+  uncheckedCalls: Set<string> | undefined;
   /** It holds LISTEN or UNLISTEN; see session/features/listening.ts. */
   listens = false;
   /** The statement that has fired deferred triggers before the probe. */

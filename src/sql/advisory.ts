@@ -145,9 +145,11 @@ export const mentionsLocks = (source: string): boolean => /pg_(?:try_)?advisory_
 export const reachesLocks = (source: string, functions: ReadonlySet<string>): boolean =>
   mentionsLocks(source) || (functions.size > 0 && [...wordsOf(source)].some((word) => functions.has(word)));
 
+export const SESSION_LOCK = /pg_(?:try_)?advisory_lock/i;
+export const UNLOCK = /pg_advisory_unlock/i;
+
 /** Whether a text may take a lock for the session and let go of it again. */
-export const releasesWhatItTakes = (source: string): boolean =>
-  /pg_(?:try_)?advisory_lock/i.test(source) && /pg_advisory_unlock/i.test(source);
+export const releasesWhatItTakes = (source: string): boolean => SESSION_LOCK.test(source) && UNLOCK.test(source);
 
 /** Whether a text may compute a key from an object id. */
 export const mayNameByOid = (source: string): boolean => /\b(?:\w*oid|(?:to_)?reg[a-z]+|\w*relid)\b/i.test(source);

@@ -36,3 +36,19 @@ export function callsReleasing(sql: Buffer, charset: Charset, names: ReadonlySet
   const kinds = (parseBytes(sql, charset) ?? []).map((statement) => classifyLocks(statement, sql, charset, hidden));
   return kinds.some((kind) => kind === RELEASED || (kind?.type === 'locking' && kind.releases === true));
 }
+
+/** A string, a comment, a table before its columns, or a name and the parenthesis that may follow it. */
+const TOKEN = /'[^']*'|--.*|\/\*[^]*?(?:\*\/|$)|(?:into|copy)\s+[\w."]+|(?:"([^"]*)"|([\w$\x80-\xff]+))\s*(\()?/gi;
+const ONLY_PLANS = /^\s*explain\b(?![^]*\banaly[sz]e\b)/i;
+
+/** The names that a statement or DO block seems to call. In other encodings than UTF8, only those in ASCII. */
+export function* calledNames(sql: Buffer, isUtf8: boolean): Iterable<string> {
+  const source = sql.toString('latin1');
+  if (ONLY_PLANS.test(source)) return;
+  for (const match of source.matchAll(TOKEN)) {
+    const [, quoted, bare = '', parenthesis] = match as (string | undefined)[];
+    if (parenthesis === undefined) continue;
+    const name = quoted ?? bare.replace(/[A-Z]+/g, (letters) => letters.toLowerCase());
+    if (isUtf8 || !/[\x80-\xff]/.test(name)) yield Buffer.from(name, 'latin1').toString();
+  }
+}

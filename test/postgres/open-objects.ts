@@ -43,6 +43,8 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'refuse_parking(boolean)',
     'deferrable_constraints()',
     'fire_deferred()',
+    'reached_source(name)',
+    'refuse_releasing(name[])',
     'defers_locks(name[])',
     'fire_locking_triggers(name[])',
     'shared_rows()',

@@ -1,3 +1,4 @@
+import pg from 'pg';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
 import { Session } from '../differential/session.ts';
 import { SharedCluster } from '../support/shared-cluster.ts';
@@ -8,6 +9,12 @@ const DEFERRED = `CREATE TABLE t (i int);
   CREATE FUNCTION g() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_lock(1); RETURN NULL; END';
   CREATE CONSTRAINT TRIGGER g AFTER INSERT ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION g()`;
 const IN_DO = 'DO $$BEGIN PERFORM pg_temp.f(); END$$';
+
+const define = (name: string, body: string): string =>
+  `CREATE OR REPLACE FUNCTION ${name}() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM ${body}; END'`;
+const HALVES = `${define('take', 'pg_advisory_lock(1)')}; ${define('give', 'pg_advisory_unlock(1)')}`;
+const BOTH = 'pg_advisory_lock(1), pg_advisory_unlock(1)';
+const PREPARED = { name: 'older', text: 'SELECT f()' };
 
 describe('the first function of a database that takes an advisory lock', () => {
   let cluster: SharedCluster;
@@ -35,5 +42,28 @@ describe('the first function of a database that takes an advisory lock', () => {
     for (const query of queries)
       expect((await holder.send(typeof query === 'string' ? { query } : query)).errors).toEqual([]);
     expect(await other.rows('SELECT pg_try_advisory_lock(1)')).toEqual(['f']);
+  });
+
+  it.each<[string, (string | pg.QueryConfig)[], string | pg.QueryConfig]>([
+    ['by two further functions', ['BEGIN', HALVES, define('f', 'take(), give()')], 'SELECT f()'],
+    ['in a temporary function', [HALVES, define('pg_temp.f', 'take(), give()')], IN_DO],
+    ['below an older function', [define('"Old"', 'f()'), 'BEGIN', define('f', BOTH)], 'SELECT "Old" ()'],
+    ['under a new name', ['BEGIN', define('f', BOTH), 'ALTER FUNCTION f RENAME TO g'], 'SELECT G()'],
+    ['in an older prepared statement', [define('f', '1'), PREPARED, define('f', BOTH)], PREPARED],
+    ['in such a statement of its block', [define('f', '1'), PREPARED, 'BEGIN', define('f', BOTH), PREPARED], 'COMMIT'],
+    ['directly after the commit', [], `BEGIN; ${define('f', BOTH)}; COMMIT; SELECT f()`],
+  ])('is refused if it releases the lock %s', async (_name, before, last) => {
+    const client = new pg.Client(cluster.node(1).uri);
+    await client.connect();
+    const run = async (): Promise<void> => {
+      for (const query of [...before, last]) await client.query(query);
+    };
+    await expect(run().finally(() => client.end())).rejects.toThrow(/for the session and release it/);
+  });
+
+  it('may be released by a later statement, beside a function that does both', async () => {
+    const named = ['CREATE TABLE f (t text)', `INSERT INTO public.f (t) VALUES ('f()') -- f()`, 'EXPLAIN SELECT f()'];
+    for (const query of ['BEGIN', HALVES, define('f', BOTH), 'SELECT take()', ...named, 'SELECT give()', 'COMMIT'])
+      expect((await holder.send({ query })).errors).toEqual([]);
   });
 });

@@ -10,6 +10,7 @@ import { statement } from '../backend/injected.ts';
 import type { Style } from '../backend/injected.ts';
 import { InjectedSegment } from '../backend/segments.ts';
 import type { Context, Modes } from '../context.ts';
+import { takeCallCheck } from '../features/advisory-locks/unchecked-calls.ts';
 import { heldExpression, heldLocks } from '../features/advisory-locks/held.ts';
 import { fireLockingTriggers, lastLookExpression } from '../features/last-look.ts';
 import { claimExpression } from '../features/sequences.ts';
@@ -167,13 +168,14 @@ export function sendFullProbe(
   const cursor = savepoints ? `WHEN ${HAS_HOLDABLE_CURSOR} THEN ${literal(HOLDABLE_CURSOR)} ` : '';
   const held = `multimaster.held_mark(${savepoints})`;
   const view = `CASE WHEN ${MADE_VIEW} THEN '${VIEW_MARK}' END`;
+  const locks = [literal(LOCKS_MARK), heldExpression(), takeCallCheck(context) ?? []].flat().join(', ');
   const columns = [
     `coalesce(${claims ?? 'NULL'}, CASE ${cursor}WHEN ${XID} IS NOT NULL THEN coalesce(${written}) END)`,
     `pg_catalog.concat(${held}, ${view}, 'cursors=', cursors, ' ', ${setting('synchronous_commit')})`,
     setting('transaction_isolation'),
     ...(chain ? ['was_read_only', setting('transaction_deferrable')] : []),
     SET_READ_ONLY,
-    ...(mayHoldHiddenLocks(context) ? [`pg_catalog.concat(${literal(LOCKS_MARK)}, ${heldExpression()})`] : []),
+    ...(mayHoldHiddenLocks(context) ? [`pg_catalog.concat(${locks})`] : []),
   ];
   // The columns change the mode.
   const mode = chain ? `, ${setting('transaction_read_only')} AS was_read_only` : '';

@@ -8,6 +8,7 @@ import { Frontend } from '../../wire/codes.ts';
 import { readBind, readExecute, readParse, readStatementName } from '../../wire/frontend-fields.ts';
 import { answered, needsHome, refused, settled, uncancelled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
+import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { askForKeys, setDenied, settleLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { boundStatement } from '../backend/injected.ts';
@@ -214,6 +215,7 @@ export class Batch {
     this.#hasExecuted = true;
     this.#followsLocal = kind.type === 'local' && kind.commits !== true && kind.forgets.what !== 'everything';
     this.#context.willRun(prepared.locks, isSetting(kind), prepared.words);
+    recordCalls(this.#context, kind, prepared.source?.text);
     if (prepared.setsReads) this.#context.reads.touch();
     else if (!needsTransaction(kind)) this.#context.reads.control();
     const forward = (): void => this.#sender.forward(bytes, start, end, insteadOf(kind));

@@ -14,6 +14,7 @@ import { Batch, repeatableBatch } from './batch.ts';
 import { commitQuery } from '../commit/explicit.ts';
 import { repeated } from './repeated.ts';
 import { failDoomed, refuseNext, refuseQuery } from './fail.ts';
+import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { attendReads, warnOfOldData } from '../features/reads.ts';
 import { tellBeforeChange, tellBeforeParse } from '../features/session-state.ts';
 import { openTemporarySchema } from '../features/temporary-tables.ts';
@@ -459,6 +460,7 @@ export class Dispatcher {
         if (!isPlain || lacksSequences(context, prepared.targets ?? NO_TARGETS))
           return new Batch(context, context.link.open).run(true);
         context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
+        recordCalls(context, prepared.kind, prepared.source?.text);
         if (locksTables(prepared.kind)) context.stand();
         if (prepared.kind.type === 'local') this.#openSegment().forgets.push(prepared.kind.forgets);
         if (prepared.setsReads) context.reads.touch();

@@ -18,6 +18,7 @@ import { errorResponse, textRow } from '../../wire/backend-messages.ts';
 import { maySkipChecks } from '../backend/check-setting.ts';
 import { needsHome, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
+import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { askForKeys, settleLocks } from '../features/advisory-locks/taking.ts';
 import { beginUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { queryMessage, queryParts } from '../backend/injected.ts';
@@ -261,6 +262,7 @@ export class Script {
     if (switchesChecks(part.kind)) tellBeforeChange(this.#context, this.#sql(part));
     else if (maySkipChecks(this.#sql(part))) noteSkippedChecks(this.#context);
     this.#context.willRun(part.locks, part.onlySets);
+    recordCalls(this.#context, part.kind, this.#sql(part));
     if (part.onlySets) noteModes(this.#context, this.#sql(part).toString('latin1'));
     if (locksTables(part.kind) && this.#context.link.status !== 'E') this.#context.stand();
     if ('prelude' in part.kind && !(yield* this.#block.prelude(part.kind.prelude))) return;

@@ -2,6 +2,7 @@ import { MAYBE, READ, WRITE } from '../../sql/kinds.ts';
 import { NO_TARGETS, sequenceTargets } from '../../sql/sequence-targets.ts';
 import { Frontend } from '../../wire/codes.ts';
 import { maySkipChecks } from '../backend/check-setting.ts';
+import { recordCalls } from '../features/advisory-locks/unchecked-calls.ts';
 import { beginUnforeseen, claimUnforeseen } from '../features/advisory-locks/unforeseen.ts';
 import { answered, refused, settled } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
@@ -70,6 +71,7 @@ export function* wrapped(context: Context, parts: WrappedMessage): Procedure {
   if (maySkipChecks(message.subarray(5))) noteSkippedChecks(context);
   const words = isQuery ? context.classifier.words(message, 5, message.length - 1, context.link) : undefined;
   context.willRun(parts.locks, false, words);
+  recordCalls(context, kind, source?.text);
   const statement = context.clientSegment({ after: begin, skip });
   statement.closed = true;
   context.link.add(statement, message);

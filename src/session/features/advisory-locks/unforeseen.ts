@@ -6,6 +6,7 @@ import type { Context, Procedure } from '../../context.ts';
 import type { Style } from '../../backend/injected.ts';
 import type { HeldLock } from '../../../ports/locks.ts';
 import { heldLocks, HELD_SQL } from './held.ts';
+import { takeCallCheck } from './unchecked-calls.ts';
 
 /**
  * Advisory locks that a statement takes where its text does not show which: in a function or a trigger, in a WHERE
@@ -43,8 +44,11 @@ export function* noteDefinition(context: Context, sql: Buffer, scope: { definesL
 
 /** After the statement. Answers why it must not have happened. */
 export function* claimUnforeseen(context: Context, style: Style, byOid: boolean): Procedure<PgError | undefined> {
-  const asked = context.injectFixed(style, HELD_SQL);
+  const check = takeCallCheck(context);
+  const asked =
+    check === undefined ? context.injectFixed(style, HELD_SQL) : context.inject(style, `${HELD_SQL}, ${check}`);
   yield* answered(asked);
+  if (asked.error?.sqlstate === '0A000') return asked.error;
   // It can't be asked about a transaction that has lost a conflict, which is dealt with elsewhere.
   return asked.failed === undefined
     ? yield* claimLocks(context, style, heldLocks(asked.rows.at(0)?.[0] ?? null), byOid)
