@@ -214,6 +214,39 @@ describe.each(BOTH_VERSIONS)('a replay, as other sessions meet it, on $name', ({
       expect(await waiterOf('UPDATE t SET k = 2', 'UPDATE t SET n = 1 WHERE id = 200')).toEqual(['40001', 1]);
     });
 
+    const withTrigger = (body: string): string => `${KEYED}; INSERT INTO t VALUES (300, 3, 0);
+      CREATE FUNCTION work() RETURNS boolean LANGUAGE plpgsql AS $$BEGIN ${body}; RETURN true; END$$;
+      CREATE FUNCTION arrive() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM work(); RETURN new; END';
+      CREATE TRIGGER arrive BEFORE INSERT ON b FOR EACH ROW EXECUTE FUNCTION arrive()`;
+
+    it.each([
+      'UPDATE t SET n = 9 WHERE id = 300',
+      'DELETE FROM t WHERE id = 2',
+      'INSERT INTO t VALUES (400, 1, 0)',
+      `EXECUTE 'UPD' || 'ATE c SET n = 9'`,
+      `PERFORM lo_from_bytea(0, 'x')`,
+      `PERFORM pg_logical_emit_message(true, 'app', 'x')`,
+    ])('lets a waiter find the moved row, if a trigger in between runs %s', async (body) => {
+      await create(withTrigger(body));
+      expect(await waiterOf(MOVE)).toEqual(['40001', 1]);
+    });
+
+    it('lets a waiter find the moved row, if a trigger in between follows many inserts', async () => {
+      await create(withTrigger('UPDATE c SET n = 9 WHERE NOT EXISTS (SELECT FROM a WHERE id = 1)'));
+      expect(await waiterOf(`INSERT INTO t SELECT generate_series(501, 2500), 2; ${MOVE}`)).toEqual(['40001', 1]);
+    });
+
+    it('lets a waiter find the moved row, if a CHECK constraint writes in between', async () => {
+      await create(`${withTrigger('UPDATE c SET n = 9')}; DROP TRIGGER arrive ON b; ALTER TABLE b ADD CHECK (work())`);
+      expect(await waiterOf(MOVE)).toEqual(['40001', 1]);
+    });
+
+    it('locks no partition for a trigger that writes nothing', async () => {
+      await create(withTrigger('PERFORM now()'));
+      const sql = 'DELETE FROM t WHERE id < 3 AND k = 1; INSERT INTO t VALUES (1, 2, 0)';
+      expect(await freeDuring(sql, 'SELECT id FROM a ORDER BY id FOR UPDATE')).toHaveLength(198);
+    });
+
     it.each([KEYED, KEYLESS])('locks no other row or partition (%#)', async (schema) => {
       await create(schema);
       expect(await freeDuring(MOVE, 'SELECT id FROM a ORDER BY id FOR UPDATE')).toHaveLength(199);

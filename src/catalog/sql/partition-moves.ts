@@ -1,9 +1,15 @@
 import type { CatalogModule } from '../module.ts';
+import { BEFORE_INSERT_OF_ROW } from './table-info.ts';
 
 const generatedColumns = (relation: string): string => `ARRAY(
         SELECT a.attname FROM pg_attribute a WHERE a.attrelid = ${relation} AND a.attgenerated <> '' ORDER BY 1)`;
 
-/** What replication/apply/partition-moves.ts needs to know. These functions lock no table of a user. */
+/** Matches the source of a function that may write something that logical decoding shows. */
+const MAY_WRITE =
+  '[[:<:]]((insert|update|delete|merge|truncate|execute|create|alter|drop)[[:space:]("]' +
+  '|lo_|lowrite|pg_logical_emit_message)';
+
+/** The functions for replication/apply/partition-moves.ts. Only the last one locks a table of a user. */
 export const PARTITION_MOVES: CatalogModule = {
   install: `
 -- Returns the lowest table above both partitions, or null if its owner cannot move a row by an UPDATE of it.
@@ -44,6 +50,23 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   JOIN pg_amop m ON m.amopfamily = c.opcfamily AND m.amoplefttype = c.opcintype AND m.amoprighttype = c.opcintype
     AND m.amopstrategy = CASE p.partstrat WHEN 'h' THEN 1 ELSE 3 END
   JOIN pg_operator o ON o.oid = m.amopopr
+$function$;
+
+-- Locks the partitions whose deleted rows may have moved to "target", if its triggers or checks can write in between.
+CREATE OR REPLACE FUNCTION multimaster.lock_move_sources(sources oid[], target oid, check_writes boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  source regclass;
+BEGIN
+  IF NOT check_writes AND NOT EXISTS (
+    SELECT FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
+    WHERE t.tgrelid = target AND t.tgtype & ${BEFORE_INSERT_OF_ROW} = ${BEFORE_INSERT_OF_ROW} AND t.tgenabled <> 'D'
+      AND (p.probin IS NOT NULL OR multimaster.reached_source(p.proname) ~* '${MAY_WRITE}')
+  ) THEN RETURN; END IF;
+  FOR source IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY (sources) ORDER BY c.relname LOOP
+    EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', source);
+  END LOOP;
+END
 $function$;
 `,
 };

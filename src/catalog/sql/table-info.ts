@@ -130,7 +130,7 @@ const CALLS_FUNCTIONS = `c.relchecks > 0
     WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))`;
 
 /** Bits of `pg_trigger.tgtype`. */
-const BEFORE_INSERT_OF_ROW = 7;
+export const BEFORE_INSERT_OF_ROW = 7;
 const BEFORE_UPDATE_OF_ROW = 19;
 
 const hasTrigger = (type: number): string => `EXISTS (

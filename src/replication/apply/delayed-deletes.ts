@@ -7,19 +7,31 @@ export interface TableRecord {
   readonly record: Buffer;
 }
 
+/** Receives the OIDs of partitions whose deleted rows may have moved to `target`, though no INSERT followed at once. */
+type OnPossibleMove = (sources: readonly string[], target: TableStatements) => void;
+
+/** The partitions of one table that had a DELETE without an INSERT, and how many were reported for each target. */
+interface Unpaired {
+  readonly sources: Set<string>;
+  readonly reported: Map<string, number>;
+}
+
 /**
  * Finds the rows that may have moved to another partition. Logical decoding shows a move as a DELETE and an INSERT, so
  * a DELETE from a partition is delayed until the next change of the same partitioned table. Only the writes of a BEFORE
- * INSERT trigger can lie between the two. A client's own DELETE and INSERT in that order look the same.
+ * INSERT trigger or a CHECK can lie between the two. A client's own DELETE and INSERT in that order look the same.
  */
 export class DelayedDeletes {
   readonly #write: (change: TableRecord) => void;
-  /** By the OID of the topmost table. */
+  readonly #onPossibleMove: OnPossibleMove;
+  /** Both by the OID of the topmost table. */
   readonly #delayed = new Map<string, TableRecord>();
+  readonly #unpaired = new Map<string, Unpaired>();
   #previous: Buffer | undefined;
 
-  constructor(write: (change: TableRecord) => void) {
+  constructor(write: (change: TableRecord) => void, onPossibleMove: OnPossibleMove) {
     this.#write = write;
+    this.#onPossibleMove = onPossibleMove;
   }
 
   get isEmpty(): boolean {
@@ -39,18 +51,43 @@ export class DelayedDeletes {
     const [type] = change.record;
     const deleted = this.#delayed.get(root);
     this.#delayed.delete(root);
-    if (deleted !== undefined) {
-      const follows = deleted.record === previous || beforeInsert === true;
-      if (type === Message.insert && follows && deleted.table.info.oid !== oid) return deleted;
-      this.#write(deleted);
-    }
+    const follows = deleted !== undefined && (deleted.record === previous || beforeInsert === true);
+    const isMove = type === Message.insert && follows && deleted.table.info.oid !== oid;
+    if (deleted !== undefined && !isMove) this.#writeUnpaired(root, deleted);
+    // The DELETE of an apparent move can be the trigger's own.
+    if (type === Message.insert) this.beforeInsert(change.table);
+    if (isMove) return deleted;
     if (type === Message.delete) this.#delayed.set(root, change);
     else this.#write(change);
     return undefined;
   }
 
+  /** Reports the moves that an INSERT into this table may end, once for each source. */
+  beforeInsert(table: TableStatements): void {
+    const { root, oid, beforeInsert, writers } = table.info;
+    if (typeof root !== 'string' || (beforeInsert !== true && typeof writers?.ofCheck !== 'string')) return;
+    const unpaired = this.#unpaired.get(root);
+    if (unpaired === undefined || unpaired.reported.get(oid) === unpaired.sources.size) return;
+    const sources = [...unpaired.sources].slice(unpaired.reported.get(oid)).filter((source) => source !== oid);
+    unpaired.reported.set(oid, unpaired.sources.size);
+    if (sources.length > 0) this.#onPossibleMove(sources, table);
+  }
+
+  #writeUnpaired(root: string, deleted: TableRecord): void {
+    const unpaired: Unpaired = this.#unpaired.get(root) ?? { sources: new Set(), reported: new Map() };
+    this.#unpaired.set(root, unpaired);
+    unpaired.sources.add(deleted.table.info.oid);
+    this.#write(deleted);
+  }
+
   flush(): void {
-    for (const change of this.#delayed.values()) this.#write(change);
+    for (const [root, change] of this.#delayed) this.#writeUnpaired(root, change);
     this.#delayed.clear();
+  }
+
+  /** No move spans two transactions of a group. */
+  endTransaction(): void {
+    this.flush();
+    this.#unpaired.clear();
   }
 }

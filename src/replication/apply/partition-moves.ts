@@ -49,6 +49,12 @@ export class PartitionMoves {
     return undefined;
   }
 
+  /** Locks the partitions with these OIDs, if other writes can separate the two halves of a move to `target`. */
+  lockSources(sources: readonly string[], { info }: TableStatements): void {
+    const values = `'{${sources.join(',')}}', ${info.oid}, ${typeof info.writers?.ofCheck === 'string'}`;
+    this.#role.asProxy.once(`SELECT multimaster.lock_move_sources(${values})`);
+  }
+
   async #find(source: TableStatements, target: TableStatements): Promise<TableStatements | undefined> {
     await this.#settle();
     const found = await this.#role.catalog.query(`SELECT n.nspname, c.relname

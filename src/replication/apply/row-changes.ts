@@ -18,7 +18,12 @@ export class RowChanges {
   readonly #careful: boolean;
   readonly #isDecided: boolean;
   readonly bulk: BulkChanges | undefined;
-  readonly deletes = new DelayedDeletes((change) => this.#write(change));
+  readonly deletes = new DelayedDeletes(
+    (change) => this.#write(change),
+    (sources, target) => {
+      if (!this.#isDecided) this.#moves.lockSources(sources, target);
+    },
+  );
   readonly #moves: PartitionMoves;
   readonly identity: IdentityColumns;
   /** Some rows were changed by one statement that the origin has changed one after the other. */

@@ -148,6 +148,7 @@ export class TransactionReplay {
     const id = readRelationId(bytes, at + 4);
     const table = this.#tables.get(id);
     if (table === undefined || table.foreignKeys.length > 0 || table.info.isView || this.#scripts.running) return at;
+    this.changes.deletes.beforeInsert(table);
     const { rows, end } = this.changes.bulk.addRun(table, bytes, at);
     this.rows += rows;
     this.records += rows;
@@ -354,7 +355,7 @@ export class TransactionReplay {
   #onMessage(bytes: Buffer): Promise<void> | undefined {
     const { prefix, content } = readLogicalMessage(bytes);
     if (prefix === DIGEST_PREFIX) this.#digest = asBytea(content);
-    if (prefix === GID_PREFIX) this.changes.deletes.flush();
+    if (prefix === GID_PREFIX) this.changes.deletes.endTransaction();
     if (prefix === GID_PREFIX || prefix === DIGEST_PREFIX) return undefined;
     // A trigger may notify between any two rows, which then would be replayed one by one.
     if (prefix !== NOTIFY_PREFIX) this.changes.flush();
