@@ -24,6 +24,7 @@ import { JOBS } from './sql/jobs.ts';
 import { KEPT_CURSORS } from './sql/kept-cursors.ts';
 import { LARGE_OBJECTS } from './sql/large-objects.ts';
 import { LAST_LOOK } from './sql/last-look.ts';
+import { LATE_LOCKS } from './sql/late-locks.ts';
 import { LISTENING } from './sql/listening.ts';
 import { LOCKED_ROWS } from './sql/locked-rows.ts';
 import { LOCKED_TYPES } from './sql/locked-types.ts';
@@ -159,6 +160,7 @@ export const MODULES: Readonly<Record<string, CatalogModule>> = {
   USER_EVENT_TRIGGERS,
   TWO_PHASE,
   LAST_LOOK,
+  LATE_LOCKS,
   EARLY_TRIGGERS,
   OWN_ACCESS,
   ROW_SIZE,

@@ -43,6 +43,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'refuse_parking(boolean)',
     'deferrable_constraints()',
     'fire_deferred()',
+    'record_advisory_locks()',
     'reached_source(name)',
     'refuse_releasing(name[])',
     'defers_locks(name[])',

@@ -77,6 +77,7 @@ BEGIN
     obstacle := multimaster.parking_obstacle(false);
     IF obstacle IS NOT NULL THEN RAISE feature_not_supported USING MESSAGE = obstacle; END IF;
   END IF;
+  PERFORM multimaster.refuse_late_locks();
   IF NOT new.has_written THEN RETURN NULL; END IF;
   IF ${CATALOG_ROWS} = new.catalog_rows AND current_setting('track_counts') = 'on' THEN
     ${REFUSE_LONG_ROWS}

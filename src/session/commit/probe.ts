@@ -71,8 +71,12 @@ function needsFullProbe(context: Context): boolean {
 }
 
 /** True if a trigger or function may have taken advisory locks. */
-const mayHoldHiddenLocks = ({ advisoryIfUsed, classifier, doubtsLocks }: Context): boolean =>
-  advisoryIfUsed?.isFollowed === true || classifier.hidesAdvisoryLocks || doubtsLocks;
+const mayHoldHiddenLocks = ({ advisoryIfUsed, classifier, commits, doubtsLocks, gate }: Context): boolean =>
+  advisoryIfUsed?.isFollowed === true ||
+  classifier.hidesAdvisoryLocks ||
+  doubtsLocks ||
+  // The deferred triggers of a procedure have fired before its probe.
+  (gate !== undefined && classifier.defersTriggers !== false && commits.advisoryLocks !== undefined);
 
 /** Side-effect analysis does not cover temporary tables. */
 const isFastPath = ({ transaction, classifier, backend }: Context): boolean =>

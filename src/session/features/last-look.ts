@@ -15,11 +15,12 @@ const HAS_UNKNOWN_TRIGGERS = `pg_catalog.pg_stat_get_xact_tuples_inserted(2620) 
 /**
  * For the close look at COMMIT: has it repeated behind deferred triggers (catalog/sql/last-look.ts). Its value is null.
  */
-export function lastLookExpression({ classifier, gate }: Context): string {
+export function lastLookExpression({ classifier, commits, gate }: Context): string {
   // They have run when a procedure comes to its gate.
   if (gate !== undefined) return 'NULL';
   const defers = classifier.defersTriggers;
-  const check = `multimaster.look_last(${defers !== false && defers !== 'unknown'})`;
+  const queue = `multimaster.look_last(${defers !== false && defers !== 'unknown'})`;
+  const check = commits.advisoryLocks === undefined ? queue : `coalesce(multimaster.record_advisory_locks(), ${queue})`;
   const withTemporary = `coalesce(${EXPECT_OWN_KIND}, ${check})`;
   if (typeof defers !== 'boolean') return withTemporary;
   return `CASE WHEN ${HAS_UNKNOWN_TRIGGERS} THEN ${withTemporary} ELSE ${defers ? check : 'NULL'} END`;
