@@ -8,6 +8,7 @@ const LATER = `CREATE TABLE later (sql text);
   CREATE CONSTRAINT TRIGGER later AFTER INSERT ON later INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION run_later()`;
 
 const later = (sql: string): string => `INSERT INTO later VALUES ('${sql.replaceAll("'", "''")}')`;
+const UNPREPARED = `DO $$ BEGIN EXECUTE 'CREATE ' || 'TEMP TABLE own () ON COMMIT DROP'; END $$`;
 const RELABEL = 'SELECT relabel()';
 
 describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgresBin }) => {
@@ -33,10 +34,9 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
       refused,
     );
     expect(await refusal(later(RELABEL), 'SET LOCAL session_replication_role = replica')).toMatch(refused);
-    const held = `DO $$ BEGIN EXECUTE 'CREATE ' || 'TEMP TABLE own () ON COMMIT DROP'; END $$`;
-    expect(await refusal(held, later(RELABEL))).toMatch(refused);
+    expect(await refusal(UNPREPARED, later(RELABEL))).toMatch(refused);
     expect(await refusal(later('CREATE ROLE unseen'))).toMatch(/by a deferred trigger/);
-    await c.run(held, later(later('SELECT 1')));
+    await c.run(UNPREPARED, later(later('SELECT 1')));
     expect(await c.rows('SELECT enum_range(NULL::state)')).toEqual([['{a}']]);
   });
 
@@ -45,6 +45,43 @@ describe.each(BOTH_VERSIONS)('what a deferred trigger does, on $name', ({ postgr
       CREATE ROLE app; GRANT ALL ON later, parent, child TO app`);
     await c.run('SET LOCAL ROLE app', later('INSERT INTO child VALUES (1); INSERT INTO parent VALUES (1)'));
     expect(await c.rows('TABLE child')).toEqual([['1']]);
+  });
+
+  it.each(['xact_lock(7)', 'lock(-7)', 'lock_shared(-7, 7)'])('is refused if it hides the call %s', async (call) => {
+    const hidden = later(`SELECT pg_advisory_${call} FROM generate_series(1, 2)`);
+    for (const statements of [[hidden], [later(hidden)], [UNPREPARED, hidden]]) {
+      const error = await c.refusal(1, ...statements);
+      expect(error?.code).toBe('0A000');
+      expect(error?.hint).toMatch(/before COMMIT/);
+    }
+    await c.on(1, `SELECT pg_advisory_${call}`, hidden);
+    await c.on(1, 'SELECT pg_advisory_unlock_all()');
+  });
+
+  it('is refused if it hides an advisory lock at the COMMIT of a procedure', async () => {
+    await c.run(`CREATE TABLE calls AS SELECT 'SELECT pg_advisory_xact_lock(8)' AS sql`);
+    const call = 'DO $$BEGIN INSERT INTO later TABLE calls; COMMIT; END$$';
+    // Until the proxy has analyzed the new table, it follows the call and claims the lock.
+    await expect.poll(async () => (await c.refusal(1, call))?.code, { timeout: 10_000 }).toBe('0A000');
+  });
+
+  it('is refused if a trigger that it causes would miss its later writes', async () => {
+    await c.run('CREATE TABLE steps (n bigint)');
+    const causing = later(`${later('INSERT INTO steps SELECT count(*) FROM steps')}; INSERT INTO steps VALUES (-1)`);
+    expect(await c.refusal(1, UNPREPARED, causing)).toMatchObject({ code: '0A000', constraint: 'later' });
+    await c.on(1, UNPREPARED, causing, 'SET CONSTRAINTS ALL IMMEDIATE');
+    expect(await c.rows('TABLE steps ORDER BY 1')).toEqual([['-1'], ['0']]);
+  });
+
+  it.each(['INSERT', 'INSERT OR UPDATE OF id', 'INSERT OR UPDATE'])('may number its rows after %s', async (events) => {
+    await c.run(`CREATE TABLE outbox (id int PRIMARY KEY, n int);
+      CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS
+        'BEGIN UPDATE outbox SET n = (SELECT count(n) FROM outbox) WHERE id = new.id AND n IS NULL; RETURN NULL; END';
+      CREATE CONSTRAINT TRIGGER number AFTER ${events} ON outbox INITIALLY DEFERRED
+      FOR EACH ROW EXECUTE FUNCTION number()`);
+    await c.run(UNPREPARED, 'INSERT INTO outbox VALUES (1), (2)');
+    expect(await c.rows('SELECT n FROM outbox ORDER BY id')).toEqual([['0'], ['1']]);
+    await c.run('DROP TABLE outbox; DROP FUNCTION number');
   });
 
   it('fails a batch at its Sync, behind the completion of its statement', async () => {
