@@ -36,6 +36,8 @@ export interface Prepared extends Demand {
   locks: boolean;
   /** Only where the text itself is needed later: schema statements, temporary objects, jobs and calls. */
   readonly text: ClientText | undefined;
+  /** The text of a read, whose functions may be replaced; see advisory-locks/unchecked-calls.ts. */
+  readonly readText?: Buffer | undefined;
   /** Of a query that the lexer understands; none of BEGIN and COMMIT. */
   readonly words?: Words | undefined;
   /** See sql/sequence-targets.ts. */

@@ -215,7 +215,7 @@ export class Batch {
     this.#hasExecuted = true;
     this.#followsLocal = kind.type === 'local' && kind.commits !== true && kind.forgets.what !== 'everything';
     this.#context.willRun(prepared.locks, isSetting(kind), prepared.words);
-    recordCalls(this.#context, kind, prepared.source?.text);
+    recordCalls(this.#context, kind, prepared.source?.text ?? prepared.readText);
     if (prepared.setsReads) this.#context.reads.touch();
     else if (!needsTransaction(kind)) this.#context.reads.control();
     const forward = (): void => this.#sender.forward(bytes, start, end, insteadOf(kind));

@@ -460,7 +460,7 @@ export class Dispatcher {
         if (!isPlain || lacksSequences(context, prepared.targets ?? NO_TARGETS))
           return new Batch(context, context.link.open).run(true);
         context.willRun(prepared.locks, isSetting(prepared.kind), prepared.words);
-        recordCalls(context, prepared.kind, prepared.source?.text);
+        recordCalls(context, prepared.kind, prepared.source?.text ?? prepared.readText);
         if (locksTables(prepared.kind)) context.stand();
         if (prepared.kind.type === 'local') this.#openSegment().forgets.push(prepared.kind.forgets);
         if (prepared.setsReads) context.reads.touch();

@@ -64,6 +64,7 @@ function announce(
     edition: context.classifier.unsafeSince.edition,
     locks,
     source: kind.type === 'write' || kind.type === 'locking' || locks ? sourceOf(bytes, fields, end) : undefined,
+    readText: kind.type === 'read' ? keep(name, bytes.subarray(textStart, textEnd)) : undefined,
     words: isBeginOrCommit(kind) ? [] : context.classifier.words(bytes, textStart, textEnd, context.link),
     targets: sequenceTargets(kind, bytes, textStart, textEnd),
     asks: asks(bytes, textStart, textEnd),
@@ -87,8 +88,10 @@ function announce(
 }
 
 /** A named statement lasts, so it must not keep the bytes around its message. */
+const keep = (name: string, part: Buffer): Buffer => (name === '' ? part : Buffer.from(part));
+
 function sourceOf(bytes: Buffer, { name, textStart, textEnd }: ParseFields, end: number): Prepared['source'] {
-  const rest = name === '' ? bytes.subarray(textStart, end) : Buffer.from(bytes.subarray(textStart, end));
+  const rest = keep(name, bytes.subarray(textStart, end));
   return { text: rest.subarray(0, textEnd - textStart), parameterTypes: rest.subarray(textEnd - textStart + 1) };
 }
 
