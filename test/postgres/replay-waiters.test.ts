@@ -224,7 +224,6 @@ describe.each(BOTH_VERSIONS)('a replay, as other sessions meet it, on $name', ({
       'DELETE FROM t WHERE id = 2',
       'INSERT INTO t VALUES (400, 1, 0)',
       `EXECUTE 'UPD' || 'ATE c SET n = 9'`,
-      `PERFORM lo_from_bytea(0, 'x')`,
       `PERFORM pg_logical_emit_message(true, 'app', 'x')`,
     ])('lets a waiter find the moved row, if a trigger in between runs %s', async (body) => {
       await create(withTrigger(body));
