@@ -4171,6 +4171,48 @@ BEGIN
 END
 $function$;
 
+-- ==== REACHED_SOURCE: install
+-- Returns the source of the users' functions of this name, and of all that they name, directly or through others.
+CREATE OR REPLACE FUNCTION multimaster.reached_source(root name) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  names name[] := ARRAY[root];
+  seen name[] := '{}';
+  level text;
+  source text := '';
+BEGIN
+  LOOP
+    SELECT string_agg(concat((SELECT pg_catalog.string_agg(f.proname, ' ') FROM pg_catalog.regexp_matches(p.prosqlbody::text,
+    ':(?:funcid|opfuncid|aggfnoid|winfnoid) (\d+)', 'g') m JOIN pg_catalog.pg_proc f ON f.oid = m[1]::pg_catalog.oid), ' ', p.prosrc), ' ') INTO level
+    FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
+    WHERE p.proname = ANY (names) AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'multimaster') AND NOT pg_is_other_temp_schema(n.oid);
+    IF level IS NULL THEN RETURN source; END IF;
+    source := concat(source, ' ', level);
+    seen := seen || names;
+    names := ARRAY(
+      SELECT unnest(ARRAY[word, lower(word)])::name
+      FROM regexp_split_to_table(level, '(?:(?![[:alnum:]_$])[[:ascii:]])+') word
+      EXCEPT SELECT unnest(seen));
+  END LOOP;
+END
+$function$;
+
+-- Fails if one of the functions may take an advisory lock for the session and release it. Its value is null.
+CREATE OR REPLACE FUNCTION multimaster.refuse_releasing(functions name[]) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  releasing name := (
+    SELECT f FROM unnest(functions) f, multimaster.reached_source(f) source
+    WHERE source ~* 'pg_(?:try_)?advisory_lock' AND source ~* 'pg_advisory_unlock' LIMIT 1);
+BEGIN
+  IF releasing IS NULL THEN RETURN NULL; END IF;
+  RAISE feature_not_supported USING
+    MESSAGE = 'a statement cannot take an advisory lock for the session and release it in a coordinated database',
+    DETAIL = format('The transaction called function %I.', releasing),
+    HINT = 'Use pg_advisory_xact_lock(), or take and release the lock in separate statements. If locks that are valid on only one node suffice, set advisory_locks to local in the configuration of the nodes.';
+END
+$function$;
+
 -- ==== PARTITION_MOVES: install
 -- Returns the lowest table above both partitions, or null if its owner cannot move a row by an UPDATE of it.
 CREATE OR REPLACE FUNCTION multimaster.table_to_move(source regclass, target regclass) RETURNS oid
@@ -4212,6 +4254,23 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   JOIN pg_amop m ON m.amopfamily = c.opcfamily AND m.amoplefttype = c.opcintype AND m.amoprighttype = c.opcintype
     AND m.amopstrategy = CASE p.partstrat WHEN 'h' THEN 1 ELSE 3 END
   JOIN pg_operator o ON o.oid = m.amopopr
+$function$;
+
+-- Locks the partitions whose deleted rows may have moved to "target", if its triggers or checks can write in between.
+CREATE OR REPLACE FUNCTION multimaster.lock_move_sources(sources oid[], target oid, check_writes boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  source regclass;
+BEGIN
+  IF NOT check_writes AND NOT EXISTS (
+    SELECT FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
+    WHERE t.tgrelid = target AND t.tgtype & 7 = 7 AND t.tgenabled <> 'D'
+      AND (p.probin IS NOT NULL OR multimaster.reached_source(p.proname) ~* '[[:<:]]((insert|update|delete|merge|truncate|execute|create|alter|drop)[[:space:]("]|lo_|lowrite|pg_logical_emit_message)')
+  ) THEN RETURN; END IF;
+  FOR source IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY (sources) ORDER BY c.relname LOOP
+    EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', source);
+  END LOOP;
+END
 $function$;
 
 -- ==== SECOND_RUN: install
@@ -5926,6 +5985,7 @@ BEGIN
     obstacle := multimaster.parking_obstacle(false);
     IF obstacle IS NOT NULL THEN RAISE feature_not_supported USING MESSAGE = obstacle; END IF;
   END IF;
+  PERFORM multimaster.refuse_late_locks();
   IF NOT new.has_written THEN RETURN NULL; END IF;
   IF concat_ws(' ', (SELECT sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c)))::text FROM unnest('{pg_catalog.pg_aggregate,pg_catalog.pg_am,pg_catalog.pg_amop,pg_catalog.pg_amproc,pg_catalog.pg_attrdef,pg_catalog.pg_attribute,pg_catalog.pg_cast,pg_catalog.pg_class,pg_catalog.pg_collation,pg_catalog.pg_constraint,pg_catalog.pg_conversion,pg_catalog.pg_default_acl,pg_catalog.pg_depend,pg_catalog.pg_description,pg_catalog.pg_enum,pg_catalog.pg_extension,pg_catalog.pg_foreign_data_wrapper,pg_catalog.pg_foreign_server,pg_catalog.pg_foreign_table,pg_catalog.pg_index,pg_catalog.pg_inherits,pg_catalog.pg_init_privs,pg_catalog.pg_language,pg_catalog.pg_namespace,pg_catalog.pg_opclass,pg_catalog.pg_operator,pg_catalog.pg_opfamily,pg_catalog.pg_partitioned_table,pg_catalog.pg_policy,pg_catalog.pg_proc,pg_catalog.pg_publication,pg_catalog.pg_publication_namespace,pg_catalog.pg_publication_rel,pg_catalog.pg_range,pg_catalog.pg_rewrite,pg_catalog.pg_seclabel,pg_catalog.pg_sequence,pg_catalog.pg_statistic_ext,pg_catalog.pg_transform,pg_catalog.pg_trigger,pg_catalog.pg_ts_config,pg_catalog.pg_ts_config_map,pg_catalog.pg_ts_dict,pg_catalog.pg_ts_parser,pg_catalog.pg_ts_template,pg_catalog.pg_type,pg_catalog.pg_user_mapping}'::pg_catalog.regclass[]::pg_catalog.oid[]) c), (pg_catalog.pg_stat_get_xact_tuples_inserted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2995) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2613) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2613)) + (pg_catalog.pg_stat_get_xact_tuples_inserted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1260) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1261) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2964) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1262) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(1213) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(6243) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(2396) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3592) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(3466) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(3466))) = new.catalog_rows AND current_setting('track_counts') = 'on' THEN
     IF pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '200 ms'::pg_catalog.interval) THEN
@@ -5956,6 +6016,45 @@ BEGIN
 END
 $do$;
 
+-- ==== LATE_LOCKS: install
+-- Its value is null.
+CREATE OR REPLACE FUNCTION multimaster.record_advisory_locks() RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.probed_locks', ARRAY(
+    SELECT concat_ws(' ', l.classid, l.objid, l.objsubid, l.mode) FROM pg_locks l WHERE l.locktype = 'advisory' AND l.pid = pg_backend_pid())::text, true);
+  RETURN NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_late_locks() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
+DECLARE
+  probed text[] := nullif(current_setting('multimaster.probed_locks', true), '');
+  late record;
+BEGIN
+  IF probed IS NULL THEN RETURN; END IF;
+  FOR late IN
+    SELECT l.classid::int AS high, l.objid::int AS low, (l.classid::bigint << 32) | l.objid::bigint AS key,
+      l.objsubid = 2 AS is_pair, l.mode = 'ShareLock' AS is_shared
+    FROM pg_locks l WHERE l.locktype = 'advisory' AND l.pid = pg_backend_pid() AND concat_ws(' ', l.classid, l.objid, l.objsubid, l.mode) NOT IN (SELECT unnest(probed))
+  LOOP
+    -- A session lock would survive the rollback, and the next attempt would take it for a claimed one.
+    WHILE (CASE
+      WHEN late.is_pair AND late.is_shared THEN pg_advisory_unlock_shared(late.high, late.low)
+      WHEN late.is_pair THEN pg_advisory_unlock(late.high, late.low)
+      WHEN late.is_shared THEN pg_advisory_unlock_shared(late.key)
+      ELSE pg_advisory_unlock(late.key)
+    END) LOOP END LOOP;
+  END LOOP;
+  IF FOUND THEN
+    RAISE EXCEPTION 'a deferred trigger took an advisory lock that the proxy could not coordinate'
+      USING ERRCODE = 'feature_not_supported', DETAIL = 'The lock would be valid only on this node.',
+        HINT = 'Name the lock function in the source of the trigger function, or take the same lock before COMMIT.';
+  END IF;
+END
+$function$;
+
 -- ==== EARLY_TRIGGERS: install
 -- Lists for SET CONSTRAINTS: the deferrable triggers and keys of the tables that the transaction has changed.
 CREATE OR REPLACE FUNCTION multimaster.deferrable_constraints(OUT triggers text, OUT keys text)
@@ -5976,7 +6075,72 @@ BEGIN
 END
 $function$;
 
--- This function runs as the client, with the client's search path.
+-- Counts the row changes that cause each initially deferred trigger of a list for SET CONSTRAINTS. The counts cannot
+-- show whether an UPDATE meets a trigger's condition, and a trigger that updates its own table must have one.
+CREATE OR REPLACE FUNCTION multimaster.deferred_events(list text) RETURNS jsonb
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (
+    SELECT jsonb_object_agg(t.oid,
+      (t.tgtype & 4 <> 0)::int * pg_stat_get_xact_tuples_inserted(t.tgrelid)
+      + (t.tgtype & 8 <> 0)::int * pg_stat_get_xact_tuples_deleted(t.tgrelid)
+      + CASE
+        WHEN t.tgtype & 16 = 0 OR t.tgqual IS NOT NULL OR cardinality(t.tgattr::int2[]) > 0
+          OR pg_stat_get_xact_tuples_updated(t.tgrelid) = 0 THEN 0
+        WHEN EXISTS (
+          SELECT FROM pg_proc p, pg_class c, lower(multimaster.reached_source(p.proname)) source
+          WHERE p.oid = t.tgfoid AND c.oid = coalesce(pg_partition_root(t.tgrelid), t.tgrelid)
+            AND source ~ '[[:<:]]update[[:space:]]'
+            AND (strpos(source, lower(c.relname)) > 0 OR source ~ 'tg_(table_name|relid)')) THEN 0
+        ELSE pg_stat_get_xact_tuples_updated(t.tgrelid) END)
+    FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint
+    WHERE t.tginitdeferred AND t.tgenabled IN ('O', 'A') AND k.contype = 't'
+      AND k.connamespace <> 'multimaster'::regnamespace
+      AND (list = 'ALL' OR strpos(' ' || list || ',', format(' %s.%I,', k.connamespace::regnamespace, k.conname)) > 0));
+END
+$function$;
+
+-- A count that grows with each row that the transaction changes in a user's table.
+CREATE OR REPLACE FUNCTION multimaster.changed_user_rows() RETURNS numeric
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (
+    SELECT coalesce(sum((pg_catalog.pg_stat_get_xact_tuples_inserted(c.oid) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_updated(c.oid) OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_deleted(c.oid))), 0) FROM pg_class c
+    WHERE c.relkind = 'r' AND c.relnamespace <> 'multimaster'::regnamespace AND c.oid = ANY (ARRAY(
+      SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')));
+END
+$function$;
+
+-- Fails if the triggers of the list have caused one of them, which has then fired inside the causing statement.
+CREATE OR REPLACE FUNCTION multimaster.refuse_caused(list text, events jsonb, changed numeric) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  caused pg_trigger;
+BEGIN
+  SELECT t.* INTO caused FROM jsonb_each(multimaster.deferred_events(list)) e JOIN pg_trigger t ON t.oid = e.key::oid
+  WHERE e.value > events -> e.key ORDER BY t.tgname LIMIT 1;
+  -- If nothing else was written, the trigger has seen the same rows as it would have later.
+  IF NOT FOUND OR multimaster.changed_user_rows() = changed + 1 THEN RETURN; END IF;
+  RAISE EXCEPTION 'trigger "%" on table % cannot be deferred for rows that a deferred trigger changes',
+    caused.tgname, caused.tgrelid::regclass USING ERRCODE = 'feature_not_supported', CONSTRAINT = caused.tgname,
+    DETAIL = 'The proxy fires deferred triggers before COMMIT if they may take advisory locks, '
+      'or if PostgreSQL cannot prepare the transaction.',
+    HINT = 'If the trigger may fire at once, run SET CONSTRAINTS ALL IMMEDIATE before COMMIT.';
+END
+$function$;
+
+-- This function and the next run as the client, with the client's search path.
+CREATE OR REPLACE FUNCTION multimaster.fire_listed(list text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  events pg_catalog.jsonb := multimaster.deferred_events(list);
+  changed pg_catalog.numeric := CASE WHEN events IS NOT NULL THEN multimaster.changed_user_rows() END;
+BEGIN
+  EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', list);
+  IF events IS NOT NULL THEN PERFORM multimaster.refuse_caused(list, events, changed); END IF;
+END
+$function$;
+
 CREATE OR REPLACE FUNCTION multimaster.fire_deferred() RETURNS void
 LANGUAGE plpgsql AS $function$
 DECLARE
@@ -5996,10 +6160,12 @@ BEGIN
       END;
     END IF;
     fired := pending.triggers;
-    EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', fired);
+    PERFORM multimaster.fire_listed(fired);
     pending := multimaster.deferrable_constraints();
   END LOOP;
-  SET CONSTRAINTS ALL IMMEDIATE;
+  IF pending.triggers OPERATOR(pg_catalog.=) fired THEN SET CONSTRAINTS ALL IMMEDIATE;
+  ELSE PERFORM multimaster.fire_listed('ALL');
+  END IF;
 END
 $function$;
 
@@ -8471,6 +8637,10 @@ GRANT EXECUTE ON FUNCTION multimaster.passing_functions() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.take_subscription_everywhere(name) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.is_enabled(oid, boolean) TO PUBLIC;
 
+-- ==== REACHED_SOURCE: grants
+GRANT EXECUTE ON FUNCTION multimaster.reached_source(name) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_releasing(name[]) TO PUBLIC;
+
 -- ==== MADE_TABLES: grants
 GRANT EXECUTE ON FUNCTION multimaster.settle_new_tables() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.tell_new_tables() TO PUBLIC;
@@ -8539,8 +8709,15 @@ GRANT EXECUTE ON FUNCTION multimaster.unclaimed_sequences() TO PUBLIC;
 -- Any session may call this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.look_last(boolean) TO PUBLIC;
 
+-- ==== LATE_LOCKS: grants
+GRANT EXECUTE ON FUNCTION multimaster.record_advisory_locks() TO PUBLIC;
+
 -- ==== EARLY_TRIGGERS: grants
 GRANT EXECUTE ON FUNCTION multimaster.deferrable_constraints() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.deferred_events(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.changed_user_rows() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_caused(text, jsonb, numeric) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.fire_listed(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.fire_deferred() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.defers_locks(name[]) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.fire_locking_triggers(name[]) TO PUBLIC;
