@@ -1,7 +1,7 @@
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 import type pg from 'pg';
 import { createCatalog } from '../src/catalog/install.ts';
-import { connectForText } from '../src/postgres/text-settings.ts';
+import { ServerConnection } from '../src/postgres/connection.ts';
 import { LockSurvey, type LockQuestion } from '../src/replication/row-locks/lock-survey.ts';
 import { parseLsn, type Lsn } from '../src/runtime/ids.ts';
 import { startPostgres } from '../test/support/postgres.ts';
@@ -32,7 +32,7 @@ export async function locks(postgresBin: string | undefined): Promise<void> {
     );
     await client.query("SELECT pg_create_physical_replication_slot('live', true)");
     const { host, port } = server;
-    const connection = await connectForText({
+    const connection = await ServerConnection.connect({
       host,
       port,
       user: 'postgres',

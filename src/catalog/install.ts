@@ -9,6 +9,7 @@ import { CLUSTER_VIEWS } from './sql/cluster-views.ts';
 import { CLUSTERED_INDEXES } from './sql/clustered-indexes.ts';
 import { DDL } from './sql/ddl.ts';
 import { EARLY_TRIGGERS } from './sql/early-triggers.ts';
+import { ENCODINGS } from './sql/encodings.ts';
 import { EXACT_VALUES, hasInexactColumn } from './sql/exact-values.ts';
 import { EXTENSIONS } from './sql/extensions.ts';
 import { FIRING } from './sql/firing.ts';
@@ -103,6 +104,7 @@ export const PUBLICATION = 'pgmm';
 /** Every module of `sql/`, under the name of its file, in the order of installation. */
 export const MODULES: Readonly<Record<string, CatalogModule>> = {
   SCHEMA,
+  ENCODINGS,
   SEAL,
   OWN_ROWS,
   PROXY_CALLS,

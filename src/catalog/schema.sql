@@ -80,6 +80,61 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   SELECT current_setting('session_replication_role') <> 'replica'
 $function$;
 
+-- ==== ENCODINGS: install
+-- Returns null unless the conversion can be reversed.
+CREATE OR REPLACE FUNCTION multimaster.exact_utf8(content text) RETURNS bytea
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  converted bytea;
+BEGIN
+  converted := convert_to(content, 'UTF8');
+  RETURN CASE WHEN convert_from(converted, 'UTF8') = content COLLATE "C" THEN converted END;
+EXCEPTION WHEN untranslatable_character OR character_not_in_repertoire OR undefined_function THEN
+  RETURN NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.to_utf8(content text) RETURNS bytea
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF getdatabaseencoding() IN ('UTF8', 'SQL_ASCII') THEN RETURN convert_to(content, 'UTF8'); END IF;
+  IF content COLLATE "C" !~ E'[^\\x01-\\x7f]' THEN RETURN convert_to(content, 'SQL_ASCII'); END IF;
+  RETURN coalesce(multimaster.exact_utf8(content), (
+    SELECT string_agg(coalesce(CASE
+        WHEN get_byte(c.bytes, 0) < 128 THEN c.bytes
+        -- Two characters of EUC_JIS_2004 can be converted back to one.
+        WHEN multimaster.exact_utf8(c.previous || c.letter) IS NOT NULL OR multimaster.exact_utf8(c.previous) IS NULL
+          THEN multimaster.exact_utf8(c.letter) END, (
+        SELECT string_agg(decode(to_hex(4103059584 + b / 64 * 256 + b % 64), 'hex'), '' ORDER BY i)
+        FROM generate_series(0, length(c.bytes) - 1) i, get_byte(c.bytes, i) b
+      )), '' ORDER BY c.n)
+    FROM (
+      SELECT t.letter, t.n, lag(t.letter) OVER (ORDER BY t.n) AS previous,
+        convert_to(t.letter, getdatabaseencoding()) AS bytes
+      FROM string_to_table(content COLLATE "C", NULL) WITH ORDINALITY t (letter, n)
+    ) c));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.from_utf8(content bytea) RETURNS text
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF getdatabaseencoding() = 'UTF8' OR content = '' THEN RETURN convert_from(content, 'UTF8'); END IF;
+  IF getdatabaseencoding() <> 'MULE_INTERNAL' AND position(decode('f48f', 'hex') IN content) = 0 THEN
+    RETURN convert_from(content, 'UTF8');
+  END IF;
+  -- Each piece is an escape, or the text between two. A space follows each byte, so that a match begins at a byte.
+  RETURN (
+    SELECT convert_from(string_agg(CASE
+        WHEN p.hex ~ '^f4 8f b[ab]' THEN set_byte('0', 0, get_byte(bytes, 2) % 4 * 64 + get_byte(bytes, 3) % 64)
+        WHEN p.hex ~ '[89a-f][0-9a-f] ' THEN convert(bytes, 'UTF8', getdatabaseencoding())
+        ELSE bytes END, '' ORDER BY p.n), getdatabaseencoding())
+    FROM regexp_replace(encode(content, 'hex'), '..', E'\\& ', 'g') spaced,
+      string_to_table(regexp_replace(spaced, 'f4 8f b[ab] .. ', E',\\&,', 'g'), ',') WITH ORDINALITY p (hex, n),
+      decode(p.hex, 'hex') bytes);
+END
+$function$;
+
 -- ==== SEAL: install
 CREATE OR REPLACE FUNCTION multimaster.seal_of(content text) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
@@ -89,7 +144,7 @@ BEGIN
   IF length(secret) < 36 THEN
     RAISE data_corrupted USING MESSAGE = format('file "%s" is too short', 'pgmm_secret'), HINT = 'Restart the proxy.';
   END IF;
-  RETURN encode(sha256(secret || convert_to(content, 'UTF8') || secret), 'hex');
+  RETURN encode(sha256(secret || convert_to(content, getdatabaseencoding()) || secret), 'hex');
 END
 $function$;
 
@@ -987,6 +1042,10 @@ BEGIN
     claim := multimaster.claim(relation, pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''), pg_catalog.concat(' ', relation::pg_catalog.oid, ' ')) OPERATOR(pg_catalog.>) 0, nodes);
     IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
   END LOOP;
+  -- The answer must be the same in every client_encoding.
+  IF claims::text COLLATE "C" ~ '[^ -~]' THEN
+    RETURN jsonb_build_array(encode(multimaster.to_utf8(to_jsonb(claims)::text), 'hex'))::text;
+  END IF;
   RETURN to_jsonb(claims)::text;
 END
 $function$;
@@ -2837,7 +2896,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_checksums() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM pg_logical_emit_message(true, 'pgmm:generated', convert_to(coalesce(nullif(current_setting('multimaster.checksums', true), ''), '{}')::jsonb::text, 'UTF8'));
+  PERFORM pg_logical_emit_message(true, 'pgmm:generated', multimaster.to_utf8(coalesce(nullif(current_setting('multimaster.checksums', true), ''), '{}')::jsonb::text));
   PERFORM set_config('multimaster.checksums', '', true);
 END
 $function$;
@@ -2847,7 +2906,7 @@ CREATE OR REPLACE FUNCTION multimaster.compare_checksums(told bytea) RETURNS voi
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   differing text := (SELECT min(s.key) FROM jsonb_each(coalesce(nullif(current_setting('multimaster.checksums', true), ''), '{}')::jsonb) s
-    WHERE s.value <> convert_from(told, 'UTF8')::jsonb -> s.key);
+    WHERE s.value <> multimaster.from_utf8(told)::jsonb -> s.key);
 BEGIN
   PERFORM set_config('multimaster.checksums', '', true);
   IF differing IS NULL THEN RETURN; END IF;
@@ -3638,7 +3697,7 @@ BEGIN
     END IF;
     IF tg_tag LIKE 'CREATE %' THEN PERFORM multimaster.refuse_repack(); END IF;
     names := multimaster.names_made();
-    IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', convert_to(names::text, 'UTF8')); END IF;
+    IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', multimaster.to_utf8(names::text)); END IF;
   END IF;
   IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
     PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
@@ -4480,7 +4539,7 @@ BEGIN
     PERFORM multimaster.run_as(owner, ARRAY[format('INSERT INTO %s %s', origin, source.query)]);
     IF source.view IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP VIEW %s', source.view)); END IF;
   END IF;
-  PERFORM pg_logical_emit_message(true, 'pgmm:rows', json_build_array(n.nspname, c.relname)::text)
+  PERFORM pg_logical_emit_message(true, 'pgmm:rows', multimaster.to_utf8(json_build_array(n.nspname, c.relname)::text))
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = relation;
   PERFORM multimaster.execute_quietly(format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, origin));
   PERFORM multimaster.execute_quietly(format('TRUNCATE %s', sent));
@@ -5546,22 +5605,22 @@ BEGIN
     BEGIN
       IF token IS NULL THEN
         token := gen_random_uuid();
-        RAISE INFO '% % %', event, token, encode(convert_to(answer, 'UTF8'), 'hex') USING ERRCODE = 'PGMM1';
+        RAISE INFO '% % %', event, token, encode(multimaster.to_utf8(answer), 'hex') USING ERRCODE = 'PGMM1';
       END IF;
       FOR look IN 1..200 LOOP
         PERFORM pg_sleep(0.001);
         posted := string_to_array(pg_read_file('pg_stat_tmp/pgmm_mailbox_' || mailbox, 0, (pg_stat_file('pg_stat_tmp/pgmm_mailbox_' || mailbox, true)).size, true), ' ');
         IF posted[1] = token AND posted[3] = token THEN
-          statement := convert_from(decode(posted[2], 'hex'), 'UTF8');
+          statement := multimaster.from_utf8(decode(posted[2], 'hex'));
           PERFORM multimaster.set_sealed('marked_at_gate', statement_timestamp(), CASE WHEN starts_with(statement, ';/*pgmm*/') THEN 'on' ELSE '' END);
           RETURN statement;
         END IF;
       END LOOP;
       -- A backend notices that its proxy is gone only when it says something. This also repeats what a cancel request has cut short.
-      RAISE INFO '% % %', event, token, encode(convert_to(answer, 'UTF8'), 'hex') USING ERRCODE = 'PGMM1';
+      RAISE INFO '% % %', event, token, encode(multimaster.to_utf8(answer), 'hex') USING ERRCODE = 'PGMM1';
     EXCEPTION WHEN query_canceled THEN
       -- Only the proxy knows whether the transaction may still be given up.
-      RAISE INFO 'canceled - %', encode(convert_to(SQLERRM, 'UTF8'), 'hex') USING ERRCODE = 'PGMM1';
+      RAISE INFO 'canceled - %', encode(multimaster.to_utf8(SQLERRM), 'hex') USING ERRCODE = 'PGMM1';
     END;
   END LOOP;
 END
@@ -5645,7 +5704,7 @@ BEGIN
         ELSE p.pronamespace OPERATOR(pg_catalog.=) CASE schema WHEN 'pg_temp' THEN pg_catalog.pg_my_temp_schema()
           ELSE pg_catalog.to_regnamespace(pg_catalog.quote_ident(schema))::pg_catalog.oid END END
   )
-  SELECT n.oid, pg_catalog.encode(pg_catalog.convert_to(n.proname, 'UTF8'), 'hex'), pg_catalog.encode(pg_catalog.convert_to(n.prosrc, 'UTF8'), 'hex')
+  SELECT n.oid, pg_catalog.encode(multimaster.to_utf8(n.proname), 'hex'), pg_catalog.encode(multimaster.to_utf8(n.prosrc), 'hex')
   FROM named n WHERE (SELECT pg_catalog.bool_and(is_open) FROM named) ORDER BY 1;
 END
 $function$;
@@ -6208,7 +6267,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   role record;
 BEGIN
-  SELECT o.name, o.password <> sha256(convert_to(r.rolpassword, 'UTF8')) AS is_new, r.rolvaliduntil AS until INTO role
+  SELECT o.name, o.password <> sha256(convert_to(r.rolpassword, getdatabaseencoding())) AS is_new, r.rolvaliduntil AS until INTO role
   FROM multimaster.own_role o JOIN pg_authid r ON r.rolname = o.name
   WHERE CASE WHEN o.password IS NOT NULL THEN (CASE WHEN CASE WHEN age(r.xmin) > 0 THEN false
       ELSE age(r.xmin) = 0 OR age(r.xmin) > (SELECT age(multimaster.future_xid())) END
@@ -6615,14 +6674,14 @@ BEGIN
   IF objects IS NULL THEN RETURN; END IF;
   LOCK TABLE pg_catalog.pg_transform IN ACCESS SHARE MODE;
   PERFORM pg_logical_emit_message(true, 'pgmm:digest',
-    convert_to(json_build_object('version', current_setting('server_version_num'), 'objects', objects)::text, 'UTF8'));
+    multimaster.to_utf8(json_build_object('version', current_setting('server_version_num'), 'objects', objects)::text));
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.compare_digest(message bytea) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
 DECLARE
-  digest json := convert_from(message, 'UTF8');
+  digest json := multimaster.from_utf8(message);
   is_same_version boolean := digest ->> 'version' = current_setting('server_version_num');
   one record;
   here text;
@@ -7468,10 +7527,14 @@ BEGIN
     PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
     LOCK TABLE pg_catalog.pg_transform IN ROW SHARE MODE;
     PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
-      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'UTF8'));
+      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'SQL_ASCII'));
   END IF;
   PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
-    pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
+    CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'UTF8'
+      THEN pg_catalog.convert_to(channel, 'UTF8') ELSE multimaster.to_utf8(channel) END
+      OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||)
+      CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'UTF8'
+      THEN pg_catalog.convert_to(payload, 'UTF8') ELSE multimaster.to_utf8(payload) END);
 END
 $function$;
 
@@ -8522,7 +8585,7 @@ SELECT CASE WHEN EXISTS (SELECT FROM dependent) THEN
   END IF;
   PERFORM set_config('multimaster.session_told',
     json_build_object('names', names, 'of_user', of_user, 'path', path)::text, true);
-  PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(json_build_object(
+  PERFORM pg_logical_emit_message(true, 'pgmm:session', multimaster.to_utf8(json_build_object(
     'settings', (
       SELECT json_object_agg(s.name, current_setting(s.name, true))
       FROM (
@@ -8538,7 +8601,7 @@ SELECT CASE WHEN EXISTS (SELECT FROM dependent) THEN
     'writer', coalesce(nullif(current_setting('role'), 'none')::name, session_user),
     'role', CASE WHEN of_user THEN coalesce(nullif(current_setting('role'), 'none')::name, session_user) END,
     'sessionRole', CASE WHEN of_user THEN session_user END
-  )::text, 'UTF8'));
+  )::text));
   RETURN NULL;
 END
 $function$;
@@ -8581,6 +8644,12 @@ WHERE relnamespace = 'multimaster'::regnamespace AND relkind = 'r' AND NOT relro
 -- ==== SCHEMA: grants
 GRANT USAGE ON SCHEMA multimaster TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.switch_triggers(text) TO PUBLIC;
+
+-- ==== ENCODINGS: grants
+-- Sessions call these under the client's role.
+GRANT EXECUTE ON FUNCTION multimaster.exact_utf8(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.to_utf8(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.from_utf8(bytea) TO PUBLIC;
 
 -- ==== OWN_ROWS: grants
 -- Functions that run as the session's role, or as a table's owner, call these.

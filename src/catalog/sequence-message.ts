@@ -73,7 +73,9 @@ type Finding =
 /** Undefined if the text is no result of multimaster.claim_values(). */
 export function readClaims(answer: string | null): SequenceClaims | undefined {
   if (answer?.startsWith('[') !== true) return undefined;
-  const findings = JSON.parse(answer) as Finding[];
+  // An array that is not ASCII comes as one string: its UTF-8 in hexadecimal.
+  const json = answer.startsWith('["') ? Buffer.from(answer.slice(2, -2), 'hex').toString() : answer;
+  const findings = JSON.parse(json) as Finding[];
   const told = findings.filter((one) => 'blocks' in one);
   return {
     told: told.length === 0 ? undefined : JSON.stringify(told),

@@ -6,6 +6,7 @@ import { tableOf } from '../commit/core/reports.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
 import type { Blocker, ReplicaEvents } from '../replication/events.ts';
 import type { UnseenWal } from '../replication/slots/slots.ts';
+import type { PgError } from '../runtime/errors.ts';
 import { faultPoint } from '../runtime/fault-points.ts';
 import type { RecordSource } from '../replication/apply/pieces.ts';
 import { formatLsn, type Gid, type LogIndex, type NodeId } from '../runtime/ids.ts';
@@ -14,6 +15,7 @@ import type { BypassRecord } from './bypass-record.ts';
 import type { CatchUp } from './catch-up/catch-up.ts';
 import type { ClientCommits, CommitObserver } from './clients/client-commits.ts';
 import type { NodeEffect } from './core/types.ts';
+import { toReport } from './error-reports.ts';
 import type { HistoryClient } from './catch-up/history-client.ts';
 import type { BulkMessage, PeerMessage } from './messages.ts';
 import type { CloneReceiver, LocalNode, PeerSender, Replica } from './ports.ts';
@@ -267,6 +269,10 @@ export class LocalData implements ReplicaEvents {
     this.#options.commits().mark({ gid }, 'decoded');
     faultPoint('coordinator.changes.decoded');
     this.#options.node().step({ type: 'decoded', gid, database, data, alone });
+  }
+
+  undecodable(gid: Gid, error: PgError): void {
+    this.#options.node().step({ type: 'abort', gid, error: toReport(error) });
   }
 
   bypass(database: string, xid: number, relations: readonly string[]): void {

@@ -1,5 +1,5 @@
 import { PgError } from '../runtime/errors.ts';
-import { textOf } from '../runtime/sql-text.ts';
+import { plainLiteral } from '../runtime/sql-text.ts';
 import { rolesIn } from './database-sessions.ts';
 import type { WorkSession } from './work-session.ts';
 
@@ -19,7 +19,7 @@ async function rightsOn(session: WorkSession, database: string): Promise<Rights>
     `SELECT pg_has_role(d.datdba, 'USAGE') AS "isOwner", d.datistemplate AS "isTemplate",
        (SELECT r.rolcreatedb OR r.rolsuper FROM pg_roles r WHERE r.rolname = current_user) AS "mayCreate",
        EXISTS (SELECT FROM pg_subscription s WHERE s.subdbid = d.oid) AS subscribes
-     FROM pg_database d WHERE d.datname = ${textOf(database)}`,
+     FROM pg_database d WHERE d.datname = ${plainLiteral(database)}`,
   );
   if (rows.length === 0) throw new PgError('3D000', `database "${database}" does not exist`);
   return rows[0];

@@ -2,6 +2,9 @@ import type { Socket } from 'node:net';
 import pg from 'pg';
 import { DirectSocket } from '../runtime/direct-socket.ts';
 import { PgError } from '../runtime/errors.ts';
+import { TextTooLong, type Codec } from './encoding/codec.ts';
+import { LosslessClient } from './encoding/lossless-client.ts';
+import { Transcoder } from './encoding/transcoder.ts';
 import { asPgError } from './errors.ts';
 import { beginOwnSession, startupOptions, type OwnSettings } from './own-session.ts';
 import { drained, tuneSocket, waitForSlowReader, type KeepaliveSettings } from '../runtime/sockets.ts';
@@ -21,6 +24,8 @@ export interface ConnectionOptions {
   readonly ssl?: pg.ClientConfig['ssl'];
   /** Opens a walsender that is connected to the database. */
   readonly replication?: boolean;
+  /** The server is no node, and may have another encoding. So it converts its text to UTF-8 itself, or fails. */
+  readonly isForeign?: boolean;
   /** Run-time settings for the whole session. */
   readonly settings?: OwnSettings;
   readonly connectTimeout?: number;
@@ -34,6 +39,8 @@ export interface ResponseHandler {
    * Every message but errors, notices and parameters; valid only during the call. Offsets include the 5-byte header.
    */
   message?(type: number, bytes: Buffer, start: number, end: number): void;
+  /** The request asks for rows in binary format. */
+  readonly isBinary?: boolean;
   /** ReadyForQuery, or the end of the connection. The first error of the request, if it had one. */
   done(error: PgError | undefined): void;
 }
@@ -49,6 +56,9 @@ const COMPACT_AT = 16;
 /** What a connection's end is reported as, to requests under way and to those made afterwards. */
 const CONNECTION_FAILURE = '08006';
 
+const KEEP_SQL_ASCII = `SELECT pg_catalog.set_config('client_encoding', 'SQL_ASCII', false)
+  WHERE pg_catalog.getdatabaseencoding() = 'SQL_ASCII'`;
+
 /**
  * A connection to a server for this program's own work: requests are bytes ready to be sent, each with exactly one
  * ReadyForQuery, and may be sent before earlier ones are answered. Connecting and authentication are node-postgres's;
@@ -58,6 +68,9 @@ export class ServerConnection {
   readonly pid: number;
   /** As `server_version_num` counts: 150018, 180004. */
   readonly serverVersion: number;
+  /** Undefined where text passes unchanged, as in UTF8 and SQL_ASCII databases. */
+  readonly codec: Codec | undefined;
+  readonly #transcoder: Transcoder | undefined;
   readonly #socket: Socket;
   readonly #direct: DirectSocket;
   /** The names of the statements whose last execution succeeded. */
@@ -76,7 +89,15 @@ export class ServerConnection {
   #closing = false;
   #onClose: ((error: PgError) => void)[] = [];
 
-  private constructor(socket: Socket, pid: number, serverVersion: number) {
+  private constructor(
+    socket: Socket,
+    pid: number,
+    serverVersion: number,
+    codec: Codec | undefined,
+    isWalsender: boolean,
+  ) {
+    this.codec = codec;
+    this.#transcoder = codec && new Transcoder(codec, isWalsender);
     this.#socket = socket;
     this.pid = pid;
     this.serverVersion = serverVersion;
@@ -88,7 +109,7 @@ export class ServerConnection {
 
   /** Rejects with a PgError: the server's own, or 08001 when it can't be reached. */
   static async connect(options: ConnectionOptions): Promise<ServerConnection> {
-    const client = new pg.Client({
+    const config: pg.ClientConfig = {
       host: options.host,
       port: options.port,
       user: options.user,
@@ -99,7 +120,9 @@ export class ServerConnection {
       connectionTimeoutMillis: options.connectTimeout ?? 10_000,
       options: startupOptions(options.settings, options.replication),
       ...(options.replication === true && { replication: 'database' }),
-    });
+    };
+    const lossless = options.isForeign === true ? undefined : new LosslessClient(config, beginOwnSession);
+    const client: pg.Client = lossless ?? new pg.Client(config);
     const internals = client as unknown as { connection: NodeJS.EventEmitter & { stream: Socket }; processID: number };
     let version = '';
     internals.connection.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {
@@ -111,7 +134,10 @@ export class ServerConnection {
     client.on('error', (error) => lost.push(error));
     try {
       await client.connect();
-      await beginOwnSession(client);
+      if (lossless === undefined) {
+        await beginOwnSession(client);
+        await client.query(KEEP_SQL_ASCII);
+      }
       if (lost.length > 0) throw lost[0];
     } catch (error) {
       throw asPgError(lost.at(0) ?? error, '08001');
@@ -123,7 +149,14 @@ export class ServerConnection {
     }
     for (const event of ['data', 'end', 'close', 'error', 'drain'] as const) stream.removeAllListeners(event);
     internals.connection.removeAllListeners();
-    return new ServerConnection(stream, internals.processID, versionNumber(version));
+    const codec = lossless?.codec?.encoding === 'SQL_ASCII' ? undefined : lossless?.codec;
+    return new ServerConnection(
+      stream,
+      internals.processID,
+      versionNumber(version),
+      codec,
+      options.replication === true,
+    );
   }
 
   /** Undefined while the connection works. */
@@ -154,7 +187,8 @@ export class ServerConnection {
 
   /** Sends more bytes that belong to the last request: the rest of a pipeline, copy data, a standby status update. */
   write(bytes: Buffer): boolean {
-    return this.#closed !== undefined || this.#direct.write(bytes, 0, bytes.length);
+    const sent = this.#transcoder?.toServer(bytes) ?? bytes;
+    return this.#closed !== undefined || sent.length === 0 || this.#direct.write(sent, 0, sent.length);
   }
 
   /** Resolves when the socket has room again, or has ended. */
@@ -227,7 +261,8 @@ export class ServerConnection {
     try {
       this.#receive(chunk);
     } catch (error) {
-      if (!(error instanceof MalformedMessage)) throw error;
+      if (error instanceof TextTooLong) this.#error = error;
+      else if (!(error instanceof MalformedMessage)) throw error;
       this.#end(error.message);
     }
   }
@@ -273,6 +308,13 @@ export class ServerConnection {
   }
 
   #dispatch(bytes: Buffer, start: number, end: number): void {
+    if (this.#transcoder === undefined || this.#handlers.at(this.#head)?.isBinary === true)
+      return this.#deliver(bytes, start, end);
+    const message = this.#transcoder.fromServer(bytes.subarray(start, end));
+    this.#deliver(message, 0, message.length);
+  }
+
+  #deliver(bytes: Buffer, start: number, end: number): void {
     const type = bytes[start];
     switch (type) {
       case Backend.ready:

@@ -1,7 +1,8 @@
 import type { Socket } from 'node:net';
-import pg from 'pg';
+import type pg from 'pg';
 import { tuneSocket } from '../runtime/sockets.ts';
 import type { ConnectionOptions } from './connection.ts';
+import { LosslessClient } from './encoding/lossless-client.ts';
 import { asPgError } from './errors.ts';
 import { beginOwnSession, startupOptions } from './own-session.ts';
 
@@ -9,7 +10,7 @@ import { beginOwnSession, startupOptions } from './own-session.ts';
  * A node-postgres client that several callers may use at once: their queries run in turn. Rows are objects, as
  * node-postgres parses them. `connect`, `query` and `ask` reject with a PgError, as ServerConnection does.
  */
-export class ControlClient extends pg.Client {
+export class ControlClient extends LosslessClient {
   #connected: Promise<unknown> | undefined;
   #isDeferred = false;
   override connect = withPgErrors(super.connect.bind(this));

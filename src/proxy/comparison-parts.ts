@@ -1,6 +1,7 @@
+import { hasEscapes } from '../postgres/encoding/codec.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
-import { COMPARISON_SINCE } from '../commit/core/protocol-version.ts';
 import { Bookmark } from '../comparison/bookmark.ts';
+import { COMPARISON_SINCE, ESCAPES_SINCE } from '../commit/core/protocol-version.ts';
 import { ChunkReader } from '../comparison/chunk-reader.ts';
 import { Comparison } from '../comparison/comparison.ts';
 import { PeerDigests } from '../comparison/peer-digests.ts';
@@ -28,7 +29,13 @@ export function createComparison(
   const digests = new PeerDigests(reader, (to, message) => links.send(to, message));
   const comparison = new Comparison({
     reader,
-    digests,
+    digests: {
+      // An older proxy would read another range.
+      ask: (peer, range) =>
+        node.core.logState.version < ESCAPES_SINCE && hasEscapes(Buffer.from(JSON.stringify(range)))
+          ? Promise.resolve(null)
+          : digests.ask(peer, range),
+    },
     nameOf,
     log,
     bookmark: new Bookmark(config.dataDir, log),

@@ -359,6 +359,7 @@ export class DatabaseReplica {
       statements,
       notifications,
       events,
+      log,
       requiresChecksums: () => this.#options.protocolVersion() >= CHECKSUMS_SINCE,
       // What is said of jobs changes no schema.
       onDdl: (gid) => {
@@ -420,6 +421,7 @@ export class DatabaseReplica {
           own,
           events,
           closed,
+          held: this.#options.held,
           secret: this.#options.secret,
           subtransactions: subtransactionsOf(this.#watch),
           control: this.#control,

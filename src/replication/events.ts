@@ -1,5 +1,6 @@
 import type { CommitProgress } from '../commit/core/commit-progress.ts';
 import type { ErrorReport } from '../commit/core/types.ts';
+import type { PgError } from '../runtime/errors.ts';
 import type { Gid, LogIndex } from '../runtime/ids.ts';
 import type { UnseenWal } from './slots/slots.ts';
 
@@ -30,6 +31,8 @@ export interface ReplicaEvents {
   partlyDecoded(gid: Gid, database: string): void;
   /** The decoder has all changes of an own transaction. `alone`: it must not be put into a group. */
   decoded(gid: Gid, database: string, data: Uint8Array | undefined, alone: boolean): void;
+  /** An own transaction cannot be sent to the other nodes, and must be aborted. */
+  undecodable(gid: Gid, error: PgError): void;
   /** The decoder found a write that bypassed the proxy. */
   bypass(name: string, xid: number, relations: readonly string[]): void;
   /** WAL was lost before it was checked for such writes. Throws if that cannot be recorded. */

@@ -156,8 +156,11 @@ function isNotification(message: Buffer): boolean {
   if (parts.length !== 2) return false;
   const [channel, payload] = parts;
   if (channel === '' || channel === SENDER_CHANNEL) return false;
-  return channel.length < LONGEST_CHANNEL && payload.length < LONGEST_PAYLOAD;
+  return isShorter(channel, LONGEST_CHANNEL) && isShorter(payload, LONGEST_PAYLOAD);
 }
+
+/** Counts code points, because the escape of one byte has a length of 2. */
+const isShorter = (text: string, limit: number): boolean => text.length < limit || Array.from(text).length < limit;
 
 const senderIn = (message: Buffer): string | undefined =>
   message[0] === 0 ? /^\d{1,10}$/.exec(message.toString('latin1', 1))?.[0] : undefined;

@@ -12,4 +12,4 @@ export const quote = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
 /** An expression for a text that means the same whatever client_encoding and standard_conforming_strings are. */
 export const textOf = (text: string): string =>
-  `pg_catalog.convert_from(pg_catalog.decode('${Buffer.from(text).toString('hex')}', 'hex'), 'UTF8')`;
+  `multimaster.from_utf8(pg_catalog.decode('${Buffer.from(text).toString('hex')}', 'hex'))`;

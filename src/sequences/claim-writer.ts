@@ -110,9 +110,9 @@ export class ClaimWriter {
       const claims = readClaims(rows[0].claims) ?? NO_CLAIMS;
       if (claims.told === undefined) return claims;
       const gid = commits.allocate(database);
-      const emit = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.text)';
-      await client.ask(emit, [SEQUENCES_PREFIX, carry(gid, claims.told)]);
-      await client.ask(emit, [GID_PREFIX, gid]);
+      const emit = 'SELECT pg_catalog.pg_logical_emit_message(true, $1, $2::pg_catalog.bytea)';
+      await client.ask(emit, [SEQUENCES_PREFIX, Buffer.from(carry(gid, claims.told))]);
+      await client.ask(emit, [GID_PREFIX, Buffer.from(gid)]);
       // The outcome can precede the answer to PREPARE, and `ask` keeps the next statement behind that answer.
       const connection = { query: (text: string) => client.ask(text) };
       // A request for a block may follow at once, and the other nodes must know who has it.

@@ -1,9 +1,8 @@
 import { tableName } from '../replication/apply/statements.ts';
-import { connectForText } from '../postgres/text-settings.ts';
 import { parseLsn, type Lsn } from '../runtime/ids.ts';
 import type { KeepaliveSettings } from '../runtime/sockets.ts';
 import { plainLiteral, quote } from '../runtime/sql-text.ts';
-import type { ServerConnection } from '../postgres/connection.ts';
+import { ServerConnection } from '../postgres/connection.ts';
 import type { Relation } from '../replication/pgoutput/messages.ts';
 import { invalidPort, readConninfo } from './conninfo.ts';
 import { cannotConnect, requireSuperuser, type Definition } from './definition.ts';
@@ -58,10 +57,11 @@ export class Publisher {
     if (port !== undefined) throw cannotConnect(definition, `invalid port number: "${port}"`);
     const failures = new Set<string>();
     for (const way of readConninfo(definition.conninfo, definition.name)) {
-      const connection = await connectForText({
+      const connection = await ServerConnection.connect({
         ...way,
         settings: SETTINGS,
         replication: true,
+        isForeign: true,
         ...(keepalive && { keepalive }),
       }).catch((error: unknown) => void failures.add((error as Error).message));
       if (connection !== undefined) return new Publisher(until(signal, connection), definition);

@@ -3,7 +3,6 @@ import { GID_PREFIX, SEQUENCES_PREFIX, SUBSCRIBED_PREFIX, UNCHECKED_PREFIX } fro
 import { prepareAndCommit } from '../postgres/own-commit.ts';
 import { APPLY_SETTINGS } from '../replication/apply/apply-session.ts';
 import { APPLICATION_NAME } from '../replication/commit/origins.ts';
-import { connectForText } from '../postgres/text-settings.ts';
 import type { PgError } from '../runtime/errors.ts';
 import type { Logger } from '../runtime/log.ts';
 import { plainLiteral } from '../runtime/sql-text.ts';
@@ -12,7 +11,7 @@ import type { ConflictVictim, VictimRegistry } from '../ports/conflicts.ts';
 import type { Sequences } from '../ports/schema.ts';
 import { readClaims } from '../catalog/sequence-message.ts';
 import { valuesLost } from '../session/features/sequences.ts';
-import type { ConnectionOptions, ServerConnection } from '../postgres/connection.ts';
+import { ServerConnection, type ConnectionOptions } from '../postgres/connection.ts';
 import { definitionSql, type Definition } from './definition.ts';
 
 /** What subscriptions need of the node that they run on. */
@@ -34,7 +33,7 @@ const SETTINGS = { ...APPLY_SETTINGS, client_connection_check_interval: '100ms' 
 const TELL_CHECKSUMS = `SELECT multimaster.tell_checksums() WHERE current_setting('multimaster.checksums', true) <> ''`;
 
 const emit = (prefix: string, content: string): string =>
-  `SELECT pg_logical_emit_message(true, '${prefix}', convert_to(${plainLiteral(content)}, 'UTF8'))`;
+  `SELECT pg_logical_emit_message(true, '${prefix}', multimaster.to_utf8(${plainLiteral(content)}))`;
 
 /**
  * Writes as PostgreSQL's apply worker does, without triggers and foreign keys, and commits on all nodes as a client
@@ -62,7 +61,7 @@ export class SubscriberSession implements ConflictVictim {
     end: AbortController,
     work: (session: SubscriberSession) => Promise<T>,
   ): Promise<T> {
-    const connection = await connectForText({
+    const connection = await ServerConnection.connect({
       ...node.server,
       database: node.nameOf(database),
       settings: SETTINGS,

@@ -75,6 +75,7 @@ describe('the local PostgreSQL', () => {
 
         memberCommitted: nothing,
         decoded: nothing,
+        undecodable: nothing,
         progress: nothing,
         partlyDecoded: () => undefined,
         decoding: nothing,

@@ -5,9 +5,8 @@ import { decodeLocks, type Locks } from '../../src/replication/row-locks/lock-re
 import { LockSurvey } from '../../src/replication/row-locks/lock-survey.ts';
 import { OpenTransactionLocks, type ListedLocks } from '../../src/replication/row-locks/open-locks.ts';
 import { SurveyPool } from '../../src/replication/row-locks/survey-pool.ts';
-import { connectForText } from '../../src/postgres/text-settings.ts';
 import { lsn, parseLsn, type Lsn } from '../../src/runtime/ids.ts';
-import type { ConnectionOptions, ServerConnection } from '../../src/postgres/connection.ts';
+import { ServerConnection, type ConnectionOptions } from '../../src/postgres/connection.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
 import { waitFor } from '../support/wait-for.ts';
 import { WITNESS } from './witness.ts';
@@ -57,7 +56,7 @@ describe.each(versions)('what a prepared transaction has locked, on PostgreSQL %
       database: 'postgres',
       applicationName: 'survey',
     };
-    connection = await connectForText(options);
+    connection = await ServerConnection.connect(options);
     survey = await LockSurvey.open(connection, 'live');
     surveys = new SurveyPool({ ...options, applicationName: 'lists' }, () => 'live');
     // Keeps the WAL of whatever is under way, as a node's live slot does.

@@ -55,6 +55,7 @@ export const AS_CALLER: Readonly<Record<string, string>> = {
     'shared_rows()',
     'unseen_change(bigint)',
   ),
+  ...group('It converts its argument.', 'exact_utf8(text)', 'from_utf8(bytea)', 'to_utf8(text)'),
   ...group(
     'The session calls it for a statement about temporary objects.',
     'create_temporary_function(text,text)',

@@ -148,6 +148,7 @@ export class ReplicationPair {
       statusInterval: 200,
       streams: spool,
       secret: 'none is held here',
+      positionAfter: () => Promise.resolve(undefined),
       subtransactions: subtransactionsOf({
         ask: async <Row extends pg.QueryResultRow>(sql: string | pg.QueryConfig, values?: unknown[]) => {
           const control = new ControlClient(this.connection(this.origin));
@@ -169,6 +170,9 @@ export class ReplicationPair {
         largeObjects: () => undefined,
         roles: () => undefined,
         firing: () => undefined,
+        escapes: () => undefined,
+        undecodable: () => undefined,
+        notStreaming: () => undefined,
         notifies: () => undefined,
         prepared: (gid, checksum) => {
           spool.append(gid, checksumRecord(gid, checksum));

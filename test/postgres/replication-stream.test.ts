@@ -1,7 +1,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import { ReplicationStream } from '../../src/replication/decode/replication-stream.ts';
-import { connectForText } from '../../src/postgres/text-settings.ts';
+import { ServerConnection } from '../../src/postgres/connection.ts';
 import type { PgError } from '../../src/runtime/errors.ts';
 import { ZERO_LSN } from '../../src/runtime/ids.ts';
 import { installedBin, startPostgres, type TestPostgres } from '../support/postgres.ts';
@@ -23,7 +23,7 @@ describe.each(versions)('an error of the walsender while it streams, on PostgreS
     const client = await postgres.connect();
     await client.query('CREATE PUBLICATION pgmm FOR ALL TABLES');
     await client.query(`SELECT pg_create_logical_replication_slot('live', 'pgoutput', false, true)`);
-    const server = await connectForText({
+    const server = await ServerConnection.connect({
       host: postgres.host,
       port: postgres.port,
       user: 'postgres',

@@ -38,22 +38,22 @@ BEGIN
     BEGIN
       IF token IS NULL THEN
         token := gen_random_uuid();
-        RAISE INFO '% % %', event, token, encode(convert_to(answer, 'UTF8'), 'hex') USING ERRCODE = '${GATE_SQLSTATE}';
+        RAISE INFO '% % %', event, token, encode(multimaster.to_utf8(answer), 'hex') USING ERRCODE = '${GATE_SQLSTATE}';
       END IF;
       FOR look IN 1..200 LOOP
         PERFORM pg_sleep(0.001);
         posted := string_to_array(pg_read_file(${MAILBOX}, 0, (pg_stat_file(${MAILBOX}, true)).size, true), ' ');
         IF posted[1] = token AND posted[3] = token THEN
-          statement := convert_from(decode(posted[2], 'hex'), 'UTF8');
+          statement := multimaster.from_utf8(decode(posted[2], 'hex'));
           PERFORM ${setSealed('marked_at_gate', `CASE WHEN starts_with(statement, '${PROXY_MARK}') THEN 'on' ELSE '' END`)};
           RETURN statement;
         END IF;
       END LOOP;
       -- A backend notices that its proxy is gone only when it says something. This also repeats what a cancel request has cut short.
-      RAISE INFO '% % %', event, token, encode(convert_to(answer, 'UTF8'), 'hex') USING ERRCODE = '${GATE_SQLSTATE}';
+      RAISE INFO '% % %', event, token, encode(multimaster.to_utf8(answer), 'hex') USING ERRCODE = '${GATE_SQLSTATE}';
     EXCEPTION WHEN query_canceled THEN
       -- Only the proxy knows whether the transaction may still be given up.
-      RAISE INFO 'canceled - %', encode(convert_to(SQLERRM, 'UTF8'), 'hex') USING ERRCODE = '${GATE_SQLSTATE}';
+      RAISE INFO 'canceled - %', encode(multimaster.to_utf8(SQLERRM), 'hex') USING ERRCODE = '${GATE_SQLSTATE}';
     END;
   END LOOP;
 END
@@ -137,7 +137,7 @@ BEGIN
         ELSE p.pronamespace OPERATOR(pg_catalog.=) CASE schema WHEN 'pg_temp' THEN pg_catalog.pg_my_temp_schema()
           ELSE pg_catalog.to_regnamespace(pg_catalog.quote_ident(schema))::pg_catalog.oid END END
   )
-  SELECT n.oid, pg_catalog.encode(pg_catalog.convert_to(n.proname, 'UTF8'), 'hex'), pg_catalog.encode(pg_catalog.convert_to(n.prosrc, 'UTF8'), 'hex')
+  SELECT n.oid, pg_catalog.encode(multimaster.to_utf8(n.proname), 'hex'), pg_catalog.encode(multimaster.to_utf8(n.prosrc), 'hex')
   FROM named n WHERE (SELECT pg_catalog.bool_and(is_open) FROM named) ORDER BY 1;
 END
 $function$;

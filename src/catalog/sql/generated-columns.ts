@@ -72,7 +72,7 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.tell_checksums() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  PERFORM pg_logical_emit_message(true, '${GENERATED_PREFIX}', convert_to(${SUMS}::text, 'UTF8'));
+  PERFORM pg_logical_emit_message(true, '${GENERATED_PREFIX}', multimaster.to_utf8(${SUMS}::text));
   PERFORM set_config('multimaster.checksums', '', true);
 END
 $function$;
@@ -82,7 +82,7 @@ CREATE OR REPLACE FUNCTION multimaster.compare_checksums(told bytea) RETURNS voi
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE
   differing text := (SELECT min(s.key) FROM jsonb_each(${SUMS}) s
-    WHERE s.value <> convert_from(told, 'UTF8')::jsonb -> s.key);
+    WHERE s.value <> multimaster.from_utf8(told)::jsonb -> s.key);
 BEGIN
   PERFORM set_config('multimaster.checksums', '', true);
   IF differing IS NULL THEN RETURN; END IF;

@@ -10,13 +10,17 @@ import { MARK_NOTIFICATION } from './session-marks.ts';
  */
 export const SENDER_CHANNEL = 'pgmm:sender';
 
+/** A trigger may notify for each row, so a UTF8 database avoids the call. */
+const toUtf8 = (text: string): string => `CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'UTF8'
+      THEN pg_catalog.convert_to(${text}, 'UTF8') ELSE multimaster.to_utf8(${text}) END`;
+
 /**
  * A transaction that has notified can't be prepared. So for the proxy's sessions pg_notify() writes a message into the
  * WAL instead, which takes part in savepoints as a notification does, and every node notifies its own listeners when
  * the transaction is committed there (replication/notifications.ts). PostgreSQL's own function is what other sessions
  * get.
  *
- * The wrappers need nothing of schema multimaster, because a user's view or function may outlive that schema.
+ * For those the wrappers need nothing of schema multimaster, because a user's view or function may outlive it.
  */
 export const NOTIFICATIONS: CatalogModule = {
   install: `
@@ -48,10 +52,12 @@ BEGIN
     PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
     ${MARK_NOTIFICATION};
     PERFORM pg_catalog.pg_logical_emit_message(true, '${NOTIFY_PREFIX}',
-      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'UTF8'));
+      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'SQL_ASCII'));
   END IF;
   PERFORM pg_catalog.pg_logical_emit_message(true, '${NOTIFY_PREFIX}',
-    pg_catalog.convert_to(channel, 'UTF8') OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(payload, 'UTF8'));
+    ${toUtf8('channel')}
+      OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||)
+      ${toUtf8('payload')});
 END
 $function$;
 `,

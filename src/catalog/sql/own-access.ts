@@ -2,7 +2,7 @@ import type { CatalogModule } from '../module.ts';
 import { isOwnRow } from './own-rows.ts';
 
 /** Of role `r`. */
-const PASSWORD_HASH = `sha256(convert_to(r.rolpassword, 'UTF8'))`;
+const PASSWORD_HASH = `sha256(convert_to(r.rolpassword, getdatabaseencoding()))`;
 
 /**
  * Refuses a transaction that would lock the proxies out of their servers. It would do so on all nodes at once, and no

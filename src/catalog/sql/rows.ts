@@ -80,7 +80,7 @@ BEGIN
     PERFORM multimaster.run_as(owner, ARRAY[format('INSERT INTO %s %s', origin, source.query)]);
     IF source.view IS NOT NULL THEN PERFORM multimaster.execute_quietly(format('DROP VIEW %s', source.view)); END IF;
   END IF;
-  PERFORM pg_logical_emit_message(true, 'pgmm:rows', json_build_array(n.nspname, c.relname)::text)
+  PERFORM pg_logical_emit_message(true, 'pgmm:rows', multimaster.to_utf8(json_build_array(n.nspname, c.relname)::text))
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = relation;
   PERFORM multimaster.execute_quietly(format('CREATE TABLE %s AS SELECT %s FROM ONLY %s WITH NO DATA', sent, columns, origin));
   PERFORM multimaster.execute_quietly(format('TRUNCATE %s', sent));

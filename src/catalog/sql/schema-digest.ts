@@ -185,14 +185,14 @@ BEGIN
   IF objects IS NULL THEN RETURN; END IF;
   ${MARK_MESSAGE};
   PERFORM pg_logical_emit_message(true, '${DIGEST_PREFIX}',
-    convert_to(json_build_object('version', current_setting('server_version_num'), 'objects', objects)::text, 'UTF8'));
+    multimaster.to_utf8(json_build_object('version', current_setting('server_version_num'), 'objects', objects)::text));
 END
 $function$;
 
 CREATE OR REPLACE FUNCTION multimaster.compare_digest(message bytea) RETURNS void
 LANGUAGE plpgsql ${PINNED} AS $function$
 DECLARE
-  digest json := convert_from(message, 'UTF8');
+  digest json := multimaster.from_utf8(message);
   is_same_version boolean := digest ->> 'version' = current_setting('server_version_num');
   one record;
   here text;

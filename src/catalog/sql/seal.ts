@@ -65,7 +65,7 @@ BEGIN
   IF length(secret) < ${SECRET_BYTES} THEN
     RAISE data_corrupted USING MESSAGE = format('file "%s" is too short', ${FILE}), HINT = 'Restart the proxy.';
   END IF;
-  RETURN encode(sha256(secret || convert_to(content, 'UTF8') || secret), 'hex');
+  RETURN encode(sha256(secret || convert_to(content, getdatabaseencoding()) || secret), 'hex');
 END
 $function$;
 

@@ -387,6 +387,10 @@ BEGIN
     claim := multimaster.claim(relation, ${wasSet('relation')}, nodes);
     IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
   END LOOP;
+  -- The answer must be the same in every client_encoding.
+  IF claims::text COLLATE "C" ~ '[^ -~]' THEN
+    RETURN jsonb_build_array(encode(multimaster.to_utf8(to_jsonb(claims)::text), 'hex'))::text;
+  END IF;
   RETURN to_jsonb(claims)::text;
 END
 $function$;

@@ -125,7 +125,7 @@ BEGIN
   END IF;
   PERFORM set_config('${SESSION_TOLD}',
     json_build_object('names', names, 'of_user', of_user, 'path', path)::text, true);
-  PERFORM pg_logical_emit_message(true, 'pgmm:session', convert_to(json_build_object(
+  PERFORM pg_logical_emit_message(true, 'pgmm:session', multimaster.to_utf8(json_build_object(
     'settings', (
       SELECT json_object_agg(s.name, current_setting(s.name, true))
       FROM (
@@ -141,7 +141,7 @@ BEGIN
     'writer', ${OUTER_ROLE},
     'role', CASE WHEN of_user THEN ${OUTER_ROLE} END,
     'sessionRole', CASE WHEN of_user THEN session_user END
-  )::text, 'UTF8'));
+  )::text));
   RETURN NULL;
 END
 $function$;

@@ -1,4 +1,5 @@
-import pg from 'pg';
+import type pg from 'pg';
+import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import type { Config } from '../../config/schema.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import { OWN_SEARCH_PATH, startupOptions } from '../../postgres/own-session.ts';
@@ -8,7 +9,7 @@ import { OWN_SEARCH_PATH, startupOptions } from '../../postgres/own-session.ts';
  * search_path only after login, where an event trigger would otherwise fail before the check can report it.
  */
 export async function connectToCheck({ postgres }: Config, database?: string, isWalsender = false): Promise<pg.Client> {
-  const client = new pg.Client({
+  const client = new LosslessClient({
     ...clientConfig(postgres, database),
     options: startupOptions({ search_path: undefined, default_transaction_read_only: undefined }),
     ...(isWalsender && { replication: 'database' }),

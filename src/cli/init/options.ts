@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { type Command, InvalidArgumentError } from 'commander';
-import pg from 'pg';
+import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import { DEFAULTS } from '../../config/defaults.ts';
 import type { PostgresConfig } from '../../config/schema.ts';
@@ -78,7 +78,7 @@ export const absolute = (path: string | undefined): string | undefined => (path 
 
 /** The server's databases. Its own two, which tools such as pg_dumpall connect to, come last. */
 export async function ownDatabases(postgres: PostgresConfig): Promise<string[]> {
-  const client = new pg.Client(clientConfig(postgres));
+  const client = new LosslessClient(clientConfig(postgres));
   client.on('error', () => undefined);
   await client.connect();
   try {

@@ -1,4 +1,4 @@
-import pg from 'pg';
+import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import type { Config } from '../../config/schema.ts';
 import { checkPostgres, type CheckResult } from '../check.ts';
@@ -45,7 +45,7 @@ function withNodes(config: Config, planned: number): Config {
 }
 
 export async function alterSystem(config: Config, settings: readonly MissingSetting[]): Promise<void> {
-  const client = new pg.Client(clientConfig(config.postgres));
+  const client = new LosslessClient(clientConfig(config.postgres));
   client.on('error', () => undefined);
   await client.connect();
   try {

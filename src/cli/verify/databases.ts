@@ -1,4 +1,4 @@
-import pg from 'pg';
+import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { chooseDatabases, findDatabases } from '../../replication/databases/known-databases.ts';
 import type { Difference } from './report.ts';
 import { failureAt } from './targets.ts';
@@ -19,7 +19,7 @@ export async function compareDatabases({
 }
 
 async function listDatabases(target: Target, databases: readonly string[]): Promise<string[]> {
-  const client = new pg.Client({ ...target.connection(databases[0]), application_name: 'pgmm verify' });
+  const client = new LosslessClient({ ...target.connection(databases[0]), application_name: 'pgmm verify' });
   client.on('error', () => undefined);
   try {
     await client.connect();

@@ -1,4 +1,5 @@
-import pg from 'pg';
+import type pg from 'pg';
+import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { PUBLICATION } from '../../catalog/install.ts';
 import { COMMIT_WINDOW } from '../../commit/core/commit-progress.ts';
 import { HistoryReader } from '../../replication/history/history-reader.ts';
@@ -102,7 +103,7 @@ type Commits = Pick<History, 'commits' | 'isSorted'>;
 /** All commits that the slot reaches back to, in WAL order or sorted; undefined when there is no slot. */
 async function readHistory(target: Target, database: string): Promise<Commits | undefined> {
   const config = target.connection(database);
-  const client = new pg.Client(config);
+  const client = new LosslessClient(config);
   await client.connect();
   try {
     const { rows } = await client.query<{ slot: string; position: string }>(

@@ -1,5 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import pg from 'pg';
+import type pg from 'pg';
+import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { CommitProgress } from '../../commit/core/commit-progress.ts';
 import { errorCode } from '../../postgres/errors.ts';
 import { OWN_SEARCH_PATH } from '../../postgres/own-session.ts';
@@ -57,7 +58,7 @@ export async function openSnapshots(targets: readonly Target[], database: string
   const clients: pg.Client[] = [];
   try {
     for (const target of [...targets, ...targets]) {
-      const client = new pg.Client({ ...target.connection(database), application_name: 'pgmm verify' });
+      const client = new LosslessClient({ ...target.connection(database), application_name: 'pgmm verify' });
       client.on('error', () => lost.add(client));
       clients.push(client);
       await connect(client, target, database);

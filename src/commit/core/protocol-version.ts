@@ -5,7 +5,10 @@ import type { LogCommand } from './types.ts';
  * added; docs/how-to/upgrade.md names the first commit of each. Whoever adds a kind of entry or message raises it, and
  * says here what needs it.
  */
-export const PROTOCOL_VERSION = 12;
+export const PROTOCOL_VERSION = 13;
+
+/** Since when text may hold escapes for bytes that have no equivalent in UTF-8 (postgres/encoding/codec.ts). */
+export const ESCAPES_SINCE = 13;
 
 /** Since when a node refuses changes that have no checksum (commit/checksum.ts). */
 export const CHECKSUMS_SINCE = 12;

@@ -1,4 +1,5 @@
-import pg from 'pg';
+import type pg from 'pg';
+import { LosslessClient } from '../../postgres/encoding/lossless-client.ts';
 import { uninstallCatalog } from '../../catalog/install.ts';
 import { clientConfig } from '../../postgres/client-config.ts';
 import type { Config } from '../../config/schema.ts';
@@ -72,7 +73,7 @@ export async function leave(
 }
 
 async function withClient<Result>(config: Config, database: string, act: (client: pg.Client) => Promise<Result>) {
-  const client = new pg.Client({ ...clientConfig(config.postgres), database, application_name: 'pgmm leave' });
+  const client = new LosslessClient({ ...clientConfig(config.postgres), database, application_name: 'pgmm leave' });
   client.on('error', () => undefined);
   await client.connect();
   try {

@@ -1,8 +1,7 @@
 import type { LogIndex } from '../../runtime/ids.ts';
-import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
+import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { HeldLook } from '../../replication/commit/commit-holds.ts';
-import { connectForText } from '../../postgres/text-settings.ts';
 import { readEmptyTables, readTables, type SourceTable } from './contents.ts';
 
 export interface CutOptions {
@@ -65,7 +64,7 @@ export async function takeCut(options: CutOptions): Promise<Cut> {
 
 /** A reader waits for whoever takes the copy, for as long as that may be. */
 export function connectReader(server: CutOptions['server'], database: string): Promise<ServerConnection> {
-  return connectForText({
+  return ServerConnection.connect({
     ...server,
     database,
     applicationName: READER,

@@ -1,10 +1,9 @@
 import { createCatalog, installCatalog } from '../../catalog/install.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
-import type { ServerConnection } from '../../postgres/connection.ts';
+import { ServerConnection } from '../../postgres/connection.ts';
 import { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../../replication/commit/origins.ts';
 import { markPostgres } from '../../replication/postgres-identity.ts';
-import { connectForText } from '../../postgres/text-settings.ts';
 import { LARGE_OBJECT_PAGES } from './contents.ts';
 import { copyIn, type CopyIn } from './copy-stream.ts';
 import { FrameSplitter, type CopiedTable, type CopyFrame, type CopyHeader, type DatabaseDefinition } from './frames.ts';
@@ -111,7 +110,7 @@ export class CopyLoader {
   /** As the replay does, nothing fires; and nothing is lost by a crash, which ends the copy as a whole. */
   async #connect(database: string): Promise<ServerConnection> {
     const { server } = this.#target;
-    const connection = await connectForText({
+    const connection = await ServerConnection.connect({
       ...server,
       database: copyName(database),
       applicationName: PURPOSE,

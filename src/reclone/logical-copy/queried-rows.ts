@@ -69,6 +69,6 @@ export async function* queriedRows(
     const bytes = Buffer.from(batch ?? '', 'base64');
     if (bytes.length === 0) return rows;
     for (let at = bytes.indexOf('\n'); at >= 0; at = bytes.indexOf('\n', at + 1)) rows += 1;
-    yield bytes;
+    yield connection.codec?.toUtf8(bytes) ?? bytes;
   }
 }

@@ -3,6 +3,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
+import type { Codec } from '../../postgres/encoding/codec.ts';
 import type { DumpTools } from './tools.ts';
 
 /** How the tools reach the server: environment variables of libpq. */
@@ -28,16 +29,19 @@ export async function dumpSchema(
   tools: DumpTools,
   environment: LibpqEnvironment,
   { database, snapshot, signal }: { database: string; snapshot: string; signal: AbortSignal },
+  codec: Codec | undefined,
 ): Promise<SchemaDump> {
   const directory = await mkdtemp(join(tmpdir(), 'pgmm-copy-'));
   const archive = join(directory, 'archive');
   const list = join(directory, 'list');
-  const run = (program: string, args: readonly string[]) =>
-    runTool(program, args, { ...environment, PGDATABASE: database }, signal);
+  const run = async (program: string, args: readonly string[]): Promise<string> => {
+    const output = await runTool(program, args, { ...environment, PGDATABASE: database }, signal);
+    return (codec?.toUtf8(output) ?? output).toString();
+  };
   try {
     await run(tools.dump, [
-      ...['--format=custom', '--compress=0', '--schema-only', '--exclude-schema=multimaster', '--encoding=UTF8'],
-      ...['--no-password', ...LEFT_OUT],
+      ...['--format=custom', '--compress=0', '--schema-only', '--exclude-schema=multimaster'],
+      ...[`--encoding=${codec?.encoding ?? 'UTF8'}`, '--no-password', ...LEFT_OUT],
       ...[`--snapshot=${snapshot}`, `--lock-wait-timeout=${LOCK_WAIT}`, `--file=${archive}`],
     ]);
     await writeFile(list, wantedEntries(await run(tools.restore, ['--list', archive])));
@@ -56,14 +60,20 @@ async function runTool(
   args: readonly string[],
   environment: LibpqEnvironment,
   signal: AbortSignal,
-): Promise<string> {
+): Promise<Buffer> {
   try {
     const env = { ...process.env, ...environment, LC_ALL: 'C' };
-    const { stdout } = await promisify(execFile)(program, args, { env, signal, maxBuffer: MAX_OUTPUT });
+    const { stdout } = await promisify(execFile)(program, args, {
+      env,
+      signal,
+      maxBuffer: MAX_OUTPUT,
+      encoding: 'buffer',
+    });
     return stdout;
   } catch (error) {
-    const { stderr = '', message } = error as Error & { stderr?: string };
-    throw new Error(stderr.trim() === '' ? message : `${program}: ${stderr.trim()}`, { cause: error });
+    const { stderr = '', message } = error as Error & { stderr?: Buffer };
+    const said = stderr.toString().trim();
+    throw new Error(said === '' ? message : `${program}: ${said}`, { cause: error });
   }
 }
 

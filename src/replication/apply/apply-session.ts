@@ -4,10 +4,10 @@ import { isChecksumFailure } from '../../commit/checksum.ts';
 import { namesText } from '../../commit/gid.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
+import type { Logger } from '../../runtime/log.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
+import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { CommitStatements, type Members } from '../commit/commit-statements.ts';
-import { connectForText } from '../../postgres/text-settings.ts';
 import type { ReplicaEvents } from '../events.ts';
 import type { Notifications } from '../notifications.ts';
 import { ATTEMPTS, retryAfter, type Attempt, type Retry } from './attempts.ts';
@@ -53,6 +53,7 @@ export interface ApplySessionOptions {
   /** It may have changed roles. */
   readonly onRoles: (gid: Gid) => void;
   readonly events: Pick<ReplicaEvents, 'progress'>;
+  readonly log?: Logger;
 }
 
 /** Another connection monitors lock waits. No setting of a database or role may change what is written. */
@@ -74,6 +75,8 @@ export const APPLY_SETTINGS = {
 };
 
 const SCHEMA_CHANGED = new PgError('40001', 'the schema changed while a transaction was being replayed');
+
+const ERROR_REPLACED = 'a replay failed, and the rest of its changes could not be verified';
 
 const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without the settings of its session');
 
@@ -130,7 +133,7 @@ export class ApplySession {
   static async connect(options: ApplySessionOptions, origin?: string): Promise<ApplySession> {
     // The script of an extension may read the value that search_path would be reset to, as that of PostGIS does.
     const settings = { ...APPLY_SETTINGS, [SLOT]: slotOf(undefined), search_path: undefined };
-    const connection = await connectForText({ ...options.connection, settings });
+    const connection = await ServerConnection.connect({ ...options.connection, settings });
     try {
       if (origin === undefined) await connection.query(PLAN_LOOKUP);
       else {
@@ -252,7 +255,9 @@ export class ApplySession {
         if (cancelled !== undefined) return { type: 'failed', error: cancelled };
         if (at < ATTEMPTS.length) continue;
       }
-      return { type: 'failed', error: await changes.causeOf(outcome.error, () => this.#onPiece(gid)) };
+      const error = await changes.causeOf(outcome.error, () => this.#onPiece(gid));
+      if (error !== outcome.error) this.#options.log?.warn({ err: outcome.error, gid }, ERROR_REPLACED);
+      return { type: 'failed', error };
     }
   }
 

@@ -43,10 +43,12 @@ export function placeForeignKey(relation: Relation, info: TableInfo, foreignKey:
 }
 
 /** For a statement that the owner must parse, because it contains the expression of a generated column. */
-export const constant = (value: Buffer | null): string =>
-  value === null
-    ? 'NULL'
-    : `pg_catalog.convert_from(pg_catalog.decode('${value.toString('hex')}', 'hex'), pg_catalog.pg_client_encoding())`;
+export const constant = (value: Buffer | null): string => {
+  if (value === null) return 'NULL';
+  const bytes = `pg_catalog.decode('${value.toString('hex')}', 'hex')`;
+  return `(CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) ANY ('{UTF8,SQL_ASCII}')
+    THEN pg_catalog.convert_from(${bytes}, pg_catalog.getdatabaseencoding()) ELSE multimaster.from_utf8(${bytes}) END)`;
+};
 
 /** Finds the parent and locks it, as ri_triggers.c does; `placeholders` are those of what is at `positions`. */
 export function parentSql(placed: PlacedForeignKey, placeholders: readonly string[]): string {

@@ -1,3 +1,4 @@
+import { isUtf8 } from 'node:buffer';
 import { statedOrdinal } from '../../catalog/ddl-message.ts';
 import { CRON_JOBS } from '../../catalog/sql/extensions.ts';
 import {
@@ -34,11 +35,12 @@ import type { Manner, ReplayContext, ReplayedDdl } from './replay-context.ts';
 import { RowChanges } from './row-changes.ts';
 import { SchemaNames } from './schema-names.ts';
 import { SentRows } from './sent-rows.ts';
+import { hasInvalidName, notUtf8 } from './sql-ascii.ts';
 import { tableName, TableStatements, type Statement } from './statements.ts';
 import { loadTableInfo } from './table-info.ts';
 import { truncate } from './truncate.ts';
 
-const CHECK_NAMES = `SELECT multimaster.check_names(pg_catalog.convert_from($1::pg_catalog.bytea, 'UTF8')::pg_catalog.jsonb)`;
+const CHECK_NAMES = `SELECT multimaster.check_names(multimaster.from_utf8($1::pg_catalog.bytea)::pg_catalog.jsonb)`;
 const REFUSE_BESIDE_DETACH = 'SELECT multimaster.refuse_beside_detach()';
 const RELOAD_CRON_JOBS = 'SELECT multimaster.reload_cron_jobs()';
 const COMPARE_DIGEST = 'SELECT multimaster.compare_digest($1)';
@@ -170,6 +172,7 @@ export class TransactionReplay {
     const known = this.#context.cache.statements.get(key);
     const id = bytes.readUInt32BE(1);
     const relation = known?.relation ?? this.#sent.read(bytes);
+    if (known === undefined && hasInvalidName(relation, bytes)) throw notUtf8(`a name in table ${tableName(relation)}`);
     this.#relations.set(id, { relation, key });
     // It may be gone again.
     if (this.#scripts.running) return undefined;
@@ -395,6 +398,7 @@ export class TransactionReplay {
   }
 
   async #runNestedDdl(body: Buffer): Promise<void> {
+    if (!this.#isDecided && !isUtf8(body)) throw notUtf8('a schema statement');
     const ddl = this.#context.nestedDdl(body, this.#nextOrdinal++);
     await this.#runStatement(ddl, ddl.message);
   }

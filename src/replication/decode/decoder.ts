@@ -1,9 +1,12 @@
+import { setTimeout as sleep } from 'node:timers/promises';
 import { decodeHeld, STREAM_FROM } from '../../catalog/held-message.ts';
 import type { Checksum } from '../../commit/checksum.ts';
 import { DDL_PREFIX, HELD_PREFIX } from '../../postgres/message-prefixes.ts';
 import { lsn, ZERO_LSN, type Gid, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
-import type { ConnectionOptions } from '../../postgres/connection.ts';
+import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
+import { hasEscapes } from '../../postgres/encoding/codec.ts';
+import { asPgError, errorCode } from '../../postgres/errors.ts';
 import { isApplyOrigin } from '../commit/origins.ts';
 import {
   hasPrefix,
@@ -20,8 +23,8 @@ import {
 import { ReplicationStream } from './replication-stream.ts';
 import { firmLength, StreamedTransactions, type Streamed, type StreamStore } from './streamed-transactions.ts';
 import type { Subtransactions } from './subtransactions.ts';
-import { connectForText } from '../../postgres/text-settings.ts';
 import { TransactionRecords } from './transaction-records.ts';
+import { isCausedByChanges, UNKNOWN_TABLES } from './undecodable.ts';
 
 interface DecoderHandlers {
   /** Whether a prepared transaction is one of this run's, whose changes are needed. */
@@ -51,6 +54,12 @@ interface DecoderHandlers {
   prepared(gid: Gid, checksum: Checksum, xid: number, end: Lsn, held: boolean): void;
   /** A transaction that changed these tables without going through this program. */
   bypass(xid: number, relations: readonly string[]): void;
+  /** Its text has escapes (postgres/encoding/codec.ts). */
+  escapes(gid: Gid): void;
+  /** PostgreSQL cannot decode a transaction. If it has a `gid`, it was wanted, and nothing more comes of it. */
+  undecodable(error: PgError, xid: number, gid: Gid | undefined): void;
+  /** Called repeatedly while streaming is off because of this transaction. The transactions held now will not arrive. */
+  notStreaming(xid: number): void;
   /** The stream has ended; nothing comes any more. */
   closed(error: PgError): void;
 }
@@ -65,6 +74,8 @@ export interface DecoderOptions {
   /** Where `changes` puts what comes of transactions that still run. */
   readonly streams: StreamStore;
   readonly subtransactions: Subtransactions;
+  /** See undecodable.ts. */
+  readonly positionAfter: (xid: number) => Promise<Lsn | undefined>;
   /** The cluster's, by which held transactions are signed. */
   readonly secret: string;
 }
@@ -74,6 +85,12 @@ const LARGE = 1024 * 1024;
 
 /** Bytes of a transaction from which on its replay is worth beginning before all of it is decoded. */
 const WORTH_OFFERING = 4 * LARGE;
+
+/** Milliseconds between two checks whether streaming can be turned on again. */
+const STREAMING_CHECK = 100;
+/** The previous walsender may still have the slot, or count against max_wal_senders. */
+const WALSENDER_EXITING = new Set(['55006', '53300']);
+const RESTART = { attempts: 100, delay: 20 };
 
 const isOurs = (gid: string) => gid.startsWith('pgmm:');
 
@@ -96,8 +113,11 @@ export class Decoder {
   /** The end of what has been received and looked at. */
   #received: Lsn = ZERO_LSN;
   #gid: Gid | undefined;
-  #xid = 0;
-  #end: Lsn = ZERO_LSN;
+  /** The transaction in progress, unless it is streamed. A walsender that starts at `end` skips it. */
+  #current: { readonly xid: number; readonly end: Lsn } | undefined;
+  /** False while a transaction is in progress whose changes PostgreSQL could not stream. */
+  #isStreaming = true;
+  #mayHaveEscapes = false;
   /** Bytes of the transaction in progress since `decoding` was called. */
   #bytes = 0;
   /** The prepared transaction in progress, if it is not this program's, nor replicated by other means. */
@@ -111,6 +131,8 @@ export class Decoder {
   #plain: { readonly xid: number; hasOrigin: boolean } | undefined;
   /** What has come while the server is asked about a savepoint. */
   #postponed: Buffer[] | undefined;
+  /** The error that has followed those messages. */
+  #postponedError: PgError | undefined;
   #isOver = false;
 
   constructor(options: DecoderOptions) {
@@ -134,41 +156,109 @@ export class Decoder {
 
   /** Connects and starts streaming. Rejects with the server's error, 55006 when another reader has the slot. */
   async start(): Promise<void> {
-    const { connection, slot, publication, statusInterval, handlers } = this.#options;
-    const server = await connectForText({
+    const { connection, slot, publication, statusInterval } = this.#options;
+    const server = await ServerConnection.connect({
       ...connection,
       replication: true,
       settings: { ...connection.settings, logical_decoding_work_mem: `${STREAM_FROM}B` },
     });
+    if (this.#isOver) return server.end();
+    this.#mayHaveEscapes = server.codec !== undefined;
     const stream = new ReplicationStream(server, {
       message: (bytes, at, end) => this.#onMessage(bytes, at, end),
       keepalive: (position) => {
         if (this.#gid === undefined && this.#postponed === undefined) this.#advance(position);
       },
       confirmed: () => (this.#outstanding.length > 0 ? this.#outstanding[0].before : this.#received),
-      closed: (error) => {
-        this.#isOver = true;
-        this.#streamed.close();
-        handlers.closed(error);
-      },
+      closed: (error) => this.#onError(error),
     });
+    this.#stream = stream;
     const since16 = server.serverVersion >= 160_000;
     const options = {
       proto_version: since16 ? '4' : '3',
       publication_names: publication,
       two_phase: 'on',
       messages: 'true',
-      streaming: 'on',
+      streaming: this.#isStreaming ? 'on' : 'off',
       // Rows that apply sessions wrote carry an origin: from 16 on the server leaves them out by itself.
       ...(since16 && { origin: 'none' }),
     };
     try {
-      await stream.start(slot, options, statusInterval);
+      await stream.start(slot, options, statusInterval, this.#received);
     } catch (error) {
+      this.#stream = undefined;
       server.destroy();
       throw error;
     }
-    this.#stream = stream;
+  }
+
+  /** A walsender would fail at the same change again, so the next one must get past its transaction. */
+  #onError(error: PgError): void {
+    this.#stream = undefined;
+    if (!isCausedByChanges(error)) return this.#close(error);
+    if (this.#postponed !== undefined) {
+      this.#postponedError = error;
+      return;
+    }
+    const { handlers } = this.#options;
+    const streamed = this.#streamed.current;
+    if (streamed !== undefined) {
+      // Its end is not known yet. Without streaming, PostgreSQL decodes it only there, if at all.
+      handlers.undecodable(error, streamed.xid, streamed.hasGid ? streamed.name : undefined);
+      this.#isStreaming = false;
+      this.#streamAfter(streamed.xid).catch((failure: unknown) => this.#close(asPgError(failure)));
+    } else if (this.#current !== undefined) this.#skip(this.#current.xid, this.#current.end, error);
+    else return this.#close(error);
+    void this.#restart();
+  }
+
+  #skip(xid: number, end: Lsn, error: PgError): void {
+    const { handlers } = this.#options;
+    const changed = new Set([...this.#records.end(), UNKNOWN_TABLES]);
+    handlers.undecodable(error, xid, this.#gid);
+    if (this.#plain?.hasOrigin === false) handlers.bypass(xid, [...changed]);
+    if (this.#stranger !== undefined) this.#strangers.set(this.#stranger, changed);
+    this.#current = this.#gid = this.#plain = this.#stranger = undefined;
+    this.#advance(end);
+  }
+
+  async #streamAfter(xid: number): Promise<void> {
+    let end: Lsn | undefined;
+    do {
+      end ??= await this.#options.positionAfter(xid);
+      await sleep(STREAMING_CHECK);
+      if (this.#isOver) return;
+      this.#options.handlers.notStreaming(xid);
+    } while (
+      end === undefined ||
+      this.#received < end ||
+      this.#current !== undefined ||
+      this.#stream?.hasBegun !== true
+    );
+    this.#isStreaming = true;
+    await this.#restart();
+  }
+
+  /** Continues with another walsender, which sends the transactions in progress from their beginning. */
+  async #restart(): Promise<void> {
+    this.#stream?.stop();
+    this.#stream = undefined;
+    this.#streamed.close();
+    for (let attempt = 1; !this.#isOver; attempt++) {
+      try {
+        await this.start();
+        return;
+      } catch (error) {
+        if (attempt === RESTART.attempts || !WALSENDER_EXITING.has(errorCode(error))) this.#close(asPgError(error));
+      }
+      await sleep(RESTART.delay);
+    }
+  }
+
+  #close(error: PgError): void {
+    if (this.#isOver) return;
+    this.stop();
+    this.#options.handlers.closed(error);
   }
 
   /** What this transaction needs of the WAL has been used: the slot may move past it. */
@@ -215,6 +305,7 @@ export class Decoder {
   #onMessage(bytes: Buffer, at: number, end: number): void {
     if (this.#postponed !== undefined) return void this.#postponed.push(Buffer.from(bytes.subarray(at, end)));
     const { current } = this.#streamed;
+    if (this.#mayHaveEscapes) this.#noteEscapes(current?.name ?? this.#gid, bytes.subarray(at, end));
     if (current !== undefined) return this.#onStreamedMessage(current, bytes, at, end);
     switch (bytes[at]) {
       case Message.streamStart:
@@ -246,6 +337,7 @@ export class Decoder {
       case Message.begin:
         this.#bytes = 0;
         this.#plain = { xid: readBeginXid(bytes, at), hasOrigin: false };
+        this.#current = { xid: this.#plain.xid, end: lsn(readLsn(bytes, at + 1) + 1n) };
         return this.#records.begin(false);
       case Message.origin:
         if (this.#plain !== undefined) this.#plain.hasOrigin = true;
@@ -259,6 +351,10 @@ export class Decoder {
         this.#records.add(bytes, at, end);
         this.#count(end - at);
     }
+  }
+
+  #noteEscapes(gid: Gid | undefined, message: Buffer): void {
+    if (gid !== undefined && hasEscapes(message)) this.#options.handlers.escapes(gid);
   }
 
   #onStreamedMessage(streamed: Streamed, bytes: Buffer, at: number, end: number): void {
@@ -314,10 +410,12 @@ export class Decoder {
         this.#postponed = undefined;
         this.#stream?.resume();
         for (const message of postponed) this.#onMessage(message, 0, message.length);
+        const error = this.#postponedError;
+        this.#postponedError = undefined;
+        if (error !== undefined) this.#onError(error);
       })
       .catch((error: unknown) => {
-        this.stop();
-        this.#options.handlers.closed(
+        this.#close(
           new PgError('58030', `could not determine the outcome of a subtransaction: ${(error as Error).message}`),
         );
       });
@@ -363,14 +461,13 @@ export class Decoder {
     const { gid, prepareLsn, endLsn, xid } = readBeginPrepare(bytes, at);
     this.#bytes = 0;
     this.#plain = undefined;
+    this.#current = { xid, end: endLsn };
     const wanted = this.#options.handlers.wants(gid as Gid);
     this.#records.begin(wanted);
     this.#stranger = wanted || isOurs(gid) ? undefined : gid;
     if (!wanted) return;
     this.#options.streams.begin(gid as Gid);
     this.#gid = gid as Gid;
-    this.#xid = xid;
-    this.#end = endLsn;
     // Confirming the position before it keeps the transaction in the slot until it is finished.
     this.#outstanding.push({ gid: this.#gid, before: lsn(prepareLsn - 1n) });
   }
@@ -378,10 +475,11 @@ export class Decoder {
   #onPrepare(): void {
     const changed = this.#records.end();
     const gid = this.#gid;
-    this.#gid = undefined;
-    if (gid !== undefined) {
+    const current = this.#current;
+    this.#gid = this.#current = undefined;
+    if (gid !== undefined && current !== undefined) {
       this.#tell(gid, this.#records);
-      this.#options.handlers.prepared(gid, this.#records.checksum, this.#xid, this.#end, false);
+      this.#options.handlers.prepared(gid, this.#records.checksum, current.xid, current.end, false);
     }
     if (this.#stranger !== undefined && changed.size > 0) this.#strangers.set(this.#stranger, changed);
     this.#stranger = undefined;
@@ -406,7 +504,7 @@ export class Decoder {
 
   #onCommit(): void {
     const plain = this.#plain;
-    this.#plain = undefined;
+    this.#plain = this.#current = undefined;
     if (plain === undefined) return;
     const changed = this.#records.end();
     if (!plain.hasOrigin && changed.size > 0) this.#options.handlers.bypass(plain.xid, [...changed]);

@@ -1,4 +1,4 @@
-import { ZERO_LSN, type Lsn } from '../../runtime/ids.ts';
+import { formatLsn, ZERO_LSN, type Lsn } from '../../runtime/ids.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { Backend } from '../../wire/codes.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
@@ -55,14 +55,19 @@ export class ReplicationStream {
   }
 
   /** Resolves when the server streams. Rejects with its error, 55006 when another reader has the slot. */
-  async start(slot: string, options: Readonly<Record<string, string>>, statusInterval: number): Promise<void> {
+  async start(
+    slot: string,
+    options: Readonly<Record<string, string>>,
+    statusInterval: number,
+    from: Lsn = ZERO_LSN,
+  ): Promise<void> {
     const list = Object.entries(options).map(([name, value]) => `${name} '${value}'`);
-    const command = `START_REPLICATION SLOT "${slot}" LOGICAL 0/0 (${list.join(', ')})`;
+    const command = `START_REPLICATION SLOT "${slot}" LOGICAL ${formatLsn(from)} (${list.join(', ')})`;
     await new Promise<void>((resolve, reject) => {
       this.#server.request(new FrontendWriter().query(command).take(), {
         message: (type, bytes, start, end) => {
           if (type === Backend.copyData) return this.#receive(bytes, start + 5, end);
-          if (this.#timer === undefined) this.#begin(statusInterval);
+          if (this.#timer === undefined && !this.#stopped) this.#begin(statusInterval);
           resolve();
         },
         done: (error) => {
@@ -91,6 +96,10 @@ export class ReplicationStream {
     clearInterval(this.#timer);
     this.#server.destroy();
     this.#handlers.closed(error ?? new PgError(CONNECTION_FAILURE, 'the server ended replication'));
+  }
+
+  get hasBegun(): boolean {
+    return this.#timer !== undefined;
   }
 
   pause(): void {

@@ -1,11 +1,12 @@
 import { PUBLICATION } from '../../catalog/install.ts';
 import { checksumRecord } from '../../commit/checksum.ts';
-import { FIRING_SINCE, LARGE_OBJECTS, NESTED_DDL } from '../../commit/core/protocol-version.ts';
+import { ESCAPES_SINCE, FIRING_SINCE, LARGE_OBJECTS, NESTED_DDL } from '../../commit/core/protocol-version.ts';
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 import type { ConnectionOptions } from '../../postgres/connection.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';
+import type { HeldTransactions } from '../commit/held-transactions.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { Decoder, type DecoderOptions } from './decoder.ts';
 import type { KnownSchema } from '../databases/known-schema.ts';
@@ -13,6 +14,7 @@ import type { Notifications } from '../notifications.ts';
 import type { LockCompletion } from '../row-locks/lock-completion.ts';
 import type { OwnTransactions } from './own-transactions.ts';
 import type { TransactionSpool } from './spool.ts';
+import { notStreamed, positionAfter, undecodable } from './undecodable.ts';
 
 /** See DatabaseReplicaOptions for what is not explained here. */
 export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransactions' | 'secret'> {
@@ -26,7 +28,8 @@ export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransac
   readonly protocolVersion: () => number;
   readonly key: string;
   readonly own: OwnTransactions;
-  readonly events: Pick<ReplicaEvents, 'decoding' | 'partlyDecoded' | 'bypass'>;
+  readonly held: HeldTransactions;
+  readonly events: Pick<ReplicaEvents, 'decoding' | 'partlyDecoded' | 'undecodable' | 'bypass'>;
   readonly closed: (error: Error) => void;
   readonly log: Logger;
 }
@@ -58,6 +61,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     statusInterval: 1000,
     streams: spool,
     subtransactions: options.subtransactions,
+    positionAfter: (xid) => positionAfter(options.control, xid),
     secret: options.secret,
     handlers: {
       wants: (gid) => own.wants(gid, key),
@@ -94,11 +98,47 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         own.onDecoded(gid, key, spool.complete(gid));
       },
       bypass: (xid, relations) => events.bypass(connection.database, xid, relations),
+      ...refusals(options),
       closed,
     },
   });
   return decoder;
 }
+
+/** The handlers that fail a transaction because of its values. */
+function refusals(
+  options: SpoolingDecoderOptions,
+): Pick<DecoderOptions['handlers'], 'escapes' | 'undecodable' | 'notStreaming'> {
+  const { connection, spool, own, held, key, events, protocolVersion, log } = options;
+  const fail = (gid: Gid, error: PgError): void => {
+    spool.fail(gid, error);
+    events.undecodable(gid, error);
+    // This makes the core release it, also if it was aborted before.
+    own.onDecoded(gid, key, spool.complete(gid));
+  };
+  return {
+    escapes: (gid) => {
+      if (protocolVersion() < ESCAPES_SINCE) spool.fail(gid, ESCAPES_NOT_READ_BY_ALL);
+    },
+    undecodable: (error, xid, gid) => {
+      log.warn({ err: error, database: connection.database, xid, gid }, 'PostgreSQL could not decode a transaction');
+      if (gid !== undefined) fail(gid, undecodable(error));
+    },
+    notStreaming: (xid) => {
+      for (const [gid, database] of held.all) {
+        if (database !== key || !own.wants(gid, key)) continue;
+        spool.begin(gid);
+        fail(gid, notStreamed(xid));
+      }
+    },
+  };
+}
+
+const ESCAPES_NOT_READ_BY_ALL = new PgError(
+  '0A000',
+  'characters that have no exact equivalent in UTF8 are not supported while nodes are being upgraded',
+  { hint: 'Upgrade pgmm on all nodes first.' },
+);
 
 const NOT_READ_BY_ALL = new PgError(
   '0A000',

@@ -230,5 +230,6 @@ export class StreamedTransactions {
   close(): void {
     for (const { name } of this.#streamed.values()) this.#store.interrupt(name);
     this.#streamed.clear();
+    this.#current = undefined;
   }
 }

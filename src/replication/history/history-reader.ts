@@ -5,12 +5,11 @@ import { GID_PREFIX, GROUP_PREFIX } from '../../postgres/message-prefixes.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { logIndex, ZERO_LSN, type LogIndex, type Lsn } from '../../runtime/ids.ts';
 import { literal } from '../../runtime/sql-text.ts';
-import type { ConnectionOptions } from '../../postgres/connection.ts';
+import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { parseCommitOrigin } from '../commit/commit-origins.ts';
 import { isApplyOrigin } from '../commit/origins.ts';
 import { Message, readLogicalMessage, readLsn } from '../pgoutput/messages.ts';
 import { ReplicationStream } from '../decode/replication-stream.ts';
-import { connectForText } from '../../postgres/text-settings.ts';
 import { TransactionRecords } from '../decode/transaction-records.ts';
 import { GroupParts, type Unit } from './group-parts.ts';
 
@@ -72,7 +71,7 @@ export class HistoryReader {
   /** Rejects when the slot is not there, or its WAL is not. */
   async start(): Promise<void> {
     const { connection, slot, copy, publication, handlers } = this.#options;
-    const server = await connectForText({ ...connection, replication: true });
+    const server = await ServerConnection.connect({ ...connection, replication: true });
     const stream = new ReplicationStream(server, {
       message: (bytes, at, end) => this.#onMessage(bytes, at, end),
       keepalive: (position) => {

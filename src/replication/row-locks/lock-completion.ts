@@ -2,10 +2,9 @@ import { checksumRecord, extendChecksum, type Checksum } from '../../commit/chec
 import { PgError } from '../../runtime/errors.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
-import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
+import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import type { OwnTransactions } from '../decode/own-transactions.ts';
 import type { TransactionSpool } from '../decode/spool.ts';
-import { connectForText } from '../../postgres/text-settings.ts';
 import type { ReplicaEvents } from '../events.ts';
 import { LockSurvey, type LockQuestion } from './lock-survey.ts';
 
@@ -68,7 +67,7 @@ export class LockCompletion {
   }
 
   async #open(): Promise<LockSurvey> {
-    const connection = await connectForText(this.#options.connection);
+    const connection = await ServerConnection.connect(this.#options.connection);
     let survey: LockSurvey;
     try {
       survey = await LockSurvey.open(connection, this.#options.slot());

@@ -254,7 +254,7 @@ export class LockSurvey {
     const within = formatLsn(lsn(from + 1n));
     const request = new FrontendWriter(256).parse('', `EXECUTE wal ('${within}', ${offset}, ${end})`);
     request.bindPortal('', '', BINARY_RESULT).execute().sync();
-    const [[bytes]] = await byteRows(this.#connection, request.take());
+    const [[bytes]] = await byteRows(this.#connection, request.take(), true);
     if (bytes !== null && BigInt(bytes.length) === end) return bytes;
     throw new PgError('58030', 'the WAL of a transaction that locked rows ends before the transaction does');
   }

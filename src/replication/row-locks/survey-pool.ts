@@ -1,5 +1,4 @@
-import type { ConnectionOptions, ServerConnection } from '../../postgres/connection.ts';
-import { connectForText } from '../../postgres/text-settings.ts';
+import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
 import { LockSurvey } from './lock-survey.ts';
 
 const MOST_CONNECTIONS = 3;
@@ -56,7 +55,7 @@ export class SurveyPool {
 
   async #open(shared: Shared): Promise<LockSurvey> {
     try {
-      shared.connection = await connectForText(this.#options);
+      shared.connection = await ServerConnection.connect(this.#options);
       if (this.#isEnded) throw new Error('the database is not connected');
       shared.connection.onClose(() => this.#all.delete(shared));
       return await LockSurvey.open(shared.connection, this.#slot());

@@ -24,7 +24,7 @@ import {
 } from './temporary-tables.ts';
 
 /** The bytes of its UTF-8 in hexadecimal: independent of client_encoding. */
-export const inUtf8 = (text: string): string => `pg_catalog.encode(pg_catalog.convert_to(${text}, 'UTF8'), 'hex')`;
+export const inUtf8 = (text: string): string => `pg_catalog.encode(multimaster.to_utf8(${text}), 'hex')`;
 export const fromHex = (hex: string): string => Buffer.from(hex, 'hex').toString();
 
 const STATE_SQL = `SELECT ${[
@@ -124,7 +124,7 @@ function* announce(context: Context, style: Style, text: ClientText): Procedure<
   const announcement = `multimaster.emit_message('pgmm:ddl', pg_catalog.decode('${content}', 'hex'))`;
   const letThrough = `pg_catalog.set_config('multimaster.ddl', ${literal(token)}, true)`;
   const names = Buffer.from([ddl.role, ddl.sessionRole, ddl.statement].join(' ')).toString('hex');
-  const noteRoles = `multimaster.note_roles(pg_catalog.convert_from(pg_catalog.decode('${names}', 'hex'), 'UTF8'))`;
+  const noteRoles = `multimaster.note_roles(multimaster.from_utf8(pg_catalog.decode('${names}', 'hex')))`;
   // What functions and DO blocks have changed before it unseen goes first: afterwards nobody could tell any more.
   const announced = context.inject(
     style,

@@ -1,4 +1,6 @@
+import { isAscii } from 'node:buffer';
 import { PgError } from '../../runtime/errors.ts';
+import { classify } from '../../sql/classify.ts';
 import { withoutConcurrently, type JobStatement } from '../../sql/jobs.ts';
 import { DDL } from '../../sql/kinds.ts';
 import { errorResponse } from '../../wire/backend-messages.ts';
@@ -54,7 +56,14 @@ export function* runJob(
   if (limits.failed !== undefined) return failureOf(context, limits.failed);
   const settings = { ...ddl.settings };
   LIMITS.forEach((name, i) => (settings[name] = limits.rows[0][i] ?? '0'));
-  const wait = context.ddl.jobs.order(context.database, job, { ...ddl, settings }, context.wake);
+  // In another client_encoding, the names in `job` were read byte by byte.
+  const kind = text.encoding === 'UTF8' || isAscii(text.bytes) ? undefined : classify(ddl.statement)?.at(0)?.kind;
+  const wait = context.ddl.jobs.order(
+    context.database,
+    kind?.type === 'job' ? kind.job : job,
+    { ...ddl, settings },
+    context.wake,
+  );
   const [lockTimeout, statementTimeout] = limits.rows[0].slice(LIMITS.length).map((value) => Number(value) || Infinity);
   const error = yield* awaitJob(context, style, wait, { job, text, lockTimeout, statementTimeout });
   return error === undefined ? undefined : errorResponse(shifted(error, offset));

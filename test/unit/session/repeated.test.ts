@@ -170,7 +170,7 @@ describe('an abort that hits what the session itself has sent', () => {
     [
       'what comes before a schema statement',
       ['BEGIN', 'CREATE TABLE t ()'],
-      'SELECT pg_catalog.encode(pg_catalog.convert_to(current_user',
+      'SELECT pg_catalog.encode(multimaster.to_utf8(current_user',
     ],
   ])('%s: the client is told of the conflict, once', async (_name, statements, held) => {
     const bench = losing(0);

@@ -1,0 +1,73 @@
+import type { Socket } from 'node:net';
+import pg from 'pg';
+import { literal } from '../../runtime/sql-text.ts';
+import { startupMessage } from '../../wire/startup-packet.ts';
+import type { Codec } from './codec.ts';
+import { loadCodec } from './load-codec.ts';
+import { byMessage, Transcoder } from './transcoder.ts';
+
+const PROTOCOL_3_0 = 0x30000;
+
+/** node-postgres has no option for another client_encoding than UTF8, so these methods are replaced. */
+interface Internals extends NodeJS.EventEmitter {
+  readonly stream: Socket;
+  startup: (parameters: Record<string, string>) => void;
+  _send: (bytes: Buffer) => boolean;
+}
+
+/** A node-postgres client that can read all text of a database in any encoding, and send it back unchanged. */
+export class LosslessClient extends pg.Client {
+  /** Undefined for a UTF8 database. */
+  codec: Codec | undefined;
+  readonly #internals = (this as unknown as { connection: Internals }).connection;
+  readonly #begin: ((client: pg.ClientBase) => Promise<void>) | undefined;
+  #encoding: string | undefined;
+
+  /** `begin` sends the first statements, which must be ASCII. */
+  constructor(config: pg.ClientConfig, begin?: (client: pg.ClientBase) => Promise<void>) {
+    super(config);
+    this.#begin = begin;
+    this.#internals.on('parameterStatus', (status: { parameterName: string; parameterValue: string }) => {
+      if (status.parameterName === 'server_encoding') this.#encoding = status.parameterValue;
+    });
+    // Every database accepts SQL_ASCII, and RESET ALL does not bring a conversion back.
+    this.#internals.startup = (parameters) => {
+      const all = Object.entries({ ...parameters, client_encoding: 'SQL_ASCII' });
+      const asBytes = new Map(all.map(([name, value]) => [name, Buffer.from(value).toString('latin1')]));
+      this.#internals.stream.write(startupMessage(PROTOCOL_3_0, asBytes));
+    };
+  }
+
+  override async connect(): Promise<this> {
+    await super.connect();
+    try {
+      await this.#begin?.(this);
+      if (this.#encoding !== undefined) await this.#useEncoding(this.#encoding);
+    } catch (error) {
+      await this.end();
+      throw error;
+    }
+    return this;
+  }
+
+  async #useEncoding(encoding: string): Promise<void> {
+    // Under SQL_ASCII, COPY would not validate its input.
+    await this.query(`SET client_encoding = ${literal(encoding)}`);
+    if (encoding === 'UTF8') return;
+    this.codec = await loadCodec(this, encoding);
+    const transcoder = new Transcoder(this.codec, false);
+    const internals = this.#internals;
+    const send = internals._send.bind(internals);
+    internals._send = (bytes) => send(transcoder.toServer(bytes));
+    const { stream } = internals;
+    const [parse] = stream.listeners('data') as ((bytes: Buffer) => void)[];
+    const convert = byMessage((message) => transcoder.fromServer(message));
+    stream.off('data', parse).on('data', (piece: Buffer) => {
+      try {
+        parse(convert(piece));
+      } catch (error) {
+        stream.destroy(error as Error);
+      }
+    });
+  }
+}

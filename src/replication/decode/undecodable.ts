@@ -1,0 +1,40 @@
+/** What a decoder needs to get past a transaction that PostgreSQL cannot decode (docs/internals/encodings.md). */
+import type { ControlClient } from '../../postgres/control-client.ts';
+import { PgError } from '../../runtime/errors.ts';
+import { parseLsn, type Lsn } from '../../runtime/ids.ts';
+
+/** Failures of the connection, the server or the slot, and a missing publication, say nothing about a transaction. */
+const INDEPENDENT_OF_CHANGES = /^(08|40|5[578]|53[^2]|42704)/;
+
+export const isCausedByChanges = ({ sqlstate, severity }: PgError): boolean =>
+  severity === 'ERROR' && !INDEPENDENT_OF_CHANGES.test(sqlstate);
+
+/** Stands for the tables of a skipped transaction that bypassed the proxy. */
+export const UNKNOWN_TABLES = '(tables that could not be decoded)';
+
+export function undecodable({ sqlstate, message }: PgError): PgError {
+  return new PgError(sqlstate, `could not decode the transaction for the other nodes: ${message}`, {
+    detail: 'PostgreSQL could not convert a changed row to text. The transaction was rolled back.',
+    hint: 'Check that each value can be read as text, and that no row exceeds 1 GB as text.',
+  });
+}
+
+export function notStreamed(xid: number): PgError {
+  return new PgError('55000', 'could not decode the transaction for the other nodes', {
+    detail:
+      `PostgreSQL could not convert a row of transaction ${xid} to text. ` +
+      'Until that transaction ends, only transactions that can be prepared commit in this database on this node.',
+    hint: 'Retry the transaction, unless it has written such a row itself.',
+  });
+}
+
+/** A transaction holds the lock on its ID until it ends, also while it is prepared. */
+const POSITION_AFTER = `
+SELECT pg_catalog.pg_current_wal_flush_lsn()::pg_catalog.text AS flushed
+WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_locks WHERE transactionid = $1::pg_catalog.xid)`;
+
+/** Returns the end of the WAL, or undefined while the transaction is in progress. */
+export async function positionAfter(server: ControlClient, xid: number): Promise<Lsn | undefined> {
+  const row = (await server.ask<{ flushed: string }>(POSITION_AFTER, [String(xid)])).rows.at(0);
+  return row && parseLsn(row.flushed);
+}

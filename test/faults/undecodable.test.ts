@@ -1,0 +1,99 @@
+/** A transaction that PostgreSQL cannot decode fails, and its node goes on. */
+import pg from 'pg';
+import { afterAll, beforeAll, expect, it } from 'vitest';
+import { PATIENT } from '../support/cluster.ts';
+import { ReplayCluster } from '../support/replay-cluster.ts';
+import { waitFor } from '../support/wait-for.ts';
+
+const BAD = `INSERT INTO t VALUES (0, '1')`;
+const MANY = 'INSERT INTO t SELECT 0 FROM generate_series(1, 10000)';
+const unprepared = (sql: string): string => `DO $$ BEGIN ${sql}; COMMIT; END $$`;
+const REFUSED = {
+  code: '22P03',
+  message: 'could not decode the transaction for the other nodes: invalid internal value for enum: 1',
+};
+
+let c: ReplayCluster;
+
+beforeAll(async () => {
+  c = await ReplayCluster.start({ asSuperuser: true, settings: { ...PATIENT, election: { timeout: '1s' } } });
+  // The output function of this type fails, as that of jsonb does for a text of more than 1 GB.
+  await c.run(
+    'CREATE TYPE mute',
+    `CREATE FUNCTION mute_in(cstring) RETURNS mute IMMUTABLE STRICT LANGUAGE internal AS 'int4in'`,
+    `CREATE FUNCTION mute_out(mute) RETURNS cstring IMMUTABLE STRICT LANGUAGE internal AS 'enum_out'`,
+    'CREATE TYPE mute (INPUT = mute_in, OUTPUT = mute_out, LIKE = int4)',
+    'CREATE TABLE t (n int, m mute)',
+  );
+});
+afterAll(() => c.stop());
+
+const log = (): string => c.cluster.log(1, 'proxy');
+const failures = (): number => log().split('PostgreSQL could not decode a transaction').length - 1;
+
+async function expectToGoOn(rows = 0): Promise<void> {
+  await c.on(1, 'INSERT INTO t VALUES (1)');
+  await waitFor('the decoder streams', () => c.on(1, unprepared('INSERT INTO t VALUES (1)')));
+  expect(await c.rows('SELECT count(*) FROM t')).toEqual([[String(rows + 2)]]);
+  expect(log()).not.toMatch(/lost a connection to the local|bypassed the proxy/);
+  await c.on(1, 'TRUNCATE t');
+}
+
+it.each([
+  ['a small transaction', [BAD]],
+  ['a streamed one that begins with the value', [BAD, MANY]],
+  ['a streamed one that ends with it', ['SAVEPOINT a', MANY, BAD]],
+])('fails %s', async (_name, statements) => {
+  expect(await c.refusal(1, ...statements)).toMatchObject(REFUSED);
+  await expectToGoOn();
+});
+
+it('fails an unprepared transaction', async () => {
+  expect(await c.refusal(1, unprepared(BAD))).toMatchObject({ code: '55000' });
+  await expectToGoOn();
+});
+
+it('commits others while the transaction is open, and itself once it has rolled the value back', async () => {
+  const [bad, large] = await Promise.all([c.connect(1), c.connect(1)]);
+  const before = failures();
+  await large.query(`BEGIN; ${MANY}`);
+  await bad.query(`BEGIN; ${MANY}; SAVEPOINT a; ${BAD}; ${MANY}`);
+  await c.on(1, 'INSERT INTO t VALUES (1)');
+  await waitFor('the walsender has failed', () => failures() > before);
+  await large.query(`${MANY}; COMMIT`);
+  await bad.query('ROLLBACK TO a; COMMIT');
+  await Promise.all([bad.end(), large.end()]);
+  await expectToGoOn(30_001);
+});
+
+it('loses none of the transactions around it', async () => {
+  const writers = Array.from({ length: 3 }, async () => {
+    const client = await c.connect(1);
+    for (let i = 0; i < 30; i++) {
+      if (i % 10 === 5) await expect(client.query(BAD)).rejects.toMatchObject(REFUSED);
+      await client.query('INSERT INTO t VALUES (1)');
+    }
+    await client.end();
+  });
+  await Promise.all(writers);
+  await expectToGoOn(90);
+});
+
+it('gets past such transactions after a restart, and reports one that has bypassed the proxy', async () => {
+  expect(await c.refusal(1, BAD)).toMatchObject(REFUSED);
+  await c.cluster.dev('kill', '1', 'proxy');
+  const direct = new pg.Client(c.cluster.node(1).postgresUri);
+  await direct.connect();
+  await direct.query('SET session_replication_role = replica');
+  await direct.query(`BEGIN; ${BAD}; ${MANY}; PREPARE TRANSACTION 'foreign'`);
+  await c.cluster.dev('start', '1');
+  await waitFor('node 1 takes writes', async () => {
+    const client = await c.connect(1);
+    return await client.query('INSERT INTO t VALUES (1)').finally(() => client.end());
+  });
+  await direct.query(`ROLLBACK PREPARED 'foreign'`);
+  expect(log()).not.toContain('bypassed the proxy');
+  await direct.query(BAD);
+  await direct.end();
+  await waitFor('the write is reported', () => log().includes('tables that could not be decoded'));
+});
