@@ -3697,7 +3697,9 @@ BEGIN
     END IF;
     IF tg_tag LIKE 'CREATE %' THEN PERFORM multimaster.refuse_repack(); END IF;
     names := multimaster.names_made();
-    IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', multimaster.to_utf8(names::text)); END IF;
+    IF names IS NOT NULL THEN
+      PERFORM pg_logical_emit_message(true, 'pgmm:names', multimaster.to_utf8(names::text));
+    END IF;
   END IF;
   IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
     PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
@@ -5704,7 +5706,8 @@ BEGIN
         ELSE p.pronamespace OPERATOR(pg_catalog.=) CASE schema WHEN 'pg_temp' THEN pg_catalog.pg_my_temp_schema()
           ELSE pg_catalog.to_regnamespace(pg_catalog.quote_ident(schema))::pg_catalog.oid END END
   )
-  SELECT n.oid, pg_catalog.encode(multimaster.to_utf8(n.proname), 'hex'), pg_catalog.encode(multimaster.to_utf8(n.prosrc), 'hex')
+  SELECT n.oid, pg_catalog.encode(multimaster.to_utf8(n.proname), 'hex'),
+    pg_catalog.encode(multimaster.to_utf8(n.prosrc), 'hex')
   FROM named n WHERE (SELECT pg_catalog.bool_and(is_open) FROM named) ORDER BY 1;
 END
 $function$;
@@ -7527,7 +7530,8 @@ BEGIN
     PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
     LOCK TABLE pg_catalog.pg_transform IN ROW SHARE MODE;
     PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
-      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'SQL_ASCII'));
+      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||)
+      pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'SQL_ASCII'));
   END IF;
   PERFORM pg_catalog.pg_logical_emit_message(true, 'pgmm:notify',
     CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'UTF8'

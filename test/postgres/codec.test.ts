@@ -56,6 +56,12 @@ describe.each([
     expect(await value('convert_to($1, $2) = $3', text, encoding, bytes)).toBe(true);
   });
 
+  if (encoding === 'EUC_JP') {
+    it('accepts a code point that PostgreSQL converts in one direction only', async () => {
+      expect(await value(`$1 = convert_from($2, 'UTF8')`, '¦', Buffer.from('¦'))).toBe(true);
+    });
+  }
+
   it('converts in SQL as the proxy does', async () => {
     expect((await value<Buffer>('multimaster.to_utf8($1)', text)).equals(Buffer.from(text))).toBe(true);
     expect(await value('multimaster.from_utf8($1) = $2', Buffer.from(text), text)).toBe(true);

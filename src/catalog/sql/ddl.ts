@@ -386,7 +386,9 @@ BEGIN
     END IF;
     IF tg_tag LIKE 'CREATE %' THEN PERFORM multimaster.refuse_repack(); END IF;
     names := multimaster.names_made();
-    IF names IS NOT NULL THEN PERFORM pg_logical_emit_message(true, 'pgmm:names', multimaster.to_utf8(names::text)); END IF;
+    IF names IS NOT NULL THEN
+      PERFORM pg_logical_emit_message(true, 'pgmm:names', multimaster.to_utf8(names::text));
+    END IF;
   END IF;
   IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
     PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;

@@ -137,7 +137,8 @@ BEGIN
         ELSE p.pronamespace OPERATOR(pg_catalog.=) CASE schema WHEN 'pg_temp' THEN pg_catalog.pg_my_temp_schema()
           ELSE pg_catalog.to_regnamespace(pg_catalog.quote_ident(schema))::pg_catalog.oid END END
   )
-  SELECT n.oid, pg_catalog.encode(multimaster.to_utf8(n.proname), 'hex'), pg_catalog.encode(multimaster.to_utf8(n.prosrc), 'hex')
+  SELECT n.oid, pg_catalog.encode(multimaster.to_utf8(n.proname), 'hex'),
+    pg_catalog.encode(multimaster.to_utf8(n.prosrc), 'hex')
   FROM named n WHERE (SELECT pg_catalog.bool_and(is_open) FROM named) ORDER BY 1;
 END
 $function$;

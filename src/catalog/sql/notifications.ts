@@ -52,7 +52,8 @@ BEGIN
     PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
     ${MARK_NOTIFICATION};
     PERFORM pg_catalog.pg_logical_emit_message(true, '${NOTIFY_PREFIX}',
-      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||) pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'SQL_ASCII'));
+      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||)
+      pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'SQL_ASCII'));
   END IF;
   PERFORM pg_catalog.pg_logical_emit_message(true, '${NOTIFY_PREFIX}',
     ${toUtf8('channel')}

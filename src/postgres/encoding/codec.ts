@@ -29,7 +29,7 @@ export class UntranslatableCharacter extends Error {
   }
 }
 
-/** A character that survives the round trip, in both encodings. */
+/** A character that survives the round trip, in both encodings. If it has several, `toUtf8` uses the last. */
 export type Equivalent = readonly [server: Buffer, utf8: Buffer];
 
 const utf8Length = (first: number): number => (first < 0xc0 ? 1 : first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4);

@@ -36,6 +36,9 @@ BEGIN
 END $do$;
 SELECT current_setting('multimaster.equivalents') AS list`;
 
+/** PostgreSQL also accepts this code point, but converts the character to another. */
+const BROKEN_BAR: Equivalent = [Buffer.from('8fa2c3', 'hex'), Buffer.from('\u00a6')];
+
 /** PostgreSQL has no conversion for these two. */
 const codecs = new Map(['SQL_ASCII', 'MULE_INTERNAL'].map((encoding) => [encoding, new Codec(encoding, [])]));
 const loading = new Map<string, Promise<unknown>>();
@@ -57,7 +60,7 @@ async function readCodec(client: pg.ClientBase, encoding: string): Promise<Codec
     const [server, utf8] = pair.split(':');
     return [Buffer.from(server, 'hex'), Buffer.from(utf8, 'hex')];
   });
-  const codec = new Codec(encoding, equivalents);
+  const codec = new Codec(encoding, encoding === 'EUC_JP' ? [BROKEN_BAR, ...equivalents] : equivalents);
   codecs.set(encoding, codec);
   return codec;
 }

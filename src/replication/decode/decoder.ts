@@ -58,7 +58,7 @@ interface DecoderHandlers {
   escapes(gid: Gid): void;
   /** PostgreSQL cannot decode a transaction. If it has a `gid`, it was wanted, and nothing more comes of it. */
   undecodable(error: PgError, xid: number, gid: Gid | undefined): void;
-  /** Called repeatedly while streaming is off because of this transaction. The transactions held now will not arrive. */
+  /** Called repeatedly while streaming is off because of this transaction. Transactions held now will not arrive. */
   notStreaming(xid: number): void;
   /** The stream has ended; nothing comes any more. */
   closed(error: PgError): void;
