@@ -3,9 +3,9 @@ export interface Point {
   readonly value: number;
 }
 
-/** Caches, pools and the decision log fill during this time. */
-const WARM_UP_MINUTES = 6;
-export const SHORTEST_JUDGED_MINUTES = 15;
+/** Caches, pools, the decision log and its list of recent commits fill during this time. */
+const WARM_UP_MINUTES = 12;
+export const SHORTEST_JUDGED_MINUTES = 20;
 const TOLERATED_SHARE = 0.03;
 
 const lowestDecile = (values: number[]): number => values.sort((a, b) => a - b)[Math.floor(values.length / 10)];

@@ -57,6 +57,7 @@ const servers = await LivedInCluster.start({
   env: { PGMM_TEST_PRELOAD: new URL('report-heap.mjs', import.meta.url).href },
 });
 const { cluster } = servers;
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => void cluster.stop().then(() => process.exit(1)));
 const [{ version }] = await queryOnce<{ version: string }>(
   cluster.node(1).postgresUri,
   `SELECT split_part(current_setting('server_version'), ' ', 1) AS version`,

@@ -2,11 +2,14 @@
 import { renameSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { constants, PerformanceObserver } from 'node:perf_hooks';
+import { getHeapSpaceStatistics } from 'node:v8';
 
 const file = join(dirname(process.argv[process.argv.indexOf('--config') + 1]), 'heap-bytes');
 
 function report() {
-  writeFileSync(`${file}.new`, String(process.memoryUsage().heapUsed));
+  // Machine code is left out, because V8 goes on compiling rarely used functions for hours.
+  const spaces = getHeapSpaceStatistics().filter(({ space_name }) => /^(old|large_object)_space$/.test(space_name));
+  writeFileSync(`${file}.new`, String(spaces.reduce((sum, { space_used_size }) => sum + space_used_size, 0)));
   renameSync(`${file}.new`, file);
 }
 
