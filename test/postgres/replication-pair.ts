@@ -139,13 +139,14 @@ export class ReplicationPair {
     };
   }
 
-  async startDecoder(): Promise<void> {
+  async startDecoder(maxRelations = Infinity): Promise<void> {
     const { spool } = this;
     const decoder: Decoder = new Decoder({
       connection: this.connection(this.origin),
       slot: SLOT,
       publication: 'pgmm',
       statusInterval: 200,
+      maxRelations,
       streams: spool,
       secret: 'none is held here',
       positionAfter: () => Promise.resolve(undefined),

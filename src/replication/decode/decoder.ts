@@ -78,6 +78,8 @@ export interface DecoderOptions {
   readonly positionAfter: (xid: number) => Promise<Lsn | undefined>;
   /** The cluster's, by which held transactions are signed. */
   readonly secret: string;
+  /** The walsender is replaced when it has described more relations, which frees the memory of dropped ones. */
+  readonly maxRelations: number;
 }
 
 /** Bytes of one transaction between two calls of `decoding`. */
@@ -166,9 +168,7 @@ export class Decoder {
     this.#mayHaveEscapes = server.codec !== undefined;
     const stream = new ReplicationStream(server, {
       message: (bytes, at, end) => this.#onMessage(bytes, at, end),
-      keepalive: (position) => {
-        if (this.#gid === undefined && this.#postponed === undefined) this.#advance(position);
-      },
+      keepalive: (position) => this.#onKeepalive(position),
       confirmed: () => (this.#outstanding.length > 0 ? this.#outstanding[0].before : this.#received),
       closed: (error) => this.#onError(error),
     });
@@ -190,6 +190,13 @@ export class Decoder {
       server.destroy();
       throw error;
     }
+  }
+
+  #onKeepalive(position: Lsn): void {
+    if (this.#gid !== undefined || this.#postponed !== undefined) return;
+    this.#advance(position);
+    const isBetweenTransactions = this.#current === undefined && this.#streamed.isEmpty;
+    if (isBetweenTransactions && this.#records.relationCount > this.#options.maxRelations) void this.#restart();
   }
 
   /** A walsender would fail at the same change again, so the next one must get past its transaction. */
@@ -244,6 +251,7 @@ export class Decoder {
     this.#stream?.stop();
     this.#stream = undefined;
     this.#streamed.close();
+    this.#records.forgetRelations();
     for (let attempt = 1; !this.#isOver; attempt++) {
       try {
         await this.start();

@@ -59,6 +59,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     slot,
     publication: PUBLICATION,
     statusInterval: 1000,
+    maxRelations: 20_000,
     streams: spool,
     subtransactions: options.subtransactions,
     positionAfter: (xid) => positionAfter(options.control, xid),

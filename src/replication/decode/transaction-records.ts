@@ -112,6 +112,17 @@ export class TransactionRecords {
     this.#lastNeeded = undefined;
   }
 
+  /** The number of relations that the walsender has described. It does not report those that are dropped. */
+  get relationCount(): number {
+    return this.#relations.size;
+  }
+
+  /** A new walsender describes each relation again. */
+  forgetRelations(): void {
+    this.#relations.clear();
+    this.#lastNeeded = undefined;
+  }
+
   /** Bytes of the transaction's records so far. */
   get length(): number {
     return this.#handed + this.#length;
@@ -181,7 +192,8 @@ export class TransactionRecords {
   add(bytes: Buffer, at: number, end: number): void {
     switch (bytes[at]) {
       case Message.relation:
-        return this.#onRelation(Buffer.from(bytes.subarray(at, end)));
+        // A copy from the pool of buffers would keep 8 kB alive for each relation.
+        return this.#onRelation(Buffer.alloc(end - at, bytes.subarray(at, end)));
       case Message.insert:
       case Message.update:
       case Message.delete:

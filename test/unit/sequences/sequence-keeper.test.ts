@@ -40,6 +40,7 @@ describe('new values of a sequence', () => {
       replica: unused,
       parked: () => [],
       tenants: () => [],
+      dropped: unused,
       isDroppedElsewhere: unused,
     });
     const [keeper, tried] = keeperOf(objects);
