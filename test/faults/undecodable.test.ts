@@ -1,7 +1,9 @@
 /** A transaction that PostgreSQL cannot decode fails, and its node goes on. */
 import pg from 'pg';
-import { afterAll, beforeAll, expect, it } from 'vitest';
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest';
+import { targetsOfPlayground, verify } from '../../src/cli/verify.ts';
 import { PATIENT } from '../support/cluster.ts';
+import { isReady } from '../support/ready.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';
 
@@ -13,18 +15,20 @@ const REFUSED = {
   message: 'could not decode the transaction for the other nodes: invalid internal value for enum: 1',
 };
 
+// The output function of this type fails, as that of jsonb does for a text of more than 1 GB.
+const SCHEMA = [
+  'CREATE TYPE mute',
+  `CREATE FUNCTION mute_in(cstring) RETURNS mute IMMUTABLE STRICT LANGUAGE internal AS 'int4in'`,
+  `CREATE FUNCTION mute_out(mute) RETURNS cstring IMMUTABLE STRICT LANGUAGE internal AS 'enum_out'`,
+  'CREATE TYPE mute (INPUT = mute_in, OUTPUT = mute_out, LIKE = int4)',
+  'CREATE TABLE t (n int, m mute)',
+];
+
 let c: ReplayCluster;
 
 beforeAll(async () => {
   c = await ReplayCluster.start({ asSuperuser: true, settings: { ...PATIENT, election: { timeout: '1s' } } });
-  // The output function of this type fails, as that of jsonb does for a text of more than 1 GB.
-  await c.run(
-    'CREATE TYPE mute',
-    `CREATE FUNCTION mute_in(cstring) RETURNS mute IMMUTABLE STRICT LANGUAGE internal AS 'int4in'`,
-    `CREATE FUNCTION mute_out(mute) RETURNS cstring IMMUTABLE STRICT LANGUAGE internal AS 'enum_out'`,
-    'CREATE TYPE mute (INPUT = mute_in, OUTPUT = mute_out, LIKE = int4)',
-    'CREATE TABLE t (n int, m mute)',
-  );
+  await c.run(...SCHEMA);
 });
 afterAll(() => c.stop());
 
@@ -96,4 +100,33 @@ it('gets past such transactions after a restart, and reports one that has bypass
   await direct.query(BAD);
   await direct.end();
   await waitFor('the write is reported', () => log().includes('tables that could not be decoded'));
+});
+
+it('fails on the only member too, so that the absent node can catch up', { timeout: 180_000 }, async () => {
+  const pair = await ReplayCluster.start({ asSuperuser: true, nodes: 2, witness: true });
+  onTestFinished(() => pair.stop());
+  await pair.on(1, ...SCHEMA);
+  await pair.client(2).end();
+  await pair.cluster.dev('kill', '2', 'proxy');
+  await waitFor('node 1 goes on alone', () => pair.on(1, 'INSERT INTO t VALUES (1)'));
+
+  await expect(pair.on(1, BAD)).rejects.toMatchObject(REFUSED);
+  await expect(pair.on(1, MANY, BAD)).rejects.toMatchObject(REFUSED);
+  await expect(pair.on(1, BAD, `PREPARE TRANSACTION 'bad'`)).rejects.toMatchObject(REFUSED);
+
+  await pair.on(1, 'INSERT INTO t VALUES (2)');
+  await pair.on(1, 'SELECT pg_current_xact_id()', 'DELETE FROM t WHERE false');
+  await pair.on(1, 'SAVEPOINT a', BAD, 'ROLLBACK TO a');
+  await pair.on(1, 'LOCK t', 'SELECT FROM t FOR UPDATE');
+  await pair.on(1, MANY, `PREPARE TRANSACTION 'good'`);
+  await pair.on(1, `COMMIT PREPARED 'good'`);
+  await pair.on(1, 'CREATE TABLE u (id serial PRIMARY KEY)');
+  const writers = await Promise.all([1, 1, 1, 1].map((node) => pair.connect(node)));
+  for (let i = 0; i < 10; i++) await Promise.all(writers.map((one) => one.query('INSERT INTO u DEFAULT VALUES')));
+  await Promise.all(writers.map((one) => one.end()));
+
+  await pair.cluster.dev('start', '2');
+  await waitFor('node 2 is back', () => isReady(pair.cluster, 2), { timeoutMs: 60_000 });
+  const { differences } = await verify(targetsOfPlayground(pair.cluster.dir), { waitMs: 30_000 });
+  expect(differences).toEqual([]);
 });

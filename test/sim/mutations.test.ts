@@ -12,6 +12,7 @@ const SAMPLE: readonly (readonly [name: string, rule: string, firstSeed?: number
   ['writes before it has what precedes its admission', 'lost update', 29],
   ['overrules what locks whole tables like any other', 'starvation', 50],
   ['blames members for what they have not heard of', 'blame', 15],
+  ['the only member proposes what is not decoded', 'decoded'],
   ['upgrades the log before all nodes can read it', 'readable log', 7],
   ['admits transactions after the slice', 'lease starvation'],
   ['hands the lease over without stand-ins', 'lease'],

@@ -188,6 +188,10 @@ export const MUTATIONS: readonly Mutation[] = [
     ],
   },
   {
+    name: 'the only member proposes what is not decoded',
+    edits: [[COORDINATOR, 'if (t.votes.size === 0 && !t.announced) return;', '']],
+  },
+  {
     name: 'waits for votes on what is only partly decoded',
     edits: [[NODE, 'this.#instant)) this.#announceToMembers(gid);', 'this.#instant)) this.#announceToAll(gid);']],
   },

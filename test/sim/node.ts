@@ -493,6 +493,7 @@ export class SimNode implements Endpoint {
           if (!this.replica.isUp || !slot.handsOver(tx)) return;
           if (left === 0) {
             oracle.partlyDecoded.delete(gid);
+            oracle.decoded.add(gid);
             return this.feed({ type: 'decoded', gid, database: DATABASE, data: undefined, alone });
           }
           this.feed({ type: 'decoding', database: DATABASE });

@@ -41,6 +41,8 @@ export class Oracle {
   readonly #announced = new Set<Gid>();
   /** Those that were announced before all of them was decoded, and when the rest is due. */
   readonly partlyDecoded = new Map<Gid, number>();
+  /** Transactions that their origin has decoded completely. */
+  readonly decoded = new Set<Gid>();
   /** Those that their sessions hold open: their origin has them, and may lose them. */
   readonly held = new Set<Gid>();
   readonly parked = new ParkedOracle(() => this.#nodes());
@@ -147,12 +149,14 @@ export class Oracle {
     let lastCommit = this.log.at(-1)?.lastCommit ?? 0;
     if (command?.type === 'commit') {
       this.#newCommit(index, command, members);
+      this.#wereDecoded(index, command.members ?? [command.gid]);
       lastCommit = index;
     } else if (command?.type === 'park') {
       this.#noCommitAfterEpoch(index, command.gid, members);
       this.#everyMemberPrepared(index, command, members);
       if (this.#told.get(command.gid) === 'aborted')
         throw new Violation('I6', `the client was told that ${command.gid} was aborted, and the log parks it`);
+      this.#wereDecoded(index, [command.gid]);
       this.parked.park(command.gid, command.name, [...members.keys()]);
     } else if (command?.type === 'rollback') {
       this.parked.end(command.gid, false);
@@ -167,6 +171,12 @@ export class Oracle {
       members.delete(command.node);
     }
     this.log.push({ payload, command, lastCommit, members });
+  }
+
+  /** Decoding can fail, and an absent node could never catch up on such a transaction. */
+  #wereDecoded(index: number, gids: readonly Gid[]): void {
+    const gid = gids.find((one) => !this.decoded.has(one));
+    if (gid !== undefined) throw new Violation('decoded', `entry ${index} has ${gid}, which was not decoded`);
   }
 
   isAnnounced(gid: Gid): boolean {

@@ -49,7 +49,7 @@ export type CoordinatorEvent =
   | { readonly type: 'group'; readonly gid: Gid; readonly members: readonly Gid[]; readonly now: number }
   /** The decoder gets on with what was prepared in this database: what it has not announced yet is late, not lost. */
   | { readonly type: 'decoding'; readonly database: string; readonly now: number }
-  /** The members are asked for their votes. */
+  /** The transaction is decoded, and the other members, if any, are asked for their votes. */
   | { readonly type: 'announced'; readonly gid: Gid; readonly now: number }
   /** A member is still replaying this transaction and gets on with it: its vote is late, not lost. */
   | { readonly type: 'progress'; readonly gid: Gid; readonly now: number }
@@ -279,9 +279,10 @@ export class Coordinator {
         return this.#advance(t, false);
       case 'announced':
         // Decoded again after a loss, it is not new to those who have voted.
-        if (!t.announced) t.since = t.sent = event.now;
+        if (t.announced) return;
+        t.since = t.sent = event.now;
         t.announced = true;
-        return;
+        return this.#advance(t, false);
       case 'progress':
         // A member that waits for the decoder says so too, whether that gets on or not.
         if (t.announced) t.since = event.now;
@@ -376,6 +377,8 @@ export class Coordinator {
     if (!repeated && !this.#reached(this.#settings.self, this.#lacked)) return;
     // No crash of this server must be able to take away what the log commits.
     if (!repeated && t.held && t.votes.size === 0) return this.#abort(t, reports.heldAlone());
+    // An absent node can catch up only on what PostgreSQL can decode. Another node's vote proves that too.
+    if (t.votes.size === 0 && !t.announced) return;
     t.phase = 'proposing';
     t.attempt = ++this.#attempts;
     const votes: [NodeId, Epoch][] = [...t.votes];
