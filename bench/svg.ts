@@ -7,7 +7,8 @@ export const box = (x: number, y: number, width: number, height: number, colour:
 /** An SVG document with a white background. */
 export const picture = (width: number, height: number, parts: readonly string[]): string =>
   [
-    `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" font-family="sans-serif" font-size="12">`,
+    `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" ` +
+      'font-family="sans-serif" font-size="12">',
     box(0, 0, width, height, '#fff'),
     ...parts,
     '</svg>\n',

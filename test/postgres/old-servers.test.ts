@@ -66,7 +66,9 @@ describe.runIf(has('postgresql-15'))('on old servers', () => {
     const untouched = async (): Promise<unknown> =>
       (await c.on((node % 3) + 1, 'SELECT xmin FROM pg_largeobject WHERE loid = 1')).rows;
     const before = await untouched();
-    onTestFinished(async () => void (await c.on(node, 'ROLLBACK')));
+    onTestFinished(async () => {
+      await c.on(node, 'ROLLBACK');
+    });
     for (const sql of [
       `SELECT lo_put(2, 0, 'new ${node}')`,
       `ALTER TABLE old ADD c${node} timestamptz DEFAULT now()`,

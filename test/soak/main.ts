@@ -65,7 +65,8 @@ const [{ version }] = await queryOnce<{ version: string }>(
 const soak = await Soak.start(servers, seed);
 const { problems, faultMinutes, measures } = soak;
 const caption = (): string =>
-  `PostgreSQL ${version}, seed ${seed}: ${soak.transactions} transactions and ${faultMinutes.length} faults in ${soak.minute.toFixed(0)} minutes`;
+  `PostgreSQL ${version}, seed ${seed}: ${soak.transactions} transactions ` +
+  `and ${faultMinutes.length} faults in ${soak.minute.toFixed(0)} minutes`;
 const draw = (): void =>
   writeFileSync(plot, plotSoak({ caption: caption(), minutes: soak.minute, faultMinutes, series: measures.series }));
 

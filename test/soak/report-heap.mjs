@@ -1,4 +1,4 @@
-/** Runs in each proxy. After a full garbage collection, it writes the size of the heap beside the configuration file. */
+/** Runs in each proxy. After a full garbage collection, it writes the size of the heap to the node's directory. */
 import { renameSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { constants, PerformanceObserver } from 'node:perf_hooks';

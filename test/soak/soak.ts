@@ -24,7 +24,7 @@ const HEAL_TIMEOUT_MS = 180_000;
 /** No fault kills the proxy of this node, since a restart would hide a leak. */
 const LONG_LIVED_NODE = 1;
 
-/** Runs rounds of the mixed application. Each replaces a database, has one fault, and ends with a check of all nodes. */
+/** Runs rounds of the mixed application. Each replaces a database, has one fault, and then checks all nodes. */
 export class Soak {
   readonly measures: Measures;
   readonly problems: string[] = [];

@@ -164,7 +164,10 @@ export class Decoder {
       replication: true,
       settings: { ...connection.settings, logical_decoding_work_mem: `${STREAM_FROM}B` },
     });
-    if (this.#isOver) return server.end();
+    if (this.#isOver) {
+      server.end();
+      return;
+    }
     this.#mayHaveEscapes = server.codec !== undefined;
     const stream = new ReplicationStream(server, {
       message: (bytes, at, end) => this.#onMessage(bytes, at, end),

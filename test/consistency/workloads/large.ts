@@ -46,7 +46,8 @@ export const documents = (meanwhile: (node: number) => Promise<void>): WorkloadK
         ledger.check(
           nodes,
           `SELECT id, string_agg(concat(page, ':', octet_length(body),
-             CASE WHEN body <> repeat(page::text, octet_length(body)) THEN ' damaged' END), ',' ORDER BY page) AS content
+             CASE WHEN body <> repeat(page::text, octet_length(body)) THEN ' damaged' END),
+             ',' ORDER BY page) AS content
            FROM document GROUP BY id`,
         ),
     };
