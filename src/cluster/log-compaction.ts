@@ -2,6 +2,7 @@ import { LogState, type LogSnapshot } from '../commit/core/log-state.ts';
 import { decodeCommand, decodeSnapshot, encodeSnapshot } from '../commit/log-codec.ts';
 import type { Entry, Snapshot } from '../consensus/core/entries.ts';
 import type { LogIndex } from '../runtime/ids.ts';
+import { CompactedCommits } from './compacted-commits.ts';
 
 interface CompactibleLog {
   entries(from: LogIndex, to: LogIndex): readonly Entry[];
@@ -26,6 +27,7 @@ export function dispensable(committed: readonly LogIndex[], delivered: LogIndex,
  */
 export class LogCompaction {
   #logState: LogState;
+  #commits: CompactedCommits;
   readonly #log: CompactibleLog;
   readonly #step: number;
 
@@ -34,19 +36,28 @@ export class LogCompaction {
     this.#logState = snapshot === undefined ? new LogState() : LogState.restore(snapshot);
     this.#log = log;
     this.#step = step;
+    this.#commits = new CompactedCommits(snapshot, step);
+  }
+
+  get commits(): Pick<CompactedCommits, 'excludes'> {
+    return this.#commits;
   }
 
   /** The leader's snapshot has replaced the log up to its index. */
   installed(snapshot: Snapshot): void {
-    this.#logState = LogState.restore(decodeSnapshot(snapshot.state));
+    const state = decodeSnapshot(snapshot.state);
+    this.#logState = LogState.restore(state);
+    this.#commits = new CompactedCommits(state, this.#step);
   }
 
   /** `committed`: how far PostgreSQL has committed. */
   run(committed: LogIndex): void {
     if (committed - this.#logState.index < this.#step) return;
     for (const { index, payload } of this.#log.entries((this.#logState.index + 1) as LogIndex, committed)) {
-      this.#logState.apply(index, decodeCommand(payload));
+      const command = decodeCommand(payload);
+      this.#logState.apply(index, command);
+      this.#commits.apply({ index, command });
     }
-    this.#log.compact(committed, encodeSnapshot(this.#logState.snapshot()));
+    this.#log.compact(committed, encodeSnapshot({ ...this.#logState.snapshot(), commitClocks: this.#commits.bounds }));
   }
 }

@@ -6,6 +6,7 @@ import type { CatchUp } from '../cluster/catch-up/catch-up.ts';
 import { ClientCommits, type CommitObserver } from '../cluster/clients/client-commits.ts';
 import { Donor } from '../cluster/donor.ts';
 import type { DataObserver, LocalData } from '../cluster/local-data.ts';
+import type { LogCompaction } from '../cluster/log-compaction.ts';
 import { ClusterNode, type ClusterNodeOptions } from '../cluster/node.ts';
 import { Outcomes } from '../cluster/clients/outcomes.ts';
 import type { PeerLinks } from '../cluster/links/peer-links.ts';
@@ -28,6 +29,7 @@ export interface NodeParts extends Pick<
   /** The last entry of the log on this node's own disk. */
   readonly lastIndex: LogIndex;
   readonly raft: RaftNode;
+  readonly compaction: LogCompaction;
   readonly referee: Referee | undefined;
   readonly links: PeerLinks;
   readonly replica: Replica;
@@ -124,7 +126,7 @@ function createCommits(
   });
 }
 
-function createOutcomes(config: Config, { raft, links }: NodeParts, created: () => DataNode): Outcomes {
+function createOutcomes(config: Config, { raft, links, compaction }: NodeParts, created: () => DataNode): Outcomes {
   return new Outcomes({
     self: config.node,
     log: {
@@ -141,6 +143,8 @@ function createOutcomes(config: Config, { raft, links }: NodeParts, created: () 
     applied: () => created().node.core.logState.index,
     hasEnded: (node, epoch) => created().node.core.logState.hasEnded(node, epoch),
     isParked: (gid) => created().node.core.logState.parked.has(gid),
+    followsCompaction: (parts) => compaction.commits.excludes(parts, raft.status.firstIndex),
+    members: () => created().node.core.logState.members.keys(),
     isUnderWay: (gid) => created().commits.isUnderWay(gid),
     send: (to, message) => links.send(to, message),
     timeout: config.heartbeat.timeout,

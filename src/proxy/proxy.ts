@@ -208,6 +208,7 @@ export class Proxy {
     const { node, commits } = createNode(config, {
       lastIndex: lastIndexOf(restored),
       raft: this.#raft,
+      compaction: this.#compaction,
       referee: this.#referee,
       links: this.#links,
       replica: this.#replica,

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { namesIn } from '../../commit/core/commit-queue.ts';
 import { decodeCommand } from '../../commit/log-codec.ts';
-import { parseGid } from '../../commit/gid.ts';
+import { parseGid, type GidParts } from '../../commit/gid.ts';
 import { NO_LEADER } from '../../commit/core/reports.ts';
 import type { Entry } from '../../consensus/core/entries.ts';
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
@@ -29,6 +29,9 @@ export interface OutcomesOptions {
   readonly hasEnded: (node: NodeId, epoch: Epoch) => boolean;
   /** Not for a witness, which nobody asks. */
   readonly isParked?: (gid: Gid) => boolean;
+  /** True only if no entry before `log.firstIndex` has committed the transaction. Not for a witness. */
+  readonly followsCompaction?: (parts: GidParts) => boolean;
+  readonly members?: () => Iterable<NodeId>;
   /** Whether a transaction of this node is under way, or may yet be prepared. */
   readonly isUnderWay: (gid: Gid) => boolean;
   readonly send: (to: NodeId, message: OutcomeMessage) => boolean;
@@ -75,22 +78,23 @@ export class Outcomes {
    */
   async outcome(gid: Gid): Promise<TransactionOutcome> {
     const { self } = this.#options;
-    const parts = parseGid(gid);
-    if (parts === undefined) throw new Error(`not the name of a transaction: ${gid}`);
+    const parts = partsOf(gid);
     await this.readUpToNow();
-    const found = this.#inLog(gid, parts.node, parts.epoch);
+    const found = this.#inLog(gid, parts);
+    if (found === 'unknown') return await this.#askMembers(gid, parts);
     if (found !== undefined) return found;
     // Its epoch is open: only its origin knows whether it may still come.
     return parts.node === self ? await this.#ownOutcome(gid) : await this.#askOrigin(gid, parts.node);
   }
 
-  #inLog(gid: Gid, node: NodeId, epoch: Epoch): TransactionOutcome | undefined {
-    const { log, applied, hasEnded, isParked } = this.#options;
+  #inLog(gid: Gid, parts: GidParts): TransactionOutcome | undefined {
+    const { node, epoch } = parts;
+    const { log, applied, hasEnded, isParked, followsCompaction } = this.#options;
     if (isParked?.(gid) === true) return 'in progress';
     const from = Math.max(log.firstIndex, epoch + 1) as LogIndex;
     if (hasCommit(log.entries(from, applied()), gid)) return 'committed';
     // Its COMMIT can only stand after the ADMIT that began its epoch: is all of that still there?
-    const isComplete = log.firstIndex <= epoch + 1;
+    const isComplete = log.firstIndex <= epoch + 1 || followsCompaction?.(parts) === true;
     if (!isComplete) return 'unknown';
     return hasEnded(node, epoch) ? 'aborted' : undefined;
   }
@@ -100,8 +104,23 @@ export class Outcomes {
     if (isUnderWay(gid)) return 'in progress';
     // It may have ended since the log was read: if it committed, that stands in the log by now.
     await this.readUpToNow();
-    const { node, epoch } = parseGid(gid) ?? { node: this.#options.self, epoch: 0 as Epoch };
-    return this.#inLog(gid, node, epoch) ?? 'aborted';
+    return this.#inLog(gid, partsOf(gid)) ?? 'aborted';
+  }
+
+  /**
+   * After a restart this node's log begins at its snapshot, so another may reach further back. While the epoch is open,
+   * only the origin may be asked: any other node would take a transaction in progress for an aborted one.
+   */
+  async #askMembers(gid: Gid, { node, epoch }: GidParts): Promise<TransactionOutcome> {
+    const { self, hasEnded, members, isUnderWay } = this.#options;
+    const isOpen = !hasEnded(node, epoch);
+    if (isOpen && node === self && isUnderWay(gid)) return 'in progress';
+    const asked = (isOpen ? [node] : [...(members?.() ?? [])]).filter((id) => id !== self);
+    const answers = await Promise.allSettled(asked.map((to) => this.#ask(to, { t: 'outcome', id: ++this.#id, gid })));
+    const outcomes = answers.map((one) =>
+      one.status === 'fulfilled' && one.value.t === 'outcome-is' ? one.value.outcome : undefined,
+    );
+    return outcomes.find((outcome) => (outcome ?? 'unknown') !== 'unknown') ?? 'unknown';
   }
 
   async #askOrigin(gid: Gid, origin: NodeId): Promise<TransactionOutcome> {
@@ -216,6 +235,12 @@ export class Outcomes {
       reader.resolve();
     }
   }
+}
+
+function partsOf(gid: Gid): GidParts {
+  const parts = parseGid(gid);
+  if (parts === undefined) throw new Error(`not the name of a transaction: ${gid}`);
+  return parts;
 }
 
 /** Newest first. The name stands in the payload as it is, so that few entries have to be decoded. */

@@ -31,6 +31,8 @@ export interface LogSnapshot {
   /** Who takes SERIALIZABLE transactions, and in which term, where any node has taken them over. */
   readonly home?: readonly [NodeId, Epoch, LogIndex];
   readonly parked?: ParkedSnapshot;
+  /** See cluster/compacted-commits.ts. Proxies before protocol version 13 ignore it, and do not write it. */
+  readonly commitClocks?: readonly (readonly [node: NodeId, epoch: number, highest: readonly number[]])[];
 }
 
 const NO_OUTCOMES: readonly LockOutcome[] = [];

@@ -1,0 +1,61 @@
+import { namesIn } from '../commit/core/commit-queue.ts';
+import type { LogSnapshot } from '../commit/core/log-state.ts';
+import type { LogEntry } from '../commit/core/types.ts';
+import { parseGid, type GidParts } from '../commit/gid.ts';
+import type { LogIndex, NodeId } from '../runtime/ids.ts';
+
+type Bounds = NonNullable<LogSnapshot['commitClocks']>;
+
+const CHECKPOINTS_PER_STEP = 16;
+/** About a year. A gid with the write lease is dated ten years back, so each period has a bound of its own. */
+const PERIOD = 2 ** 45;
+
+const covers = (bound: number, clock: number): boolean =>
+  clock <= bound && Math.floor(clock / PERIOD) === Math.floor(bound / PERIOD);
+
+/**
+ * Proves that the compacted part of the log did not commit a transaction. For each node's last epoch it keeps the
+ * highest clock value in the gid of any commit. A gid with a higher value is not among them, however wrong the clock
+ * was. If a snapshot has no such bound, nothing is known of a node until its next admission.
+ */
+export class CompactedCommits {
+  readonly #bounds: Map<NodeId, Bounds[number]>;
+  /** The log retains entries before its snapshot, so the bounds are also needed for earlier indexes. */
+  readonly #checkpoints: { readonly index: number; readonly bounds: Bounds }[];
+  readonly #interval: number;
+
+  /** `step` is the number of entries between two compactions. */
+  constructor(snapshot: LogSnapshot | undefined, step: number) {
+    this.#bounds = new Map(snapshot?.commitClocks?.map((bound) => [bound[0], bound]));
+    this.#checkpoints = [{ index: snapshot?.index ?? 0, bounds: this.bounds }];
+    this.#interval = Math.ceil(step / CHECKPOINTS_PER_STEP);
+  }
+
+  get bounds(): Bounds {
+    return [...this.#bounds.values()];
+  }
+
+  apply({ index, command }: LogEntry): void {
+    if (command?.type === 'admit') this.#bounds.set(command.node, [command.node, index, []]);
+    if (command?.type === 'commit') for (const gid of namesIn(command)) this.#raise(parseGid(gid));
+    if (index % this.#interval !== 0) return;
+    if (this.#checkpoints.push({ index, bounds: this.bounds }) > 2 * CHECKPOINTS_PER_STEP) this.#checkpoints.shift();
+  }
+
+  /** True only if no entry before `firstIndex` has committed the transaction. */
+  excludes({ node, epoch, clock }: GidParts, firstIndex: LogIndex): boolean {
+    const bounds = this.#checkpoints.find(({ index }) => index >= firstIndex - 1)?.bounds ?? [];
+    return bounds.some(
+      ([id, admission, highest]) =>
+        id === node && admission === epoch && !highest.some((bound) => covers(bound, clock)),
+    );
+  }
+
+  #raise(parts: GidParts | undefined): void {
+    if (parts === undefined) return;
+    const { node, epoch, clock } = parts;
+    const [, admission, highest = []] = this.#bounds.get(node) ?? [];
+    if (admission !== epoch || highest.some((bound) => covers(bound, clock))) return;
+    this.#bounds.set(node, [node, epoch, [...highest.filter((bound) => !covers(clock, bound)), clock]]);
+  }
+}
