@@ -21,7 +21,7 @@ import { BaseBackup } from '../reclone/base-backup/base-backup.ts';
 import { readTablespaces, TABLESPACES, type Tablespace } from '../reclone/base-backup/tablespaces.ts';
 import { UnlikeServer } from '../reclone/copy-source.ts';
 import type { LocalReplica } from '../replication/local-replica.ts';
-import { READER } from '../reclone/logical-copy/cut.ts';
+import { COPY_READER } from '../replication/apply/process-kinds.ts';
 import { LogicalCopy } from '../reclone/logical-copy/logical-copy.ts';
 import { maintenanceDatabase } from '../reclone/logical-copy/names.ts';
 import type { LibpqEnvironment } from '../reclone/logical-copy/schema-dump.ts';
@@ -99,7 +99,7 @@ export function libpqEnvironment({ postgres }: Pick<Config, 'postgres'>): LibpqE
     PGPORT: String(postgres.port),
     PGUSER: postgres.user,
     PGSSLMODE: postgres.ssl,
-    PGAPPNAME: READER,
+    PGAPPNAME: COPY_READER,
     PGOPTIONS: startupOptions(),
     ...(postgres.password !== undefined && { PGPASSWORD: postgres.password }),
     ...(postgres.sslCaFile !== undefined && { PGSSLROOTCERT: postgres.sslCaFile }),

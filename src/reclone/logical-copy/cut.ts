@@ -1,5 +1,6 @@
 import type { LogIndex } from '../../runtime/ids.ts';
 import { ServerConnection, type ConnectionOptions } from '../../postgres/connection.ts';
+import { COPY_READER } from '../../replication/apply/process-kinds.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { HeldLook } from '../../replication/commit/commit-holds.ts';
 import { readEmptyTables, readTables, type SourceTable } from './contents.ts';
@@ -26,12 +27,6 @@ export interface Cut {
   readonly index: LogIndex;
   readonly databases: readonly CutDatabase[];
 }
-
-/**
- * The sessions that read a copy. Not a name that a replay spares: one that needs a table which is being read ends the
- * session (LocalReplica), and with it the copy, as a donor's work comes first.
- */
-export const READER = 'pgmm_copy';
 
 /** Milliseconds for which clients' commits may be held back, and for which a lock may be waited for within them. */
 const HOLD_LIMIT = 1000;
@@ -67,7 +62,7 @@ export function connectReader(server: CutOptions['server'], database: string): P
   return ServerConnection.connect({
     ...server,
     database,
-    applicationName: READER,
+    applicationName: COPY_READER,
     settings: { lock_timeout: `${LOCK_TIMEOUT}ms`, row_security: 'off' },
   });
 }

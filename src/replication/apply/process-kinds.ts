@@ -2,14 +2,18 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../commit/origins.ts';
 
 /**
- * What a process is, unless it serves a session of this proxy: one of the proxy's own connections, `pgmm verify`, a
- * direct session, or a process of the server, such as autovacuum, a background worker or a walsender.
+ * What a process is, unless it serves a session of this proxy: one of the proxy's own connections, `pgmm verify`, the
+ * reader of a logical copy, a direct session, or a process of the server, such as autovacuum or a walsender.
  */
-export type ProcessKind = 'proxy' | 'verify' | 'direct' | 'server';
+export type ProcessKind = 'proxy' | 'verify' | 'copy' | 'direct' | 'server';
+
+/** The sessions that read a logical copy. A replay terminates them instead of waiting, and the copy begins again. */
+export const COPY_READER = 'pgmm_copy';
 
 /** The ProcessKind of row `a` of pg_stat_activity. */
 export const PROCESS_KIND = `CASE
   WHEN a.application_name = '${APPLICATION_NAME} verify' THEN 'verify'
+  WHEN a.application_name = '${COPY_READER}' THEN 'copy'
   WHEN a.application_name LIKE '${APPLICATION_NAME} %' THEN 'proxy'
   WHEN a.backend_type = 'client backend' THEN 'direct' ELSE 'server' END`;
 
