@@ -146,7 +146,7 @@ export class ReplicationPair {
       slot: SLOT,
       publication: 'pgmm',
       statusInterval: 200,
-      maxRelations,
+      needsReplacement: (relations) => relations > maxRelations,
       streams: spool,
       secret: 'none is held here',
       positionAfter: () => Promise.resolve(undefined),

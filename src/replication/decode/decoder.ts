@@ -78,8 +78,8 @@ export interface DecoderOptions {
   readonly positionAfter: (xid: number) => Promise<Lsn | undefined>;
   /** The cluster's, by which held transactions are signed. */
   readonly secret: string;
-  /** The walsender is replaced when it has described more relations, which frees the memory of dropped ones. */
-  readonly maxRelations: number;
+  /** See walsender-replacement.ts. */
+  readonly needsReplacement: (relations: number, received: Lsn) => boolean;
 }
 
 /** Bytes of one transaction between two calls of `decoding`. */
@@ -199,7 +199,8 @@ export class Decoder {
     if (this.#gid !== undefined || this.#postponed !== undefined) return;
     this.#advance(position);
     const isBetweenTransactions = this.#current === undefined && this.#streamed.isEmpty;
-    if (isBetweenTransactions && this.#records.relationCount > this.#options.maxRelations) void this.#restart();
+    if (isBetweenTransactions && this.#options.needsReplacement(this.#records.relationCount, this.#received))
+      void this.#restart();
   }
 
   /** A walsender would fail at the same change again, so the next one must get past its transaction. */

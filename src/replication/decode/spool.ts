@@ -205,6 +205,10 @@ export class TransactionSpool {
     this.#wake(t);
   }
 
+  failureOf(gid: Gid): PgError | undefined {
+    return this.#transactions.get(gid)?.failure;
+  }
+
   /** Waits for the disk. Rejects when it failed, so that the transaction can be given up. */
   async settled(gid: Gid): Promise<void> {
     const t = this.#transactions.get(gid);

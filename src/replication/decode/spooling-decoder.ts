@@ -15,6 +15,7 @@ import type { LockCompletion } from '../row-locks/lock-completion.ts';
 import type { OwnTransactions } from './own-transactions.ts';
 import type { TransactionSpool } from './spool.ts';
 import { notStreamed, positionAfter, undecodable } from './undecodable.ts';
+import { replacementTest } from './walsender-replacement.ts';
 
 /** See DatabaseReplicaOptions for what is not explained here. */
 export interface SpoolingDecoderOptions extends Pick<DecoderOptions, 'subtransactions' | 'secret'> {
@@ -59,7 +60,7 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
     slot,
     publication: PUBLICATION,
     statusInterval: 1000,
-    maxRelations: 20_000,
+    needsReplacement: replacementTest(options.control, slot, log),
     streams: spool,
     subtransactions: options.subtransactions,
     positionAfter: (xid) => positionAfter(options.control, xid),
@@ -93,6 +94,9 @@ export function spoolingDecoder(options: SpoolingDecoderOptions): Decoder {
         for (const message of messages) notifications.add(gid, message);
       },
       prepared: (gid, checksum, xid, to, held) => {
+        // On the only member, no other node reads the spool and meets the refusal.
+        const failure = spool.failureOf(gid);
+        if (failure?.sqlstate === '0A000') events.undecodable(gid, failure);
         const from = own.locksSince(gid);
         if (from !== undefined) return void locks.complete(gid, checksum, { xid, from, to, held });
         spool.append(gid, checksumRecord(gid, checksum));
