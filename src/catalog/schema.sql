@@ -4244,7 +4244,7 @@ DECLARE
 BEGIN
   LOOP
     SELECT string_agg(concat((SELECT pg_catalog.string_agg(f.proname, ' ') FROM pg_catalog.regexp_matches(p.prosqlbody::text,
-    ':(?:funcid|opfuncid|aggfnoid|winfnoid) (\d+)', 'g') m JOIN pg_catalog.pg_proc f ON f.oid = m[1]::pg_catalog.oid), ' ', p.prosrc), ' ') INTO level
+    ':(?:funcid|opfuncid|aggfnoid|winfnoid) (\d+)', 'g') m JOIN pg_catalog.pg_proc f ON f.oid = m[1]::pg_catalog.oid), ' ', p.prosrc, chr(10)), ' ') INTO level
     FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
     WHERE p.proname = ANY (names) AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'multimaster') AND NOT pg_is_other_temp_schema(n.oid);
     IF level IS NULL THEN RETURN source; END IF;
@@ -4326,7 +4326,8 @@ BEGIN
   IF NOT check_writes AND NOT EXISTS (
     SELECT FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
     WHERE t.tgrelid = target AND t.tgtype & 7 = 7 AND t.tgenabled <> 'D'
-      AND (p.probin IS NOT NULL OR multimaster.reached_source(p.proname) ~* '[[:<:]]((insert|update|delete|merge|truncate|execute|create|alter|drop)[[:space:]("]|lo_|lowrite|pg_logical_emit_message)')
+      AND (p.probin IS NOT NULL
+        OR regexp_replace(multimaster.reached_source(p.proname), E'^[ \t]*--.*|[[:<:]]raise( +[a-z]+)? +''[^'']*''', '', 'gin') ~* '[[:<:]]((insert|update|delete|merge|truncate|execute|create|alter|drop)[[:space:]("]|lo_|lowrite|pg_logical_emit_message)')
   ) THEN RETURN; END IF;
   FOR source IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY (sources) ORDER BY c.relname LOOP
     EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', source);

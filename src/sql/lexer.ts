@@ -184,7 +184,7 @@ const isReadOnlyConstant = (bytes: Uint8Array, from: number): boolean =>
   READ_ONLY_CONSTANT.every((byte, i) => LOWER[bytes[from + i]] === byte);
 
 /** From the opening quote to after the closing one; -1 when there is none. A doubled quote stands for one. */
-function skipString(bytes: Uint8Array, from: number, end: number): number {
+export function skipString(bytes: Uint8Array, from: number, end: number): number {
   let at = from + 1;
   while (at < end) {
     if (bytes[at++] !== QUOTE) continue;
@@ -195,7 +195,7 @@ function skipString(bytes: Uint8Array, from: number, end: number): number {
 }
 
 /** E'…': a backslash takes the next byte with it. A continuation on the next line is left to the parser (-1). */
-function skipEscapeString(bytes: Uint8Array, from: number, end: number): number {
+export function skipEscapeString(bytes: Uint8Array, from: number, end: number): number {
   let at = from + 1;
   for (;;) {
     if (at >= end) return -1;
@@ -212,7 +212,7 @@ function skipEscapeString(bytes: Uint8Array, from: number, end: number): number 
 }
 
 /** Comments nest. */
-function skipComment(bytes: Uint8Array, from: number, end: number): number {
+export function skipComment(bytes: Uint8Array, from: number, end: number): number {
   let depth = 1;
   let at = from + 2;
   while (at + 1 < end) {
@@ -229,7 +229,7 @@ function skipComment(bytes: Uint8Array, from: number, end: number): number {
 }
 
 /** $1, $$…$$ or $tag$…$tag$; -1 when a quote does not end. */
-function skipDollar(bytes: Uint8Array, from: number, end: number): number {
+export function skipDollar(bytes: Uint8Array, from: number, end: number): number {
   let at = from + 1;
   if (at < end && bytes[at] !== 0x24 && START[bytes[at]] === 0) {
     while (at < end && WORD[bytes[at]] === 1) at++;

@@ -5,6 +5,7 @@ import { classifyLocks, NOTHING_HIDDEN, RELEASED, releasesWhatItTakes, wordsOf }
 import type { Charset } from './grammar.ts';
 import { bodyIn } from './notify.ts';
 import { child, flag, list, parse, parseBytes, text } from './parser.ts';
+import { skipComment, skipDollar, skipEscapeString, skipString } from './lexer.ts';
 import type { Node, RawStatement } from './parser.ts';
 
 const namesAny = (source: string, names: ReadonlySet<string>): boolean =>
@@ -37,18 +38,38 @@ export function callsReleasing(sql: Buffer, charset: Charset, names: ReadonlySet
   return kinds.some((kind) => kind === RELEASED || (kind?.type === 'locking' && kind.releases === true));
 }
 
-/** A string, a comment, a table before its columns, or a name and the parenthesis that may follow it. */
-const TOKEN = /'[^']*'|--.*|\/\*[^]*?(?:\*\/|$)|(?:into|copy)\s+[\w."]+|(?:"([^"]*)"|([\w$\x80-\xff]+))\s*(\()?/gi;
+const LETTER = String.raw`[\w$\x80-\xff]`;
+/**
+ * The start of a string, a comment, a table before its columns, a quoted name, or a name before a parenthesis. Numbers
+ * and other words do not match, so that a long list of values takes little time.
+ */
+const TOKEN =
+  String.raw`'|--.*|/\*|"([^"]*)"\s*(\()?|` +
+  String.raw`(?<!${LETTER})(?:e'|\$|(?:into|copy)\s+[\w."]+|(${LETTER}+)\s*\()`;
 const ONLY_PLANS = /^\s*explain\b(?![^]*\banaly[sz]e\b)/i;
+const DO_BLOCK = /\bdo\s*(?:language\b|\$|--|\/\*)/i;
+
+/** Returns the end of the string or comment that `token` begins, or a lower position if its content is to be read. */
+function endOfText(sql: Buffer, hasBlock: boolean, token: string, at: number): number {
+  if (token === "'") return skipString(sql, at, sql.length);
+  if (/^e'$/i.test(token)) return skipEscapeString(sql, at + 1, sql.length);
+  if (token === '/*') return skipComment(sql, at, sql.length);
+  return token === '$' && !hasBlock ? skipDollar(sql, at, sql.length) : at;
+}
 
 /** The names that a statement or DO block seems to call. In other encodings than UTF8, only those in ASCII. */
 export function* calledNames(sql: Buffer, isUtf8: boolean): Iterable<string> {
   const source = sql.toString('latin1');
   if (ONLY_PLANS.test(source)) return;
-  for (const match of source.matchAll(TOKEN)) {
-    const [, quoted, bare = '', parenthesis] = match as (string | undefined)[];
-    if (parenthesis === undefined) continue;
-    const name = quoted ?? bare.replace(/[A-Z]+/g, (letters) => letters.toLowerCase());
-    if (isUtf8 || !/[\x80-\xff]/.test(name)) yield Buffer.from(name, 'latin1').toString();
+  const hasBlock = DO_BLOCK.test(source);
+  const tokens = new RegExp(TOKEN, 'gi');
+  for (let match = tokens.exec(source); match !== null; match = tokens.exec(source)) {
+    const end = endOfText(sql, hasBlock, match[0], match.index);
+    // The server rejects a comment or a dollar quote without an end.
+    if (end < 0 && !match[0].endsWith("'")) return;
+    tokens.lastIndex = Math.max(tokens.lastIndex, end);
+    const [, quoted, parenthesis, bare] = match as (string | undefined)[];
+    const name = parenthesis === undefined ? bare?.replace(/[A-Z]+/g, (letters) => letters.toLowerCase()) : quoted;
+    if (name !== undefined && (isUtf8 || !/[\x80-\xff]/.test(name))) yield Buffer.from(name, 'latin1').toString();
   }
 }

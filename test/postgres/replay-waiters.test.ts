@@ -241,7 +241,7 @@ describe.each(BOTH_VERSIONS)('a replay, as other sessions meet it, on $name', ({
     });
 
     it('locks no partition for a trigger that writes nothing', async () => {
-      await create(withTrigger('PERFORM now()'));
+      await create(withTrigger(`\n  -- update the time\n PERFORM now(); RAISE DEBUG 'insert into b'`));
       const sql = 'DELETE FROM t WHERE id < 3 AND k = 1; INSERT INTO t VALUES (1, 2, 0)';
       expect(await freeDuring(sql, 'SELECT id FROM a ORDER BY id FOR UPDATE')).toHaveLength(198);
     });

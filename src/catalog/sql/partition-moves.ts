@@ -9,6 +9,9 @@ const MAY_WRITE =
   '[[:<:]]((insert|update|delete|merge|truncate|execute|create|alter|drop)[[:space:]("]' +
   '|lo_|lowrite|pg_logical_emit_message)';
 
+/** Matches a line of comment, and the message of RAISE, in a string constant of SQL. */
+const PROSE = String.raw`E'^[ \t]*--.*|[[:<:]]raise( +[a-z]+)? +''[^'']*'''`;
+
 /** The functions for replication/apply/partition-moves.ts. Only the last one locks a table of a user. */
 export const PARTITION_MOVES: CatalogModule = {
   install: `
@@ -61,7 +64,8 @@ BEGIN
   IF NOT check_writes AND NOT EXISTS (
     SELECT FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
     WHERE t.tgrelid = target AND t.tgtype & ${BEFORE_INSERT_OF_ROW} = ${BEFORE_INSERT_OF_ROW} AND t.tgenabled <> 'D'
-      AND (p.probin IS NOT NULL OR multimaster.reached_source(p.proname) ~* '${MAY_WRITE}')
+      AND (p.probin IS NOT NULL
+        OR regexp_replace(multimaster.reached_source(p.proname), ${PROSE}, '', 'gin') ~* '${MAY_WRITE}')
   ) THEN RETURN; END IF;
   FOR source IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY (sources) ORDER BY c.relname LOOP
     EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', source);

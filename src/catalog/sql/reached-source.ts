@@ -16,7 +16,7 @@ DECLARE
   source text := '';
 BEGIN
   LOOP
-    SELECT string_agg(concat(${CALLED}, ' ', p.prosrc), ' ') INTO level
+    SELECT string_agg(concat(${CALLED}, ' ', p.prosrc, chr(10)), ' ') INTO level
     FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
     WHERE p.proname = ANY (names) AND ${NOT_BUILT_IN} AND NOT pg_is_other_temp_schema(n.oid);
     IF level IS NULL THEN RETURN source; END IF;
