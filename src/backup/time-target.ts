@@ -64,9 +64,13 @@ export function indexAtTime(events: Iterable<WalEvent>, time: Date): number {
   return firstDropped === undefined ? highest : firstDropped.index - 1;
 }
 
-/** Returns both events if the time runs backward from the first to the second. */
+const serverTime = (event: DatedEvent): number => (event.kind === 'point' ? event.time : event.committedAt).getTime();
+
+/** Returns both events if the server's clock runs backward from the first to the second. */
 const reversal = (first: DatedEvent | undefined, second: DatedEvent | undefined): DatedEvent[] =>
-  first !== undefined && second !== undefined && timeOf(first) > timeOf(second) + MAX_SKEW ? [first, second] : [];
+  first !== undefined && second !== undefined && serverTime(first) > serverTime(second) + MAX_SKEW
+    ? [first, second]
+    : [];
 
 function ambiguous(time: Date, events: readonly DatedEvent[]): Error {
   return new Error(

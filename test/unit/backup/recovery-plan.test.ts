@@ -84,6 +84,7 @@ describe('the entry at a time', () => {
     ["another node's clock was behind later", [95, 105, [10, 110], 115], 1],
     ["the server's clock was behind earlier", [80, 10, 95, 105], 3],
     ["the server's clock was ahead later", [95, 105, 3710, 115], 1],
+    ['the server stalled earlier', [5, [10, 21], [12, 21], 105], 3],
     ['the clocks differ slightly', [99, 100.1, 99.9, 101], 1],
     [
       'the server commits a little later',
