@@ -80,7 +80,7 @@ describe.runIf(has('chromium'))('the status page in Chromium', () => {
     await clients[1].query('UPDATE accounts SET balance = 2');
     await expect(clients[0].query('COMMIT')).rejects.toMatchObject({ code: '40001' });
     await clients[0].query('ROLLBACK');
-    await shows(desk, '#conflicts', /accounts\s+clients of this node lost \d+ conflict/);
+    await shows(desk, '#conflicts', /accounts in postgres\s+clients of this node lost \d+ conflict/);
   });
 
   it('follows a node that is killed and comes back', async () => {
