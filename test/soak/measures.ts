@@ -19,6 +19,8 @@ export interface Series {
 interface Measure extends Series {
   /** See `steadyGrowth`. */
   readonly noise: number;
+  /** The warm-up begins again when the proxy restarts. */
+  readonly isOfProcess?: boolean;
   readonly read: (node: number) => Promise<number> | number;
 }
 
@@ -43,8 +45,12 @@ function directoryMb(dir: string): number {
 export class Measures {
   readonly series: readonly Measure[];
   lastMinute = 0;
+  readonly #cluster: TestCluster;
+  readonly #proxies: { readonly pid: number | null; readonly since: number }[];
 
   constructor(cluster: TestCluster, journal: Journal) {
+    this.#cluster = cluster;
+    this.#proxies = NODES.map((node) => ({ pid: cluster.node(node).pids.proxy, since: 0 }));
     const ofProxy = (read: (pid: number) => number) => (node: number) => {
       const { proxy } = cluster.node(node).pids;
       if (proxy === null) throw new Error(`the proxy of node ${node} has exited`);
@@ -60,8 +66,8 @@ export class Measures {
     const heap = (node: number): number => Number(readFileSync(join(files.node(node).dir, 'heap-bytes'), 'utf8')) / MB;
     const lasting = [cluster.database, BUSY_DATABASE];
     this.series = [
-      { title: 'Resident memory of the proxy, MB', noise: 10, read: ofProxy(residentMb) },
-      { title: 'Heap after garbage collection, MB', noise: 2, read: heap },
+      { title: 'Resident memory of the proxy, MB', noise: 10, isOfProcess: true, read: ofProxy(residentMb) },
+      { title: 'Heap after garbage collection, MB', noise: 2, isOfProcess: true, read: heap },
       { title: 'File descriptors of the proxy', noise: 3, read: ofProxy(descriptors) },
       { title: 'Size of data_dir, MB', noise: 0.5, read: dataDir },
       { title: 'Tables of the proxy, MB', noise: 0.1, read: ofServer(OWN_TABLES, lasting) },
@@ -79,15 +85,21 @@ export class Measures {
   /** All nodes must be running. */
   async sample(minute: number): Promise<void> {
     this.lastMinute = minute;
+    for (const node of NODES) {
+      const pid = this.#cluster.node(node).pids.proxy;
+      if (pid !== this.#proxies[node - 1].pid) this.#proxies[node - 1] = { pid, since: minute };
+    }
     for (const { nodes, read } of this.series)
       for (const node of NODES) nodes[node - 1].push({ minute, value: await read(node) });
   }
 
   /** One line for each measure that grows steadily on a node. */
   growing(): string[] {
-    return this.series.flatMap(({ title, nodes, noise }) =>
+    return this.series.flatMap(({ title, nodes, noise, isOfProcess = false }) =>
       nodes.flatMap((points, i) => {
-        const levels = steadyGrowth(points, noise)?.map((value) => value.toFixed(1));
+        const since = isOfProcess ? this.#proxies[i].since : 0;
+        const shifted = points.map(({ minute, value }) => ({ minute: minute - since, value }));
+        const levels = steadyGrowth(shifted, noise)?.map((value) => value.toFixed(1));
         return levels === undefined ? [] : [`steady growth on node ${i + 1}: ${title}: ${levels.join(', ')}`];
       }),
     );
