@@ -4,6 +4,7 @@ import { readStartupPacket } from '../../wire/startup-packet.ts';
 import type { StartupPacket } from '../../wire/startup-packet.ts';
 import { ALPN, type ClientTls } from './client-tls.ts';
 import { fatal } from './startup.ts';
+import { refuseClient } from './refuse-client.ts';
 
 /** A client that has said what it wants: its socket, under TLS by then if it asked for it, paused. */
 export interface Startup {
@@ -100,7 +101,7 @@ class Negotiation {
     stop();
     // Bytes sent before the handshake may come from somebody between (CVE-2021-23214).
     if (rest.length > 0) {
-      socket.end(errorResponse(fatal('08P01', 'received unencrypted data after SSL request')));
+      refuseClient(socket, errorResponse(fatal('08P01', 'received unencrypted data after SSL request')));
       return undefined;
     }
     socket.write('S');

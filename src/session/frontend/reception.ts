@@ -31,6 +31,7 @@ import { Relay } from './relay.ts';
 import { Session } from '../session.ts';
 import { databaseOf, fatal, planStartup } from './startup.ts';
 import type { StartupPlan, Who } from './startup.ts';
+import { refuseClient } from './refuse-client.ts';
 
 interface ListenerLimits {
   readonly maxConnections: number;
@@ -156,7 +157,7 @@ export class Reception {
   #refuse(socket: Socket, hasRoom: (limit: number) => boolean): boolean {
     const closed = this.#shutdown ?? this.#options.closed?.();
     const error = closed ?? (hasRoom(this.#limits.maxConnections) ? undefined : TOO_MANY_CLIENTS);
-    if (error !== undefined) socket.end(errorResponse(error));
+    if (error !== undefined) refuseClient(socket, errorResponse(error));
     return error !== undefined;
   }
 
@@ -225,7 +226,7 @@ export class Reception {
       const database = await this.#options.databases.find(databaseOf(parameters));
       const plan = planStartup(parameters, database, this.#options.ddl.sequences?.inBlocks());
       if (plan.type !== 'refused') return plan;
-      socket.end(errorResponse(plan.error));
+      refuseClient(socket, errorResponse(plan.error));
     } catch (error) {
       this.#unreachable(socket, error);
     }
@@ -254,7 +255,7 @@ export class Reception {
       }
       const { message, detail } = verdict.error;
       this.#options.log.info({ address: caller.address, detail }, `client rejected: ${message}`);
-      socket.end(errorResponse(verdict.error));
+      refuseClient(socket, errorResponse(verdict.error));
     } catch (error) {
       this.#unreachable(socket, error);
     }
@@ -265,7 +266,10 @@ export class Reception {
   #unreachable(socket: Socket, error: unknown): void {
     this.#options.log.warn({ err: error }, 'could not connect to the local PostgreSQL server');
     const isFatal = error instanceof PgError && error.severity === 'FATAL';
-    socket.end(errorResponse(isFatal ? error : fatal('57P03', 'could not connect to the local PostgreSQL server')));
+    refuseClient(
+      socket,
+      errorResponse(isFatal ? error : fatal('57P03', 'could not connect to the local PostgreSQL server')),
+    );
   }
 
   /** Undefined when the server can't be reached, which the client is told, or the client has gone away meanwhile. */

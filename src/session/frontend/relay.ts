@@ -7,6 +7,7 @@ import { Backend, Frontend, lengthAt } from '../../wire/codes.ts';
 import { AUTHENTICATION_BYTES } from '../engine.ts';
 import type { Authentication } from '../access/authentication.ts';
 import { OwnChanges } from '../features/change-stream/own-changes.ts';
+import { refuseClient } from './refuse-client.ts';
 
 const AUTHENTICATION_OK = 0;
 
@@ -108,8 +109,7 @@ export class Relay {
     const { client, server } = this.#options;
     server.off('data', this.#onServer);
     client.off('data', this.#onClient);
-    client.resume();
-    client.end(message);
+    refuseClient(client, message);
     server.destroy();
     return false;
   }
