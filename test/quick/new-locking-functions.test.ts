@@ -47,6 +47,11 @@ describe('the first function of a database that takes an advisory lock', () => {
   it.each<[string, (string | pg.QueryConfig)[], string | pg.QueryConfig]>([
     ['by two further functions', ['BEGIN', HALVES, define('f', 'take(), give()')], 'SELECT f()'],
     ['in a temporary function', [HALVES, define('pg_temp.f', 'take(), give()')], IN_DO],
+    [
+      'in a temporary function of their block',
+      ['BEGIN', HALVES, define('pg_temp.f', 'take(), give()'), 'COMMIT'],
+      IN_DO,
+    ],
     ['below an older function', [define('"Old"', 'f()'), 'BEGIN', define('f', BOTH)], 'SELECT "Old" ()'],
     ['under a new name', ['BEGIN', define('f', BOTH), 'ALTER FUNCTION f RENAME TO g'], 'SELECT G()'],
     ['in an older prepared statement', [define('f', '1'), PREPARED, define('f', BOTH)], PREPARED],

@@ -25,6 +25,8 @@ export function* beginUnforeseen(context: Context): Procedure {
   while (!advisory.isReady && context.aborted === undefined) yield;
 }
 
+const DEFINES_ROUTINE = /\b(?:create|replace)\s+(?:function|procedure)\b/i;
+
 /**
  * Before a statement that defines an object. Side-effect analysis sees neither uncommitted nor temporary objects, so
  * the session itself records that one may take advisory locks, for as long as `scope` lasts.
@@ -37,7 +39,10 @@ export function* noteDefinition(context: Context, sql: Buffer, scope: { definesL
   if (name !== undefined) (transaction.releasing ??= new Set()).add(name);
   // The definition may also name a function that has not been analyzed yet.
   const mayRelease = classifier.changingSince !== undefined && advisoryIfUsed?.any === true;
-  if (!mayRelease && !reachesLocks(source, classifier.lockingFunctions)) return;
+  // No later analysis covers a temporary routine.
+  const isAnalysisBehind = classifier.changingSince !== undefined || transaction.definesLocks;
+  const mayTake = isAnalysisBehind && scope !== transaction && DEFINES_ROUTINE.test(source);
+  if (!mayRelease && !mayTake && !reachesLocks(source, classifier.lockingFunctions)) return;
   scope.definesLocks = true;
   if (!context.advisory.isFollowed) yield* beginUnforeseen(context);
 }
