@@ -84,6 +84,10 @@ describe.runIf(has('chromium'))('the status page in Chromium', () => {
   });
 
   it('follows a node that is killed and comes back', async () => {
+    await waitFor('node 3 has samples to send', async () => {
+      const status = await fetch(new URL('/status?brief&history', cluster.node(3).metrics));
+      return ((await status.json()) as { history: unknown[] }).history.length > 2;
+    });
     const own = await open(3, {});
     // The node has sent the points from before the page was opened.
     expect((await own.locator('figure path').first().getAttribute('d'))!.split(/[LM]/).length).toBeGreaterThan(2);
