@@ -18,7 +18,10 @@ const taken = new Map<string, number>();
 export async function copyDataDirectory(bin: string, dataDir: string): Promise<void> {
   const templates = process.env['PGMM_TEST_TEMPLATES'];
   mkdirSync(dirname(dataDir), { recursive: true });
-  if (templates === undefined) return await initdb(bin, dataDir);
+  if (templates === undefined) {
+    await initdb(bin, dataDir);
+    return;
+  }
   const number = (taken.get(bin) ?? 0) + 1;
   taken.set(bin, number);
   const template = join(templates, `${bin.replaceAll(/\W/g, '_')}-${number}`);
