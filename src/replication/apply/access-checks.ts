@@ -8,22 +8,22 @@ import { nameArray, needsOwner, type TableAccess } from './table-access.ts';
 /** ROW SHARE is for queries, and ROW EXCLUSIVE for writes. */
 export type TableLock = 'ROW SHARE' | 'ROW EXCLUSIVE';
 
-/** The statements that fail unless the description of a table is still safe to use. */
+/** For each lock mode, the statements that lock a table and fail if its cached TableAccess is out of date. */
 interface AccessChecks extends Record<TableLock, readonly Statement[]> {
-  /** Follows those of a lock, if statements will run as the owner. */
+  /** An additional check, sent after the lock if statements will run as the table's owner. */
   readonly owner: Statement;
 }
 
 const checks = new WeakMap<TableAccess, AccessChecks>();
 
-/** The lock keeps the table as it is until the transaction ends. */
+/** Returns the checks for a table. Their lock prevents changes to its definition until the transaction ends. */
 export function accessChecks(access: TableAccess): AccessChecks {
   let known = checks.get(access);
   if (known === undefined) checks.set(access, (known = writeChecks(access)));
   return known;
 }
 
-/** A role can be changed from any database, and that invalidates no plan. So roles are checked at each execution. */
+/** Roles are checked at each execution, because ALTER ROLE can run in any database and invalidates no cached plan. */
 function writeChecks(access: TableAccess): AccessChecks {
   const { columns, types, ownerId } = access;
   const [name, owner] = [literal(access.name), literal(access.owner)];

@@ -13,15 +13,15 @@ export interface ApplyPoolOptions extends ApplySessionOptions {
   readonly standIns: Pick<StandIns, 'take' | 'forget'>;
   /** How many more connections stand-ins may open. */
   readonly roomForStandIns: () => Promise<number>;
-  /** Sessions at most; the n-th uses the origin `originPrefix` + n. */
+  /** The maximum number of sessions. Session n uses the replication origin `originPrefix` + n. */
   readonly sessions: number;
-  /** Sessions that are there from the beginning, if not all; more come when they are at work. */
+  /** The number of sessions to open at startup (default: all). More are opened when all are busy. */
   readonly atFirst?: number;
   readonly originPrefix: string;
   /** Cancels the statement that this backend runs; resolves once the signal was sent. */
   readonly cancelBackend: (pid: number) => Promise<void>;
   readonly applied: (gid: Gid, result: ApplyResult) => void;
-  /** One more session could not be had; it is tried again. */
+  /** Called when an additional session could not be opened. The pool tries again later. */
   readonly notGrown: (error: Error) => void;
   readonly closed: (error: PgError) => void;
 }
@@ -34,49 +34,54 @@ interface Queued {
 interface Running {
   readonly gid: Gid;
   readonly since: number;
-  /** Resolves when the session is done with it. */
+  /** Resolves when the session has finished the replay. */
   finished?: Promise<ApplyResult>;
   done: boolean;
-  /** True until the transaction's stand-in has taken the session's place. */
+  /** True while the transaction's stand-in is replacing the idle session that was chosen for the replay. */
   isTakingOver: boolean;
   isCancelled: boolean;
-  /** False if it continues a stand-in, whose locks it must keep, or if later commits wait for it. */
+  /**
+   * Whether the replay may be cancelled and restarted later. False if it continues a stand-in, whose locks must be
+   * kept, or if later commits wait for it.
+   */
   readonly mayBePostponed: boolean;
-  /** When it was last found waiting for a lock that may be held for long. */
+  /** When the replay was last seen waiting for a lock that may be held for a long time. */
   waitedAt: number;
-  /** True if it is being cancelled only to free its session. */
+  /** True if the replay is being cancelled only to free its session, and will be restarted later. */
   isPostponed: boolean;
-  /** Cancellations under way: the session must not get other work before they have landed. */
+  /**
+   * Resolves when no cancel request is in flight. Until then the session gets no new work, which a request could hit.
+   */
   cancelling: Promise<void> | undefined;
 }
 
-/** Milliseconds until a cancellation is sent again; doubled every time. */
+/** Milliseconds before a cancel request is repeated. The pause doubles each time. */
 const FIRST_PAUSE = 5;
 const LAST_PAUSE = 1000;
-/** Milliseconds after a session could not be had. */
+/** Milliseconds to wait after a failed attempt to open another session. */
 const RETRY = 5000;
-/** Milliseconds between two postponed replays that are tried again while others still wait. */
+/** Milliseconds between restarts of postponed replays. */
 const RESUME = 50;
-/** Milliseconds for which a replay counts as waiting after it was found so. */
+/** Milliseconds for which a replay counts as blocked after `markWaiting`. */
 const STILL_WAITING = 1000;
 
-/** Replays transactions in parallel, in the order in which they became ready, on as many sessions as there are. */
+/** The apply sessions of one database. Replays run in parallel, and start in the order in which they became ready. */
 export class ApplyPool {
   readonly standInSessions: StandInSessions;
   readonly #options: ApplyPoolOptions;
   #sessions: ApplySession[] = [];
   readonly #running = new Map<ApplySession, Running>();
-  /** Those that commit for the committer meanwhile. */
+  /** The sessions that the committer is using to run COMMIT PREPARED. */
   readonly #lent = new Set<ApplySession>();
-  /** Includes the stand-ins and the spare sessions, which change places with those that replay. */
+  /** All open sessions, including stand-ins and spare sessions, which can swap places with those in `#sessions`. */
   readonly #connected = new Set<ApplySession>();
   #queue: Queued[] = [];
-  /** Replays that waited for a lock, and have left their sessions to others. */
+  /** Replays that were cancelled during a lock wait to free their sessions. They are restarted later. */
   readonly #postponed: Queued[] = [];
   #resuming: NodeJS.Timeout | undefined;
   #stopping = false;
   #idle: (() => void)[] = [];
-  /** See ApplySession.schemaChanged. */
+  /** True while a schema change is being committed; see ApplySession.schemaChanged. */
   #changePending = false;
   #growing = false;
   #ended = false;
@@ -132,7 +137,9 @@ export class ApplyPool {
     return [...this.#running.values()].some(isWaiting);
   }
 
-  /** The replay waits for a lock that may be held for long. To be called repeatedly. */
+  /**
+   * Marks a replay as waiting for a lock that may be held for a long time. The mark expires, so call this repeatedly.
+   */
   noteWaiting(gid: Gid): void {
     for (const running of this.#running.values()) if (running.gid === gid) running.waitedAt = performance.now();
     this.#next();
@@ -142,7 +149,7 @@ export class ApplyPool {
     return this.#running.size;
   }
 
-  /** Replays that have been running since before `before` (monotonic milliseconds), by the backend that runs them. */
+  /** Returns the running replays that started no later than `before` (monotonic milliseconds), by backend PID. */
   runningSince(before: number): Map<number, Gid> {
     const pids = new Map<number, Gid>();
     for (const [session, { gid, since }] of this.#running) if (since <= before) pids.set(session.pid, gid);
@@ -160,7 +167,7 @@ export class ApplyPool {
     this.#next();
   }
 
-  /** Ends the replay, if it's not finished already; `applied` is called in any case. */
+  /** Cancels a replay unless it has finished. The `applied` callback is called in either case. */
   cancel(gid: Gid): void {
     for (const queue of [this.#queue, this.#postponed]) {
       const at = queue.findIndex((waiting) => waiting.gid === gid);
@@ -182,8 +189,8 @@ export class ApplyPool {
   }
 
   /**
-   * A backend that is between two statements, or has not begun, ignores a cancellation: it is sent until it took
-   * effect.
+   * Repeats the cancel request until the replay ends, because a backend ignores requests that arrive between
+   * statements.
    */
   async #cancelBackend(pid: number, running: Running): Promise<void> {
     for (let pause = FIRST_PAUSE; !running.done; pause = Math.min(pause * 2, LAST_PAUSE)) {
@@ -195,13 +202,13 @@ export class ApplyPool {
     }
   }
 
-  /** See ApplySession.schemaChanged. */
+  /** Invalidates the cached table definitions of every session; see ApplySession.schemaChanged. */
   schemaChanged(pending = false): void {
     this.#changePending = pending;
     for (const session of this.#connected) session.schemaChanged(pending);
   }
 
-  /** Gives up what waits, and waits until nothing is being replayed. */
+  /** Cancels the queued and postponed replays, and waits for the running replays to finish. */
   async quiesce(): Promise<void> {
     this.#stopping = true;
     for (const { gid } of [...this.#queue.splice(0), ...this.#postponed.splice(0)])
@@ -221,7 +228,7 @@ export class ApplyPool {
     this.#makeRoom();
   }
 
-  /** If every session waits for a lock, the replay that began last leaves its session to those in the queue. */
+  /** If every session waits for a lock, postpones the most recently started replay, so that a queued replay can run. */
   #makeRoom(): void {
     for (const running of this.#running.values()) if (!isWaiting(running) || running.isPostponed) return;
     const last = [...this.#running].findLast(([, { mayBePostponed }]) => mayBePostponed);
@@ -230,7 +237,10 @@ export class ApplyPool {
     this.#interrupt(...last);
   }
 
-  /** Postponed replays take turns, because each may wait for another lock. */
+  /**
+   * Requeues postponed replays on a timer. While replays are still blocked, the postponed ones are tried one at a time
+   * in rotation, because each may need a different lock.
+   */
   #resumeLater(): void {
     if (this.#postponed.length === 0 || this.#ended) return;
     this.#resuming ??= setTimeout(() => {
@@ -242,7 +252,7 @@ export class ApplyPool {
     }, RESUME).unref();
   }
 
-  /** The sessions that have nothing to do, for the committer. */
+  /** Returns a helper for each idle session, with which the committer can commit a group's transactions in parallel. */
   helpers(): CommitHelper[] {
     const idle = this.#sessions.filter((session) => !this.#running.has(session) && !this.#lent.has(session));
     return idle.map((session) => (members) => this.#lend(session, members));
@@ -258,7 +268,7 @@ export class ApplyPool {
     }
   }
 
-  /** One more session, for what waits. Where PostgreSQL has no room for it, it goes on with those that are there. */
+  /** Opens one more session for the queued replays. If that fails, the pool continues with the existing sessions. */
   async #grow(): Promise<void> {
     if (this.#growing || this.#sessions.length >= this.#options.sessions) return;
     this.#growing = true;
@@ -282,7 +292,9 @@ export class ApplyPool {
     this.#next();
   }
 
-  /** Returns the session that replays the transaction: its stand-in, in the place of the idle one, if possible. */
+  /**
+   * Swaps the transaction's stand-in into the pool in place of `idle`, if possible. Returns the session to replay on.
+   */
   async #takeOver(idle: ApplySession, taken: Promise<ApplySession | undefined>): Promise<ApplySession> {
     const standIn = await taken;
     if (standIn === undefined) return idle;
@@ -294,7 +306,7 @@ export class ApplyPool {
     try {
       await standIn.takeOrigin(idle);
     } catch (error) {
-      // Neither may have the origin now, and without one a session must not replay.
+      // Possibly neither session holds the replication origin now, and a session must not replay without an origin.
       standIn.end();
       idle.end();
       this.#options.closed(error as PgError);
@@ -338,7 +350,10 @@ export class ApplyPool {
     this.#next();
   }
 
-  /** For the next try of a transaction that has to be committed. Answers why this one has failed. */
+  /**
+   * Drops the temporary objects that made the replay of a decided transaction fail, so that the next try can succeed.
+   * Returns the error to report for the failed try.
+   */
   async #makeWay(failure: PgError): Promise<PgError> {
     const control = new ControlClient(this.#options.connection);
     try {

@@ -26,12 +26,12 @@ import { WaivedChecks } from './waived-checks.ts';
 
 export type ApplyResult =
   | { readonly type: 'prepared'; readonly rows: number }
-  /** Rolled back; the session can be used again. */
+  /** The transaction was rolled back, and the session can be used again. */
   | { readonly type: 'failed'; readonly error: PgError }
-  /** The connection is gone: the caller has to check whether the transaction is prepared. */
+  /** The connection was lost. The caller must check whether the transaction is prepared. */
   | { readonly type: 'lost'; readonly error: PgError };
 
-/** The attempt is rolled back, and another may succeed. `error` is reported if there is no other. */
+/** The result of an attempt that was rolled back and can be retried. `error` is reported if no attempt is left. */
 interface Again {
   readonly type: 'again';
   readonly error: PgError;
@@ -41,22 +41,25 @@ interface Again {
 export interface ApplySessionOptions {
   readonly connection: ConnectionOptions;
   readonly holdOrigin: (connection: ServerConnection, origin: string) => Promise<void>;
-  /** Statements that stay prepared. */
+  /** The maximum number of prepared statements that a session keeps. */
   readonly statementCache: number;
   readonly statements: Pick<SignedStatements, 'ddl' | 'nestedDdl' | 'sequences'>;
-  /** Takes what a transaction notifies, in every attempt again. */
+  /** Receives the notifications of a replayed transaction. Each attempt passes them again. */
   readonly notifications: Pick<Notifications, 'addReplayed'>;
-  /** False while a peer may be an older proxy, which sends none. */
+  /** Whether changes must carry a checksum. False while a peer may be an older proxy, which sends no checksums. */
   readonly requiresChecksums: () => boolean;
-  /** A replayed transaction changed the schema. */
+  /** Called when a replayed transaction has changed the schema. */
   readonly onDdl: (gid: Gid) => void;
-  /** It may have changed roles. */
+  /** Called when a replayed transaction may have changed roles. */
   readonly onRoles: (gid: Gid) => void;
   readonly events: Pick<ReplicaEvents, 'progress'>;
   readonly log?: Logger;
 }
 
-/** Another connection monitors lock waits. No setting of a database or role may change what is written. */
+/**
+ * The settings of an apply session. They override those of the database and the role, which must not affect the rows
+ * that are written. Lock waits are monitored from another connection (replay-watch.ts).
+ */
 export const APPLY_SETTINGS = {
   session_replication_role: 'replica',
   deadlock_timeout: '50ms',
@@ -64,13 +67,14 @@ export const APPLY_SETTINGS = {
   row_security: 'off',
   client_min_messages: 'error',
   check_function_bodies: 'off',
-  // Plans outlive the few rows of a table that has just been made: rows are found by their key whenever there is one.
+  // Always find rows by their key. A sequential scan planned for a new, small table would stay cached as the table
+  // grows.
   plan_cache_mode: 'force_generic_plan',
   enable_seqscan: 'off',
-  // Many rows in one statement are looked up one after the other, in the order of their origin.
+  // Force nested loops, so that a multi-row statement changes the rows in the same order as the origin did.
   enable_hashjoin: 'off',
   enable_mergejoin: 'off',
-  // No key comes twice.
+  // Memoize would gain nothing, because no key occurs twice in a statement.
   enable_memoize: 'off',
 };
 
@@ -80,7 +84,7 @@ const ERROR_REPLACED = 'a replay failed, and the rest of its changes could not b
 
 const SESSION_UNKNOWN = new PgError('40001', 'a transaction was replayed without the settings of its session');
 
-/** An owner's code that has failed may have left advisory locks, which no rollback releases. */
+/** A failed function of a table's owner may have left session-level advisory locks, which ROLLBACK does not release. */
 const UNLOCK = 'SELECT pg_catalog.pg_advisory_unlock_all()';
 const ROLLBACK = `ROLLBACK; ${UNLOCK}`;
 
@@ -92,7 +96,10 @@ const INDEPENDENT_OF_SCHEMA = /^(23|40|57014)/;
 /** A transaction of at least this many bytes may have enough similar changes to combine them. */
 const BULK_SIZE = 4096;
 
-/** Milliseconds. A stand-in meets only locks of transactions that are ending, or that conflict with its own. */
+/**
+ * A stand-in's lock_timeout in milliseconds. A long wait is pointless: the lock's holder is either about to end, or in
+ * conflict with the stand-in's transaction.
+ */
 const STAND_IN_LOCK_TIMEOUT = 1000;
 
 const slotOf = (origin: string | undefined): string =>
@@ -106,18 +113,26 @@ export class ApplySession {
   readonly #role: ReplayRole;
   readonly #cache: TableCache = { statements: new Map(), lookups: 0 };
   readonly #commitStatements: CommitStatements;
-  /** Marks what this session writes, so that the decoder leaves it out. One session at a time may use an origin. */
+  /**
+   * The replication origin that marks this session's writes, so that the decoder skips them. PostgreSQL allows only one
+   * session at a time to use an origin.
+   */
   #origin: string | undefined;
-  /** A former stand-in sets its slot twice, because the first SET is in a transaction that may be rolled back. */
+  /**
+   * How many more attempts must first set `multimaster.slot`. A former stand-in sets it twice, because the first SET
+   * runs in the stand-in's transaction, which may be rolled back.
+   */
   #slotChanges = 0;
   /** True while a stand-in's transaction is open, and no replay has continued it. */
   #isHolding = false;
   #isEnded = false;
   #stale = false;
-  /** A schema change is being committed: what is looked up now may be out of date at once. */
+  /** True while a schema change is being committed. A table definition that is read meanwhile may be stale at once. */
   #changePending = false;
   #cancelled: PgError | undefined;
-  /** True if a large transaction had session messages: the next one is scanned for them before its replay. */
+  /**
+   * True if a large transaction had session messages. Later large transactions are then scanned for them before replay.
+   */
   #expectsSessions = false;
 
   private constructor(options: ApplySessionOptions, connection: ServerConnection, origin: string | undefined) {
@@ -129,16 +144,17 @@ export class ApplySession {
     this.#role = new ReplayRole(connection, this.#pipeline);
   }
 
-  /** A session without an origin is a stand-in, and must get one by `takeOrigin` before it replays. */
+  /** Opens a session. Without a replication origin it is a stand-in, and must call `takeOrigin` before it replays. */
   static async connect(options: ApplySessionOptions, origin?: string): Promise<ApplySession> {
-    // The script of an extension may read the value that search_path would be reset to, as that of PostGIS does.
+    // search_path is not set at startup, because an extension's script may read its reset value, as PostGIS does.
     const settings = { ...APPLY_SETTINGS, [SLOT]: slotOf(undefined), search_path: undefined };
     const connection = await ServerConnection.connect({ ...options.connection, settings });
     try {
       if (origin === undefined) await connection.query(PLAN_LOOKUP);
       else {
         await options.holdOrigin(connection, origin);
-        // The slot moves with the origin, so RESET ALL in such a script must not bring it back.
+        // The slot moves between sessions with the origin. As a startup parameter, an outdated slot could be restored
+        // by RESET ALL in an extension's script.
         await connection.query(`SET ${SLOT} = ${slotOf(origin)}`);
       }
     } catch (error) {
@@ -149,8 +165,8 @@ export class ApplySession {
   }
 
   /**
-   * Locks what the records name, in a transaction that stays open. The next `apply` continues it. If this rejects, the
-   * session has the same locks as before, or is closed.
+   * Acts as a stand-in: takes the locks listed in `records`, in a transaction that stays open for the next `apply`.
+   * After a failure, the session either has the same locks as before or is closed.
    */
   async holdLocks(gid: Gid, records: Uint8Array): Promise<void> {
     try {
@@ -195,12 +211,12 @@ export class ApplySession {
     await this.#rollBackLocks(ROLLBACK);
   }
 
-  /** A session that cannot roll back is closed. */
+  /** Closes the session if the rollback fails. */
   async #rollBackLocks(rollback: string): Promise<void> {
     if ((await this.#tryQuery(rollback)) !== undefined) this.end();
   }
 
-  /** Takes the place of an idle session, which can be a stand-in afterwards. */
+  /** Takes over the replication origin and slot of the idle session `from`, which can then serve as a stand-in. */
   async takeOrigin(from: ApplySession): Promise<void> {
     const origin = (this.#origin = from.#origin ?? '');
     from.#origin = undefined;
@@ -226,20 +242,23 @@ export class ApplySession {
   }
 
   /**
-   * Invalidates the cached table definitions. Call it with `pending` before a schema change commits, and again after:
-   * a replay that is in progress, and may have waited for the change, then checks its tables once more.
+   * Invalidates the cached table definitions. Call this with `pending` before a schema change commits, and without it
+   * afterwards. A running replay may have waited for that change, so it then checks its tables again.
    */
   schemaChanged(pending = false): void {
     this.#stale = true;
     this.#changePending = pending;
   }
 
-  /** Gives up between two pieces of a large transaction; a statement that runs has to be cancelled as well. */
+  /**
+   * Stops the replay at its next piece of changes, or before PREPARE. The caller must also cancel the running
+   * statement.
+   */
   cancel(): void {
     this.#cancelled ??= new PgError('57014', 'replay was cancelled');
   }
 
-  /** Never rejects. */
+  /** Replays and prepares a transaction, making the attempts that attempts.ts lists. Never rejects. */
   async apply(gid: Gid, source: RecordSource): Promise<ApplyResult> {
     this.#cancelled = undefined;
     const waived = new WaivedChecks(this.#role.asProxy, source.isNext === true);
@@ -261,7 +280,7 @@ export class ApplySession {
     }
   }
 
-  /** A failure shows again in the attempt that follows. */
+  /** An error is ignored here, because its cause also fails the attempt that follows. */
   async #changeSlot(): Promise<void> {
     this.#slotChanges--;
     await this.#tryQuery(`SET ${SLOT} = ${slotOf(this.#origin)}`);
@@ -300,7 +319,7 @@ export class ApplySession {
       await changes.feed(replay, () => this.#onPiece(gid));
       await replay.finish(namesText(gid, source.members));
       if (this.#cancelled !== undefined) throw this.#cancelled;
-      // A small transaction is one write and one answer; of others every result is checked before PREPARE.
+      // A small transaction sends its changes and PREPARE in one round trip. In these cases, check all results first.
       if (careful || large || replay.changesSchema) error = await this.#pipeline.settle();
       if (error === undefined && role.missedSession) {
         this.#expectsSessions = true;
@@ -354,7 +373,10 @@ export class ApplySession {
     );
   }
 
-  /** Most large transactions have no session message, so one is scanned only if an earlier one had some. */
+  /**
+   * Returns the transaction's session messages. Most large transactions have none, so a large transaction is scanned
+   * only if an earlier one had such messages.
+   */
   async #scanForSessions(source: RecordSource): Promise<Buffer[] | PgError> {
     try {
       if (source.type === 'inline') return sessionsOf(bufferOf(source.data));
@@ -364,7 +386,9 @@ export class ApplySession {
     }
   }
 
-  /** See FailedAttempt.findSessions. */
+  /**
+   * Scans a large transaction after a failed attempt. Returns true if it has session messages that the attempt lacked.
+   */
   async #findSessions(source: RecordSource): Promise<boolean> {
     if (source.type === 'inline' || this.#expectsSessions) return false;
     if (this.#cancelled !== undefined || this.#connection.closed !== undefined) return false;
@@ -375,8 +399,9 @@ export class ApplySession {
   }
 
   /**
-   * A missing row shows only here, because PREPARE was sent with the changes. A crash before the rollback would leave
-   * the transaction prepared without that row, on a node whose data differed already.
+   * Checks a transaction after PREPARE, and rolls it back if a row was missing or a table has changed. When PREPARE is
+   * sent with the changes, the row counts are not known earlier. A crash before the rollback would leave the
+   * transaction prepared without the missing row, but only on a node whose data had already diverged.
    */
   async #prepared(gid: Gid, replay: TransactionReplay): Promise<ApplyResult | Again> {
     const undo = `ROLLBACK PREPARED ${literal(gid)}`;
@@ -386,12 +411,15 @@ export class ApplySession {
     return { type: 'prepared', rows: replay.rows };
   }
 
-  /** Also true if the check fails, as when it is cancelled: a prepared transaction must not be reported as failed. */
+  /**
+   * Whether a table's definition may have changed during the replay. A failed or cancelled check returns true instead
+   * of throwing, because the prepared transaction must be rolled back before a failure is reported.
+   */
   async #mayHaveChanged(replay: TransactionReplay): Promise<boolean> {
     try {
       return await replay.tablesChanged();
     } catch {
-      return true; // if the connection is lost, undoing says so
+      return true; // The rollback that follows detects a lost connection.
     }
   }
 
@@ -400,7 +428,7 @@ export class ApplySession {
     return failure === undefined ? { type: 'again', error, retry } : { type: 'lost', error: failure };
   }
 
-  /** Called for each piece of a large transaction. */
+  /** Reports progress for each piece of a large transaction. Throws if the replay has failed or was cancelled. */
   #onPiece(gid: Gid): void {
     const error = this.#cancelled ?? this.#pipeline.error;
     if (error !== undefined) throw error;
@@ -423,7 +451,7 @@ export class ApplySession {
         (await this.#uncancelled(`SELECT 1 FROM pg_catalog.pg_prepared_xacts WHERE gid = ${literal(gid)}`)).length > 0
       );
     } catch {
-      return false; // the connection is lost, which its own listener reports
+      return false; // The connection was lost, and the close listener reports that.
     }
   }
 
@@ -436,7 +464,7 @@ export class ApplySession {
     }
   }
 
-  /** A cancellation that was meant for the replay may hit what cleans up after it. */
+  /** Runs a cleanup query, and retries it if it is hit by a late cancel request that was meant for the replay. */
   async #uncancelled(sql: string): Promise<(string | null)[][]> {
     for (;;) {
       try {
@@ -447,7 +475,7 @@ export class ApplySession {
     }
   }
 
-  /** Commits own transactions one after the other, between two replays. */
+  /** Commits transactions of one of this node's groups, on behalf of the committer. The session must be idle. */
   commitMembers(members: Members): Promise<void> {
     return this.#commitStatements.commitMembers(members);
   }

@@ -1,19 +1,19 @@
 import type { ControlClient } from '../../postgres/control-client.ts';
 
-/** What the kernel tells of a process ("proc_pid_stat"), as PostgreSQL itself sees it; NULL where it has no /proc. */
+/** Reads /proc/PID/stat of each backend through PostgreSQL; see proc_pid_stat(5). NULL if the server has no /proc. */
 const STAT = `SELECT pid, pg_catalog.pg_read_file('/proc/' || pid || '/stat', 0, 4096, true) AS stat FROM pg_catalog.unnest($1::pg_catalog.int4[]) pid`;
 
-/** Behind the name of the program, in which anything can stand: the time in the process and in the kernel for it. */
+/** Returns utime + stime. Fields are counted from the last ")", because the command name can contain any character. */
 function processorTime(stat: string): number {
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
   return Number(fields[11]) + Number(fields[12]);
 }
 
-/** Tells of backends whether they get on with a statement that takes long: one that hangs uses no processor time. */
+/** Detects whether backends make progress in a long statement. A backend that hangs uses no CPU time. */
 export class BackendsAtWork {
   #before: ReadonlyMap<number, number> = new Map();
 
-  /** Those of them that have used some since they were last asked about. */
+  /** Returns the PIDs that have used CPU time since the previous call. */
   async look(client: ControlClient, pids: readonly number[]): Promise<ReadonlySet<number>> {
     const { rows } = await client.ask<{ pid: number; stat: string | null }>({
       name: 'pgmm_at_work',

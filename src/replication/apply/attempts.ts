@@ -13,8 +13,8 @@ export interface Attempt {
 }
 
 /**
- * The attempts at one transaction, in order; the error of the last one is final. A row that is not found can be one of
- * several equal rows that another transaction changed meanwhile, so even a similar attempt can succeed.
+ * The attempts to replay a transaction, in order. The error of the last attempt is final. Even a similar attempt can
+ * succeed: a row that was not found may be one of several equal rows, which another transaction changed concurrently.
  */
 export const ATTEMPTS: readonly Attempt[] = [
   { careful: false, together: 'all', writer: 'client' },
@@ -23,7 +23,9 @@ export const ATTEMPTS: readonly Attempt[] = [
   { careful: true, together: 'none', writer: 'proxy' },
 ];
 
-/** Which attempt follows one that was rolled back: the next of ATTEMPTS, or the same one with what it has learned. */
+/**
+ * The attempt to make after a rollback: the next in ATTEMPTS, or the same again with new waivers or session messages.
+ */
 export type Retry = 'next' | 'same';
 
 /** An attempt that ended with an error. */
@@ -32,14 +34,17 @@ export interface FailedAttempt {
   readonly error: PgError;
   /** True if one statement changed several rows that the origin changed one by one. */
   readonly usedBulk: boolean;
-  /** True if an UPDATE assumed that an identity column outside the key stays. */
+  /** True if an UPDATE assumed that an identity column outside the key was unchanged. */
   readonly assumedIdentity: boolean;
   readonly usedClientRole: boolean;
-  /** Scans the transaction for session messages that the attempt did not know. True if the next attempt has some. */
+  /** Scans the transaction for session messages that the failed attempt lacked. Returns true if it found any. */
   findSessions(): Promise<boolean>;
-  /** Waives the constraint that the error names. False if it names none, or if that was tried already. */
+  /**
+   * Waives the violated constraint for the next attempt. False if the error names no constraint, or it is already
+   * waived.
+   */
   waiveCheck(): boolean;
-  /** Waives the checks of deferrable keys. False if the error is about something else, or if that was tried already. */
+  /** Waives the checks of deferrable keys. False if the error has another cause, or if they are already waived. */
   waiveKeys(): boolean;
 }
 
@@ -55,25 +60,25 @@ const DEPENDS_ON_ROLE = /^(23514|42501)$/;
 /** Duplicate and missing keys, lost connections, conflicts, and failures of the server. */
 const INDEPENDENT_OF_SETTINGS = /^(2350[35]|08|40|5[3-8])/;
 
-/** The first rule that applies decides. The order matters, because `findSessions` and the waivers have effects. */
+/** The first matching rule decides. The order matters, because `findSessions` and the waivers have side effects. */
 const RETRY_RULES: readonly RetryRule[] = [
-  // A key was there twice for a moment, in a table that a restricted role writes.
+  // A deferrable key was temporarily duplicated, and a security-restricted operation cannot defer the check.
   { applies: (failed) => failed.waiveKeys(), retry: 'same' },
-  // Combined changes can meet a duplicate that the same changes one by one do not.
+  // Combined changes can hit a duplicate key that the same changes do not hit when applied one by one.
   { applies: ({ error, usedBulk }) => usedBulk && DUPLICATE.test(error.sqlstate), retry: 'next' },
-  // An UPDATE of an identity column has missed its row, and left the old key in place.
+  // An UPDATE that changes an identity column did not find its row, so the row still has its old key.
   { applies: ({ error, assumedIdentity }) => assumedIdentity && DUPLICATE.test(error.sqlstate), retry: 'next' },
-  // The client may have written the row in another role's function.
+  // The client may have written the row under another role, in a SECURITY DEFINER function.
   { applies: ({ error, usedClientRole }) => usedClientRole && DEPENDS_ON_ROLE.test(error.sqlstate), retry: 'next' },
   // A session message follows its rows, so the replay of a large transaction can fail before it reads the message.
   { applies: (failed) => !INDEPENDENT_OF_SETTINGS.test(failed.error.sqlstate) && failed.findSessions(), retry: 'same' },
-  // The origin's UPDATE may not have recomputed the generated column, and a careful attempt does not either.
+  // The origin's UPDATE may not have recomputed the generated column. A careful attempt avoids recomputing it too.
   { applies: ({ error, attempt }) => error.sqlstate === GENERATED_DIFFERS && !attempt.careful, retry: 'next' },
   // The row passed its CHECK and NOT NULL constraints on the origin.
   { applies: (failed) => failed.waiveCheck(), retry: 'same' },
 ];
 
-/** Returns undefined if no other attempt can avoid the error. */
+/** Chooses the attempt that follows a failure. Returns undefined if no other attempt can avoid the error. */
 export async function retryAfter(failed: FailedAttempt): Promise<Retry | undefined> {
   for (const { applies, retry } of RETRY_RULES) if (await applies(failed)) return retry;
   return undefined;

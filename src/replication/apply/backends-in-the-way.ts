@@ -6,12 +6,14 @@ import type { DatabaseReplica } from '../database-replica.ts';
 
 export interface BackendsInTheWayOptions {
   readonly databases: () => Iterable<DatabaseReplica>;
-  /** The client's transaction in a backend; undefined if it is none of this proxy's. */
+  /**
+   * Returns the client transaction that runs in a backend, or undefined if the backend serves no session of this proxy.
+   */
   readonly victim: (pid: number) => ConflictVictim | undefined;
   readonly log: Logger;
 }
 
-/** Ends what backends of the local PostgreSQL are at when something must go on that they are in the way of. */
+/** Aborts local transactions that block a replay or the creation of a replication slot. */
 export class BackendsInTheWay {
   readonly #options: BackendsInTheWayOptions;
 
@@ -20,8 +22,8 @@ export class BackendsInTheWay {
   }
 
   /**
-   * Answers whether that has ended a transaction: a backend is found in the way again and again until its locks are
-   * gone.
+   * Aborts the backend's transaction. Returns whether this call aborted it, because the same backend is reported as a
+   * blocker repeatedly until its locks are released.
    */
   async overrule(pid: number, error: ErrorReport): Promise<boolean> {
     const { sqlstate, message, detail, hint } = error;
@@ -31,7 +33,7 @@ export class BackendsInTheWay {
       : victim.abort(new PgError(sqlstate, message, { detail, hint }));
   }
 
-  /** A process that serves no session of the proxy can only be made to release its locks by terminating it. */
+  /** Terminates a process that serves no session of the proxy. There is no other way to make it release its locks. */
   async #terminate(pid: number, error: ErrorReport): Promise<boolean> {
     const { databases, log } = this.#options;
     for (const database of databases()) {
@@ -47,7 +49,10 @@ export class BackendsInTheWay {
     return false;
   }
 
-  /** One is in the way of a new slot. False if it is not one of a client of this proxy. */
+  /**
+   * Aborts a transaction that blocks the creation of a slot. Returns false if the backend serves no client of this
+   * proxy.
+   */
   endForSlot(pid: number): boolean {
     const victim = this.#options.victim(pid);
     void victim?.abort(slotAnew());

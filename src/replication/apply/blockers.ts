@@ -2,31 +2,33 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import type { WantedTable } from './hot-rows.ts';
 import { waitsOf, type Wait } from './wait-graph.ts';
 
-/** A lock that a replay waits for, and who stands between. */
+/** A replay's lock wait: the holder of the lock, and the backends that are queued ahead of the replay. */
 export interface Blocked {
   /** The apply session that waits. */
   readonly pid: number;
-  /** Whoever stands at the end of the chain of waiting. */
+  /** The backend or prepared transaction at the end of the wait chain. */
   readonly holder:
     { readonly type: 'backend'; readonly pid: number } | { readonly type: 'prepared'; readonly gid: string };
-  /** Backends that wait for the same holder and are served before the replay. */
+  /** The backends that wait for the same holder and are ahead of the replay in the lock queue. */
   readonly between: readonly number[];
-  /** It wants a lock on a whole table. */
+  /** True if the replay waits for a table-level lock. */
   readonly isTableLock: boolean;
-  /** The table whose row it wants, where that can be told. */
+  /** The name of the table on which the replay waits, if it can be determined. */
   readonly table: string | undefined;
-  /** The same, where the replay's statement has told it. */
+  /** The table whose row the replay waits for, if it could be read from the text of the running statement. */
   readonly wanted: WantedTable | undefined;
 }
 
-/** How the statements begin that replay rows, with the table. */
+/** Matches the start of a statement that replays rows, and captures the quoted table name. */
 const REPLAYS_ROWS = String.raw`^(?:UPDATE|DELETE FROM|INSERT INTO|COPY) (?:ONLY )?((?:"[^"]*")+\.(?:"[^"]*")+) `;
 
 /**
- * Whom these backends wait for, if they do; 0 stands for a prepared transaction. Locks that are held for one step only,
- * such as the one to extend a table by a page, go by themselves: whoever holds one is in nobody's way. What all
- * backends do is looked at last: it costs the most. Of apply sessions ($2) that wait for a row also its table, by their
- * statement: each look at pg_locks goes through all room for locks that the server has.
+ * Returns the blockers of each backend in $1 that waits for a lock. PID 0 means a prepared transaction.
+ *
+ * - Momentary locks, such as the relation extension lock, are ignored, because they are released without intervention.
+ * - pg_stat_get_activity() is the most expensive part, so it is evaluated last.
+ * - If $2 is true, the backends are apply sessions, and the table of a row lock wait is taken from the statement's
+ *   text. That avoids pg_locks, which scans the server's whole lock table.
  */
 const BLOCKERS = `
 SELECT b.pid, b.blockers, a.wait_event = 'relation' AS of_table, t.quoted,
@@ -44,7 +46,7 @@ SELECT w.pid, pg_catalog.pg_blocking_pids(w.pid) AS blockers
 FROM (SELECT DISTINCT pid FROM pg_catalog.pg_locks WHERE NOT granted) w`;
 
 /**
- * The gids of the prepared transactions that backends wait for: what holds the lock has no process, but a transaction.
+ * Returns the gids of the prepared transactions that backends wait for. Their locks have no PID, so the join uses XIDs.
  */
 const PREPARED_HOLDERS = `
 WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks WHERE pid IS NULL OR NOT granted)
@@ -61,8 +63,9 @@ JOIN pg_catalog.pg_prepared_xacts p ON p.transaction = x.transactionid
 WHERE w.pid = ANY ($1::pg_catalog.int4[]) AND NOT w.granted`;
 
 /**
- * The same table where the statement does not tell: the backend has a place in the row's queue, or waits for the table
- * itself. One that waits for a unique key has neither, but has the table's indexes open for writing.
+ * Finds the table on which a backend waits, for statements that REPLAYS_ROWS does not match. The backend either has a
+ * tuple lock, or waits for a lock on the table itself. A backend that waits for a unique key does neither, but has the
+ * table's indexes open for writing.
  */
 const TABLES = `
 SELECT DISTINCT ON (pid) pid, coalesce(i.indrelid, relation)::pg_catalog.regclass::pg_catalog.text AS "table"
@@ -71,9 +74,9 @@ WHERE pid = ANY ($1::pg_catalog.int4[]) AND locktype IN ('tuple', 'relation')
 ORDER BY pid, locktype = 'tuple' DESC, granted, mode = 'RowExclusiveLock' DESC, i.indrelid IS NULL, relation < 16384`;
 
 /**
- * Looks up what these apply sessions wait for. One short question when none of them waits; otherwise one for each link
- * of the longest chain, in which every backend is asked about once, however many wait for it, and one where it ends at
- * a prepared transaction.
+ * Finds the blockers of these apply sessions. If no session waits, this costs one short query. Otherwise it costs one
+ * query for each link of the longest wait chain, and another if a chain ends at a prepared transaction. Each backend is
+ * looked up only once, however many others wait for it.
  */
 export async function findBlockers(client: ControlClient, pids: readonly number[]): Promise<Blocked[]> {
   const { blockers, wanted, ofTables } = await readWaits(client, pids);
@@ -90,9 +93,7 @@ export async function findBlockers(client: ControlClient, pids: readonly number[
   );
 }
 
-/**
- * Every backend that waits for a lock, and for whom, as pg_blocking_pids tells it; 0 stands for a prepared transaction.
- */
+/** Returns pg_blocking_pids() for every backend that waits for a lock. PID 0 means a prepared transaction. */
 export async function readAllWaits(client: ControlClient): Promise<Map<number, readonly number[]>> {
   const { rows } = await client.ask<{ pid: number; blockers: number[] }>({ name: 'pgmm_waits', text: ALL_WAITS });
   return new Map(rows.map(({ pid, blockers }) => [pid, blockers]));
@@ -103,7 +104,7 @@ const withoutPublic = (table: string): string => table.replace(/^public\./, '');
 
 interface Waits {
   readonly blockers: Map<number, readonly number[]>;
-  /** Of the roots whose statements tell. */
+  /** The table on which each apply session waits, if its statement's text names the table. */
   readonly wanted: Map<number, WantedTable>;
   /** The backends that wait for a table lock. */
   readonly ofTables: Set<number>;

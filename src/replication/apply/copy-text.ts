@@ -7,7 +7,7 @@ const TAB = 0x09;
 const NEWLINE = 0x0a;
 const RETURN = 0x0d;
 
-/** What COPY's text format escapes ("File Formats" of the COPY page). */
+/** Whether COPY's text format must escape this byte; see "File Formats" in PostgreSQL's manual page for COPY. */
 function needsEscape(byte: number): boolean {
   return byte === BACKSLASH || byte === TAB || byte === NEWLINE || byte === RETURN;
 }
@@ -19,7 +19,9 @@ const LETTER: Readonly<Record<number, number>> = {
   [BACKSLASH]: BACKSLASH,
 };
 
-/** Whether one of four bytes is a backslash, or no greater than a carriage return. */
+/**
+ * Whether any of the word's four bytes is a backslash or at most 0x0d, which covers tab, newline and carriage return.
+ */
 function mayNeedEscape(word: number): boolean {
   const unlike = word ^ 0x5c5c5c5c;
   return ((((word - 0x0e0e0e0e) & ~word) | ((unlike - 0x01010101) & ~unlike)) & 0x80808080) !== 0;
@@ -29,20 +31,20 @@ const FIRST_SIZE = 64 * 1024;
 const NOTHING: Buffer = Buffer.alloc(0);
 const NO_VIEW = viewOf(NOTHING);
 
-/** Gathers rows in COPY's text format. */
+/** Accumulates rows in COPY's text format. */
 export class CopyText {
-  /** Empty until there is something: most transactions have no use for it. */
+  /** The buffer is allocated on first use, because most transactions never need it. */
   #buffer = NOTHING;
   #view = NO_VIEW;
   #length = 0;
-  /** Of what was taken last: the next will be about as large. */
+  /** The size of the previous result of `take`, as an estimate for the next buffer. */
   #lastSize = 0;
 
   get length(): number {
     return this.#length;
   }
 
-  /** These columns of a row, straight from its record. `view` is of the same bytes. */
+  /** Appends the given columns of a row, reading them directly from its record. `view` must be a view of `bytes`. */
   rowAt(bytes: Buffer, view: DataView, { starts, ends }: TuplePlaces, columns: readonly number[]): void {
     for (let i = 0; i < columns.length; i++) {
       if (i > 0) this.#byte(TAB);
@@ -53,7 +55,7 @@ export class CopyText {
     this.#byte(NEWLINE);
   }
 
-  /** The bytes stay as they are. */
+  /** Returns the accumulated rows and starts a new buffer, so later rows do not overwrite the result. */
   take(): Buffer {
     const bytes = this.#buffer.subarray(0, this.#length);
     this.#lastSize = this.#length;
@@ -68,9 +70,12 @@ export class CopyText {
     this.#byte(0x4e);
   }
 
-  /** Four bytes at a time, as most values have nothing to escape. False where it takes `#value`. */
+  /**
+   * Copies a value four bytes at a time, as most values need no escaping. Returns false if `#value` must be used
+   * instead.
+   */
   #plainValue(source: DataView, start: number, end: number): boolean {
-    // The last word reaches beyond the value, here and there.
+    // The last word can extend up to three bytes past the value, in both the source and the destination.
     if (end + 3 > source.byteLength) return false;
     this.#room(end - start + 3);
     const view = this.#view;
@@ -86,7 +91,7 @@ export class CopyText {
   }
 
   #value(bytes: Buffer, start: number, end: number): void {
-    // Twice the length is what a value of nothing but escapes would take.
+    // In the worst case every byte is escaped, which doubles the length.
     this.#room((end - start) * 2);
     const buffer = this.#buffer;
     let length = this.#length;

@@ -7,10 +7,16 @@ export interface TableRecord {
   readonly record: Buffer;
 }
 
-/** Receives the OIDs of partitions whose deleted rows may have moved to `target`, though no INSERT followed at once. */
+/**
+ * Receives the OIDs of partitions whose deleted rows may have moved to `target`, although the INSERT did not directly
+ * follow the DELETE.
+ */
 type OnPossibleMove = (sources: readonly string[], target: TableStatements) => void;
 
-/** The partitions of one table that had a DELETE without an INSERT, and how many were reported for each target. */
+/**
+ * `sources` are the partitions of one table that had a DELETE without a matching INSERT. `reported` counts, for each
+ * target partition, how many of the sources were already passed to OnPossibleMove.
+ */
 interface Unpaired {
   readonly sources: Set<string>;
   readonly reported: Map<string, number>;
@@ -24,7 +30,7 @@ interface Unpaired {
 export class DelayedDeletes {
   readonly #write: (change: TableRecord) => void;
   readonly #onPossibleMove: OnPossibleMove;
-  /** Both by the OID of the topmost table. */
+  /** Both maps are keyed by the OID of the root of the partition tree. */
   readonly #delayed = new Map<string, TableRecord>();
   readonly #unpaired = new Map<string, Unpaired>();
   #previous: Buffer | undefined;
@@ -38,7 +44,10 @@ export class DelayedDeletes {
     return this.#delayed.size === 0;
   }
 
-  /** Writes or delays the change. If it ends a move, returns the DELETE instead, and the caller writes both. */
+  /**
+   * Writes or delays the change. For the INSERT of a move, returns the matching DELETE instead; the caller applies
+   * both.
+   */
   add(change: TableRecord): TableRecord | undefined {
     const { root, oid, beforeInsert, hasTriggers } = change.table.info;
     const previous = this.#previous;
@@ -54,7 +63,7 @@ export class DelayedDeletes {
     const follows = deleted !== undefined && (deleted.record === previous || beforeInsert === true);
     const isMove = type === Message.insert && follows && deleted.table.info.oid !== oid;
     if (deleted !== undefined && !isMove) this.#writeUnpaired(root, deleted);
-    // The DELETE of an apparent move can be the trigger's own.
+    // Report earlier DELETEs even if this looks like a move: the matched DELETE may come from a BEFORE INSERT trigger.
     if (type === Message.insert) this.beforeInsert(change.table);
     if (isMove) return deleted;
     if (type === Message.delete) this.#delayed.set(root, change);
@@ -62,7 +71,9 @@ export class DelayedDeletes {
     return undefined;
   }
 
-  /** Reports the moves that an INSERT into this table may end, once for each source. */
+  /**
+   * Reports the partitions from which a row that is inserted into `table` may have moved. Each is reported only once.
+   */
   beforeInsert(table: TableStatements): void {
     const { root, oid, beforeInsert, writers } = table.info;
     if (typeof root !== 'string' || (beforeInsert !== true && typeof writers?.ofCheck !== 'string')) return;
@@ -85,7 +96,7 @@ export class DelayedDeletes {
     this.#delayed.clear();
   }
 
-  /** No move spans two transactions of a group. */
+  /** Resets the state between the transactions of a group, because a move cannot span two transactions. */
   endTransaction(): void {
     this.flush();
     this.#unpaired.clear();

@@ -11,13 +11,13 @@ export function runsScript(statement: string): boolean {
 }
 
 /**
- * Which row changes of the origin its extension scripts made: those of tables that belong to an extension, between the
- * statement and the message that ends it. The statement makes them here as well. A table that is not here any more is
- * one that the script dropped again.
+ * Identifies the row changes that an extension's script made on the origin. Replay skips them, because the script runs
+ * on this node too. They are the changes to tables of an extension between the CREATE or ALTER EXTENSION statement and
+ * its end message. A table that does not exist here counts as well, because the script must have dropped it again.
  */
 export class ExtensionScripts {
   readonly #connection: ServerConnection;
-  /** While a script runs: its tables, by their number at the origin. */
+  /** Cached results of `writesTable`, by the origin's relation OID. Undefined while no script is running. */
   #found: Map<number, boolean> | undefined;
 
   constructor(connection: ServerConnection) {
@@ -32,14 +32,14 @@ export class ExtensionScripts {
     this.#found = new Map();
   }
 
-  /** Answers whether one was running. */
+  /** Marks the end of a script. Returns whether a script was running. */
   end(): boolean {
     const { running } = this;
     this.#found = undefined;
     return running;
   }
 
-  /** Whether the changes of this table are made by the script. Everything before must have been run. */
+  /** Whether this table's changes come from the script. All earlier statements of the replay must have completed. */
   async make({ id, schema, name }: Relation): Promise<boolean> {
     const known = this.#found?.get(id);
     if (known !== undefined) return known;

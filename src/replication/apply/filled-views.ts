@@ -2,9 +2,9 @@ import { literal } from '../../runtime/sql-text.ts';
 import type { StatementSink } from './pipeline.ts';
 
 /**
- * Materialized views whose rows a transaction brings. PostgreSQL writes into none of them but by their query, so within
- * the transaction they are tables, as others never see. Being tables, their new rows are in this node's WAL as well,
- * for those who read its history.
+ * Lets a replay write the rows of materialized views. PostgreSQL fills such a view only from its query, so the replay
+ * temporarily turns it into a table in pg_class, which no other transaction sees. The new rows can then also be decoded
+ * from this node's WAL, for nodes that catch up from it.
  */
 export class FilledViews {
   readonly #sink: StatementSink;
@@ -18,7 +18,7 @@ export class FilledViews {
     return this.#open.has(name);
   }
 
-  /** Before a row of it is written. `name` as SQL. */
+  /** Turns a view into a table. Call this before writing its rows. `name` is qualified and quoted. */
   open(name: string): void {
     if (this.#open.has(name)) return;
     this.#open.add(name);
@@ -27,7 +27,7 @@ export class FilledViews {
       WHERE oid = ${literal(name)}::pg_catalog.regclass AND relkind = 'm'`);
   }
 
-  /** Before anything that has to know them for what they are. */
+  /** Turns the tables back into materialized views. Call this before any statement that depends on their real kind. */
   close(): void {
     for (const name of this.#open) {
       this.#sink.once(`UPDATE pg_catalog.pg_class SET relkind = 'm', relhasrules = true, relispopulated = true,

@@ -7,17 +7,20 @@ import type { TableSink } from './role-batch.ts';
 import { sameValue, TableStatements } from './statements.ts';
 import { loadTableInfo } from './table-info.ts';
 
-/** One distinct key whose parent must exist. */
+/** One distinct foreign key value whose parent row must exist. */
 export interface ForeignKeyCheck {
   readonly table: TableStatements;
   readonly placed: PlacedForeignKey;
-  /** Of what is at the positions of the foreign key. */
+  /** The values of the columns at `placed.positions`. */
   readonly values: readonly (Buffer | null)[];
-  /** False until a row is known to have got this key. PostgreSQL neither checks nor locks the parent of an old key. */
+  /**
+   * True once a row is known to have been inserted with this value or changed to it. PostgreSQL neither checks nor
+   * locks the parent of an unchanged value.
+   */
   isNew: boolean;
 }
 
-/** Distinct keys that are remembered before they are checked on the way. */
+/** The number of distinct keys that may accumulate before they are checked in the middle of the replay. */
 const MANY = 10_000;
 
 /** Whether an update gave the foreign key another value: `unknown` where the old row was not sent. */
@@ -30,7 +33,7 @@ function changed(table: TableStatements, { foreignKey, positions }: PlacedForeig
   for (const i of positions) {
     if (i < 0) throw new PgError('42703', `a column of foreign key "${foreignKey.name}" was not sent`);
     const column = table.relation.columns[i];
-    // Not sent: a TOASTed value that stayed. Part of the key, and no old key sent: it stayed as well.
+    // The column is unchanged if it was omitted (a TOASTed value), or if it is a key column and no old key was sent.
     if (row[i] === undefined || (old === undefined && column.key)) continue;
     if (old === undefined || (change.oldIsKey && !column.key)) answer = 'unknown';
     else if (!sameValue(old[i], row[i])) return 'yes';
@@ -38,7 +41,10 @@ function changed(table: TableStatements, { foreignKey, positions }: PlacedForeig
   return answer;
 }
 
-/** Undefined for a key that needs no parent. MATCH FULL's mixture of NULL and values was refused at the origin. */
+/**
+ * Returns the row's foreign key values, or undefined if one is NULL, so that no parent is needed. Under MATCH FULL, the
+ * origin has already rejected a mixture of NULL and other values.
+ */
 function keyOf(placed: PlacedForeignKey, { row, old }: RowChange): (Buffer | null)[] | undefined {
   const { foreignKey, positions, isKey } = placed;
   const values: (Buffer | null)[] = [];
@@ -54,30 +60,32 @@ function keyOf(placed: PlacedForeignKey, { row, old }: RowChange): (Buffer | nul
 }
 
 /**
- * Replay fires no triggers, so the child side of foreign keys is checked here: after all rows and before PREPARE, once
- * for each distinct key that was written. The lock matters as much as the answer: the replay holds FOR KEY SHARE on the
- * parent, as the child's own transaction does where it ran.
+ * Collects the foreign key values that a replay must check, because replay does not fire PostgreSQL's own triggers.
+ * Each distinct value is checked once, after all rows and before PREPARE. The check also locks the parent FOR KEY
+ * SHARE, as the transaction did on its origin. This lock detects a concurrent DELETE of the parent on another node:
  *
- * - A parent that another node's transaction has deleted here and prepared makes the check wait, which is then seen as
- *   a conflict. One whose deletion is committed is missing: 23503.
- * - Where that deletion is replayed and the child's transaction ran, the latter's trigger has locked the parent, so the
- *   DELETE waits: seen as a conflict too.
- * - A child that is committed anywhere was prepared on every member, so its lock was held everywhere. A deletion that
- *   started after that saw the child, in the trigger at its origin. So the parent's side needs no check on replay.
- * - For the same reason a parent that the origin has checked is missing only where the transaction has lost already, or
- *   nodes differ. So a missing parent is let pass wherever the origin may not have checked it.
+ * - If the DELETE is prepared on this node, the check waits, and the wait is handled as a conflict. If the DELETE is
+ *   committed, the check fails with 23503.
+ * - On the child's origin, the trigger has locked the parent. The replay of the DELETE waits there, which is also
+ *   handled as a conflict.
+ * - A committed child was prepared on every member, so its lock was held everywhere. A later DELETE sees the child in
+ *   the trigger on its own origin. The replay of a DELETE therefore needs no check.
+ * - It follows that a parent which the origin has checked can be missing only if the transaction has already lost a
+ *   conflict, or if the nodes have diverged. So it is safe to tolerate a missing parent whenever the origin may have
+ *   skipped the check.
  */
 export class ForeignKeyChecks {
   #checks = new Map<string, ForeignKeyCheck>();
-  /** Their keys, as far as the origin has checked them too. */
+  /** The keys of the entries in `#checks` that the origin is known to have checked too. */
   #confirmed = new Set<string>();
-  /** Keys whose parents were not there at the last check. */
+  /** The number of keys whose parents were missing at the last check. */
   #left = 0;
   /** The probes that have not been sent. */
   readonly #probes = new Map<PlacedForeignKey, Probe[]>();
 
   /**
-   * Twice as many as were left over: where children come before their parents, each row would have all checked again.
+   * Whether enough keys have accumulated for an intermediate check. The threshold grows with the keys left from the
+   * last check. Otherwise, when children precede their parents, every new row would cause all keys to be checked again.
    */
   get areMany(): boolean {
     return this.#checks.size > MANY + 2 * this.#left;
@@ -88,8 +96,8 @@ export class ForeignKeyChecks {
   }
 
   /**
-   * A schema statement has run, which may have dropped or renamed what these are about. `newId`: for the statements of
-   * a table that is looked up.
+   * Reloads the tables and constraints of the pending checks, which a schema statement may have dropped or renamed.
+   * `newId` supplies the ID of each new TableStatements.
    */
   async lookAgain(connection: ServerConnection, newId: () => string): Promise<void> {
     const now = new Map<string, Pick<ForeignKeyCheck, 'table' | 'placed'> | undefined>();
@@ -102,24 +110,24 @@ export class ForeignKeyChecks {
     }
   }
 
-  /** Forgets all but these. */
+  /** Discards all pending checks except `checks`. */
   keepOnly(checks: readonly ForeignKeyCheck[]): void {
     const kept = new Set(checks);
     this.#checks = new Map([...this.#checks].filter(([, check]) => kept.has(check)));
     this.#left = this.#checks.size;
   }
 
-  /** The rows of these tables are gone, and need no parents. */
+  /** Discards the checks of truncated tables, whose rows no longer need parents. */
   emptied(tables: readonly string[]): void {
     for (const [key, { table }] of this.#checks) if (tables.includes(table.name)) this.#checks.delete(key);
   }
 
-  /** The origin has checked what is remembered so far. */
+  /** Records that the origin has checked all keys collected so far. */
   confirm(): void {
     this.#confirmed = new Set(this.#checks.keys());
   }
 
-  /** The origin has not checked what came since. */
+  /** Discards the keys collected since the last `confirm`, because the origin did not check them. */
   drop(): void {
     for (const key of this.#checks.keys()) if (!this.#confirmed.has(key)) this.#checks.delete(key);
   }
@@ -128,7 +136,7 @@ export class ForeignKeyChecks {
     return this.#checks.values();
   }
 
-  /** Remembers what a row change has to have checked. `probe` must follow before the change is sent. */
+  /** Collects the keys that must be checked for a row change. Call `probe` before the change is sent. */
   add(table: TableStatements, change: RowChange): void {
     if (change.row === undefined) return;
     const before = change.old ?? change.row;
@@ -145,7 +153,7 @@ export class ForeignKeyChecks {
     }
   }
 
-  /** Sends the probes for the table's changes so far. */
+  /** Sends the table's pending probes, which determine whether its UPDATEs change a foreign key. */
   probe(table: TableStatements, sink: TableSink): void {
     for (const placed of table.foreignKeys) {
       const probes = this.#probes.get(placed);
@@ -156,7 +164,7 @@ export class ForeignKeyChecks {
 
   #remember(check: ForeignKeyCheck): ForeignKeyCheck {
     const { table, placed, values } = check;
-    // Lengths keep keys apart whose values hold the separator.
+    // The length prefix keeps the map key unambiguous if a value contains the separator.
     const parts = values.map((value) => (value === null ? 'null' : `${value.length}:${value.toString('latin1')}`));
     const key = `${table.name} ${placed.foreignKey.name} ${parts.join(',')}`;
     const known = this.#checks.get(key) ?? check;
@@ -172,8 +180,8 @@ const SKIPS_CHECKS = `SELECT FROM pg_catalog.pg_proc p
     AND pg_catalog.has_parameter_privilege(p.proowner, 'session_replication_role', 'SET') LIMIT 1`;
 
 /**
- * Whether some function can switch the checks off and on again, which the origin's session neither sees nor reports.
- * Only those count whose owner may do so.
+ * Whether any function may set session_replication_role, and so disable foreign key checks temporarily. The origin's
+ * proxy can neither see nor report that. A function counts only if its owner may set the parameter.
  */
 export async function functionsMaySkipChecks(connection: ServerConnection): Promise<boolean> {
   return (await connection.query(SKIPS_CHECKS)).length > 0;
@@ -182,7 +190,7 @@ export async function functionsMaySkipChecks(connection: ServerConnection): Prom
 const TABLE_OF = `SELECT n.nspname, c.relname FROM pg_catalog.pg_constraint k
   JOIN pg_catalog.pg_class c ON c.oid = k.conrelid JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE k.oid = `;
 
-/** Undefined where the foreign key is gone, and nothing is left to be checked. */
+/** Reloads a foreign key and its table by the constraint's OID. Returns undefined if the constraint was dropped. */
 async function findAgain(
   connection: ServerConnection,
   table: TableStatements,
@@ -199,7 +207,7 @@ async function findAgain(
   return { table: new TableStatements(relation, info, newId()), placed: placeForeignKey(relation, info, foreignKey) };
 }
 
-/** As PostgreSQL's own trigger words it (ri_triggers.c, ri_ReportViolation). */
+/** Builds the same error as PostgreSQL's own trigger (ri_ReportViolation in ri_triggers.c). */
 export function foreignKeyViolation({ table, placed: { foreignKey, hasGenerated }, values }: ForeignKeyCheck): PgError {
   const { schema, name } = table.relation;
   const key = `(${foreignKey.columns.join(', ')})=(${values.map((value) => value?.toString('utf8')).join(', ')})`;

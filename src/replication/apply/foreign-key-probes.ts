@@ -7,13 +7,14 @@ import type { TableStatements } from './statements.ts';
 import { needsOwner } from './table-access.ts';
 
 /**
- * Logical decoding does not say whether an UPDATE has changed a foreign key, so a probe reads the row before the replay
- * changes it. Any earlier moment of the transaction will do, because each new value since then has its own check.
+ * A query that determines whether an UPDATE changes a foreign key, which logical decoding does not show. It reads the
+ * row before the replay updates it. The read may happen at any earlier point in the transaction, because every value
+ * that is written in between gets its own check.
  */
 export interface Probe {
   /** The row's key, and then the values of the foreign key. */
   readonly values: readonly (Buffer | null)[];
-  /** The answer sets `isNew` unless the row has these values. */
+  /** The probe sets `isNew` unless the stored row already has these values. */
   readonly check: { isNew: boolean };
 }
 

@@ -7,14 +7,14 @@ import { readRowChange } from '../pgoutput/tuples.ts';
 
 /** Milliseconds after its last conflict for which a table counts as hot. */
 const HOT_FOR = 10_000;
-/** Bytes of changes that are looked through at the most. */
+/** Transactions with more bytes of changes than this are not scanned for keys. */
 const LARGEST = 64 * 1024;
 
 /** A table on which a replay was found waiting. */
 export interface WantedTable {
-  /** As `tableName` writes it. */
+  /** The qualified and quoted name, as `tableName` returns it. */
   readonly quoted: string;
-  /** As PostgreSQL does, for messages. */
+  /** The name as PostgreSQL displays it, for use in messages. */
   readonly shown: string;
 }
 
@@ -31,18 +31,20 @@ interface HotTable {
 
 interface Changes {
   readonly origin: NodeId | undefined;
-  /** By database, table and key. */
+  /** The changed rows of hot tables. The map key consists of the database, the table and the row's key. */
   readonly rows: ReadonlyMap<string, HotTable>;
 }
 
 /**
- * Tells from their changes that two undecided transactions of different nodes update or delete one row, so that only
- * one of them can commit. To let the replay wait and ask PostgreSQL for whom takes milliseconds on every node, and a
- * loser that is known early need not be sent or replayed at all. Only tables that have had a conflict lately are looked
- * at; what is missed here is found that other way (replay-watch.ts). Times are monotonic milliseconds.
+ * Detects conflicts early by comparing keys. If two undecided transactions of different nodes update or delete the same
+ * row, only one can commit. Finding that through a lock wait takes milliseconds on every node, whereas a loser that is
+ * known early need not be sent or replayed at all.
+ *
+ * Only _hot_ tables are examined, those with a recent conflict. replay-watch.ts finds all other conflicts. Times are
+ * monotonic milliseconds.
  */
 export class HotRows {
-  /** By database and quoted name. */
+  /** The hot tables, by database and quoted name. */
   readonly #tables = new Map<string, HotTable>();
   readonly #transactions = new Map<Gid, Changes>();
 
@@ -50,7 +52,10 @@ export class HotRows {
     this.#tables.set(`${database}\0${quoted}`, { shown, until: now + HOT_FOR });
   }
 
-  /** A transaction has its rows here, or is about to take them. Throws where its changes are damaged. */
+  /**
+   * Registers a transaction that holds its row locks on this node or is about to take them. Returns the transactions
+   * that it conflicts with. Throws if its changes are damaged.
+   */
   add(gid: Gid, database: string, data: Uint8Array, now: number): readonly Clash[] {
     for (const [name, { until }] of this.#tables) if (until <= now) this.#tables.delete(name);
     if (this.#tables.size === 0 || data.length > LARGEST) return [];
@@ -68,7 +73,7 @@ export class HotRows {
     return clashes;
   }
 
-  /** It is decided or given up. */
+  /** Unregisters a transaction that was decided or aborted. */
   remove(gid: Gid): void {
     this.#transactions.delete(gid);
   }
@@ -82,7 +87,7 @@ export class HotRows {
         const name = `${database}\0${tableName(relation)}`;
         const table = this.#tables.get(name);
         const key = relation.columns.flatMap((column, i) => (column.key ? [i] : []));
-        // Without a key, rows that are equal need not be the same.
+        // Skip keyless tables: two changes with equal values may refer to different rows.
         if (table === undefined || relation.identity === 'f' || key.length === 0) relations.delete(relation.id);
         else relations.set(relation.id, { name, table, key });
       } else if (record[0] === Message.update || record[0] === Message.delete) {

@@ -8,21 +8,26 @@ const SET_VALUES = { key: IDENTITY_VALUES, sql: `SELECT pg_catalog.set_config('$
 /** The tables in which one transaction can set identity columns; see catalog/sql/identity-columns.ts. */
 export class IdentityColumns {
   readonly #asProxy: StatementSink;
-  /** By OID, because a table's code could rename it. */
+  /**
+   * The tables that have the temporary trigger. They are tracked by OID, because a user's function could rename a
+   * table.
+   */
   readonly #open = new Set<string>();
 
   constructor(asProxy: StatementSink) {
     this.#asProxy = asProxy;
   }
 
-  /** Must precede the choice of a sink for a statement that has `identity`. */
+  /**
+   * Adds the trigger that sets identity columns. Call this before getting the sink for a statement that has `identity`.
+   */
   open({ info: { oid } }: TableStatements): void {
     if (this.#open.has(oid)) return;
     this.#open.add(oid);
     this.#asProxy.once('SELECT multimaster.open_identity($1)', [Buffer.from(oid)]);
   }
 
-  /** Must precede a schema statement, TRUNCATE and PREPARE. */
+  /** Removes the triggers that `open` added. Call this before a schema statement, TRUNCATE or PREPARE. */
   close(): void {
     if (this.#open.size > 0) this.#asProxy.once('SELECT multimaster.close_identity()');
     this.#open.clear();

@@ -63,7 +63,7 @@ export class LockQueries {
     return findUsers(this.#client, locks, sessionOf);
   }
 
-  /** Covers the decoders of all databases. */
+  /** Returns the blockers of the decoders of all databases, not only of this database. */
   decoderBlockers(): Promise<DecoderBlocker[]> {
     return readDecoderBlockers(this.#client);
   }

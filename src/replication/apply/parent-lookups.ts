@@ -51,7 +51,7 @@ export class ParentLookups {
     }
   }
 
-  /** Waits for the answers of probes, if there are any. */
+  /** Returns the keys that rows were inserted with or changed to. Waits for the results of probes if necessary. */
   async #newKeys(): Promise<ForeignKeyCheck[]> {
     const checks = [...this.#checks];
     if (checks.some(({ isNew }) => !isNew)) await this.#settle();

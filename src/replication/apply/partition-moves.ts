@@ -5,7 +5,7 @@ import type { ReplayRole } from './role.ts';
 import { TableStatements, type TableCache } from './statements.ts';
 import { loadTableInfo, type ColumnInfo } from './table-info.ts';
 
-/** The UPDATE that has the effect of both changes. Its columns are in the order of the deleted row's partition. */
+/** Combines the DELETE and INSERT of a moved row into one UPDATE, with the column order of the source partition. */
 export function asUpdate(deleted: TableRecord, inserted: TableRecord): RowChange {
   const { row = [] } = readRowChange(inserted.record);
   const values = new Map(inserted.table.relation.columns.map(({ name }, i) => [name, row[i]]));
@@ -14,15 +14,18 @@ export function asUpdate(deleted: TableRecord, inserted: TableRecord): RowChange
 }
 
 /**
- * Decides how one transaction moves rows between partitions. A concurrent statement skips a row that was deleted, but
- * fails with 40001 at one that an UPDATE of a partitioned table has moved. Where replay cannot use such an UPDATE, it
- * locks the partition, so that other writers take their snapshots after the commit.
+ * Decides how a replay moves rows between partitions. A concurrent statement silently skips a deleted row, but fails
+ * with 40001 on a row that an UPDATE has moved. To preserve that error, a move is replayed as an UPDATE of the
+ * partitioned table. If that is impossible, the replay locks the source partition, so that other writers take their
+ * snapshots after the commit.
  */
 export class PartitionMoves {
   readonly #role: ReplayRole;
   readonly #cache: TableCache;
   readonly #settle: () => Promise<void>;
-  /** By source and target. They depend on roles, so they are not kept for the next transaction. */
+  /**
+   * The table to update for each source and target. The choice depends on roles, so it is cached for one transaction.
+   */
   readonly #routes = new Map<string, TableStatements | undefined>();
   readonly #counts = new Map<TableStatements, number>();
   readonly #locked = new Set<TableStatements>();
@@ -49,7 +52,9 @@ export class PartitionMoves {
     return undefined;
   }
 
-  /** Locks the partitions with these OIDs, if other writes can separate the two halves of a move to `target`. */
+  /**
+   * Locks the partitions with these OIDs, if other writes can come between the DELETE and INSERT of a move to `target`.
+   */
   lockSources(sources: readonly string[], { info }: TableStatements): void {
     const values = `'{${sources.join(',')}}', ${info.oid}, ${typeof info.writers?.ofCheck === 'string'}`;
     this.#role.asProxy.once(`SELECT multimaster.lock_move_sources(${values})`);
@@ -68,7 +73,7 @@ export class PartitionMoves {
     return route;
   }
 
-  /** Describes a partition under the name of a table above it. */
+  /** Returns statements that change the partition `source` through its ancestor `schema`.`name`. */
   async #through(source: TableStatements, schema: string, name: string): Promise<TableStatements> {
     const { catalog } = this.#role;
     const { oid } = source.info;
@@ -80,9 +85,10 @@ export class PartitionMoves {
       columns.set(column.name, {
         ...column,
         identityAlways: above.columns.get(column.name)?.identityAlways === true,
-        // A move locks the row FOR UPDATE in any case.
+        // Unique columns need no special treatment, because a move locks the row FOR UPDATE in any case.
         unique: false,
-        // The operator of enums does not accept a domain.
+        // Partition keys are used in lookups too, except domains: the equality operator of enums does not accept a
+        // domain.
         indexed: column.indexed || (operators.has(column.name) && column.bare === null),
         equals: column.equals ?? operators.get(column.name) ?? null,
       });

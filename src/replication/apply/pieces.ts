@@ -7,29 +7,29 @@ export interface RemoteSource {
   read(offset: number, limit: number): Promise<{ bytes: Uint8Array; last: boolean }>;
 }
 
-/** Where a transaction's records come from; `read` may be called again from the start. */
+/** The source of a transaction's records. Each attempt may read it again from the start. */
 export type RecordSource = {
-  /** Of a group: its transactions, as this node's own WAL has to name them. */
+  /** The gids of a group's transactions, which the replay must record in this node's WAL. */
   readonly members?: readonly Gid[] | undefined;
-  /** The log has committed it: there is no vote to give. */
+  /** True if the decision log has already committed the transaction, so this node does not vote on it. */
   readonly isDecided?: boolean;
-  /** And all that comes before it there is committed here. */
+  /** True if the transaction is decided, and all earlier log entries are committed on this node. */
   readonly isNext?: boolean;
 } & ({ readonly type: 'inline'; readonly data: Uint8Array } | RemoteSource);
 
-/** Catch-up commits a transaction without changes in place of one whose database is gone. */
+/** Whether this is the empty transaction that catch-up commits in place of a transaction in a dropped database. */
 export const isPassedOver = (source: RecordSource): boolean => source.type === 'inline' && source.data.length === 0;
 
-/** Bytes. Large pieces cost both proxies less; over a slow link one could take longer than a vote may. */
+/** Piece sizes in bytes. Large pieces cost both proxies less, but could exceed the vote timeout on a slow link. */
 const PIECE = 256 * 1024;
 const LARGE_PIECE = 1024 * 1024;
-/** Milliseconds within which a piece has come where the next may be a large one. */
+/** If a piece arrives within this many milliseconds, the next request asks for a large piece. */
 const QUICK = 100;
 
 export const bufferOf = ({ buffer, byteOffset, byteLength }: Uint8Array): Buffer =>
   Buffer.from(buffer, byteOffset, byteLength);
 
-/** While one piece is being replayed the next is on its way. */
+/** Yields the pieces of a large transaction. The next piece is prefetched while the caller replays the current one. */
 export async function* pieces(source: RemoteSource, start = 0): AsyncIterable<Buffer> {
   let limit = PIECE;
   const read = async (offset: number): ReturnType<typeof source.read> => {
@@ -45,20 +45,17 @@ export async function* pieces(source: RemoteSource, start = 0): AsyncIterable<Bu
       offset += bytes.length;
       isLast = last;
       if (!last) next = read(offset);
-      // It may fail while nobody waits for it: whoever does is told then.
+      // Avoid an unhandled rejection. An error of the prefetch is thrown when the next iteration awaits it.
       next.catch(() => undefined);
       yield bufferOf(bytes);
     }
   } finally {
-    // The source has one reader at a time.
+    // Wait for the prefetch to finish, because the source allows only one read at a time.
     await next.catch(() => undefined);
   }
 }
 
-/**
- * The node that has the changes says in words why it can't give them: to the client it is trouble of input and output,
- * as it is there.
- */
+/** A peer that cannot supply the changes sends only an error text. Report it as io_error, as that peer itself would. */
 function unreadable(error: Error): never {
   throw error instanceof PgError ? error : new PgError('58030', error.message);
 }

@@ -5,7 +5,7 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import { FrontendWriter } from '../../wire/frontend.ts';
 import type { Statement } from './statements.ts';
 
-/** Called with the number of rows that the statement touched, or found. */
+/** Called with the number of rows that the statement changed or returned. */
 export type RowCheck = (rows: number) => void;
 
 /** Called with the first value that the statement returned. */
@@ -16,25 +16,30 @@ interface ValueCheck {
 /** The methods of a pipeline that add statements. */
 export type StatementSink = Pick<StatementPipeline, 'prepared' | 'once'>;
 
-/** Bytes after which what was written is sent, so that the server works while more is being written. */
+/** The buffer is sent when it reaches this many bytes, so that the server can work while more statements are added. */
 const CHUNK = 128 * 1024;
-/** Requests that may be unanswered. */
+/** The maximum number of requests in flight. */
 const MAX_REQUESTS = 3;
 
 /**
- * Statements on their way to one server: gathered into as few writes as possible, each statement prepared once per
- * session. The first error stops everything that was sent with it; `settle` reports it.
+ * Pipelines statements on one connection, in as few socket writes as possible. Each statement is prepared once per
+ * session. An error skips the rest of its request, and `settle` returns the first error.
  */
 export class StatementPipeline {
   readonly #connection: ServerConnection;
   readonly #writer = new FrontendWriter(64 * 1024);
   readonly #limit: number;
-  /** Names of prepared statements by their text, least recently used first. */
+  /** The names of the prepared statements by `Statement.key`, least recently used first. */
   readonly #prepared = new Map<string, string>();
   #nextName = 0;
-  /** Statements whose Parse may not have been carried out, as an error came first. */
+  /**
+   * The keys of the statements prepared since the last `settle`. After an error, the server may have skipped their
+   * Parse.
+   */
   #unconfirmed: string[] = [];
-  /** The names that `nameOf` has promised, and those of them that have left the cache. */
+  /**
+   * The names returned by `nameOf`, which must stay valid until `value`. If evicted earlier, they wait in `#evicted`.
+   */
   readonly #named = new Set<string>();
   readonly #evicted: string[] = [];
   #checks: (RowCheck | ValueCheck | undefined)[] = [];
@@ -52,7 +57,7 @@ export class StatementPipeline {
     return this.#error;
   }
 
-  /** Bytes that are written and not sent. */
+  /** The number of buffered bytes that have not been sent. */
   get length(): number {
     return this.#writer.length;
   }
@@ -62,14 +67,16 @@ export class StatementPipeline {
     return this.#outstanding >= MAX_REQUESTS;
   }
 
-  /** Adds a statement under a name, which its key stands for. */
+  /** Adds a statement, which is prepared on first use and cached under its key. */
   prepared(statement: Statement, check?: RowCheck): void {
     const { key } = statement;
     this.#writer.bind(this.#known(key) ?? this.#prepare(key, statement.sql), statement.parameters).execute();
     this.#add(check);
   }
 
-  /** The same for a statement that returns one value, and may run those of `nameOf`. */
+  /**
+   * Like `prepared`, for a statement that returns one value. It may EXECUTE the statements that `nameOf` has prepared.
+   */
   value(statement: Statement, onValue: (value: string) => void): void {
     this.#writer
       .bind(
@@ -112,7 +119,7 @@ export class StatementPipeline {
     return name;
   }
 
-  /** Adds a statement that is not worth a name. */
+  /** Adds an unnamed statement, which is not cached. */
   once(sql: string, parameters: readonly (Buffer | null)[] = [], check?: RowCheck): void {
     this.#writer.run(sql, parameters);
     this.#add(check);
@@ -123,7 +130,7 @@ export class StatementPipeline {
     if (this.#writer.length >= CHUNK) this.send();
   }
 
-  /** COPY FROM STDIN with data that is here already. */
+  /** Sends COPY FROM STDIN together with all of its data. */
   copy(sql: string, data: Buffer): void {
     this.send();
     this.#checks.push(undefined);
@@ -131,7 +138,7 @@ export class StatementPipeline {
     this.#request();
   }
 
-  /** Sends what was gathered, with a Sync. */
+  /** Sends the buffered statements, followed by Sync. */
   send(): void {
     if (this.#writer.length === 0) return;
     this.#writer.sync();
@@ -160,24 +167,24 @@ export class StatementPipeline {
     });
   }
 
-  /** Waits until more may be added. */
+  /** Waits until the pipeline is no longer full. */
   async room(): Promise<void> {
     while (this.full) await this.#oneAnswer();
   }
 
-  /** Sends the rest and waits for every answer. The first error, if there was one; it's forgotten then. */
+  /** Sends the buffered statements and waits for all results. Returns the first error, if any, and clears it. */
   async settle(): Promise<PgError | undefined> {
     this.send();
     while (this.#outstanding > 0) await this.#oneAnswer();
     const error = this.#error;
     this.#error = undefined;
-    // A Parse that came after the error was skipped: none of this batch's names can be relied on.
+    // The server skips every Parse after an error, so any of the newly prepared statements may not exist.
     if (error !== undefined) for (const key of this.#unconfirmed) this.#drop(key);
     this.#unconfirmed = [];
     return error;
   }
 
-  /** Closing a statement that isn't there is no error ("Close"). */
+  /** Removes a statement from the cache. The protocol allows a Close message for a statement that does not exist. */
   #drop(key: string): void {
     const name = this.#prepared.get(key);
     if (name !== undefined) this.#writer.closeStatement(name);
@@ -193,14 +200,14 @@ export class StatementPipeline {
     });
   }
 
-  /** Forgets prepared statements: the tables they name have changed. */
+  /** Closes all prepared statements. Call this when table definitions have changed. */
   forget(): void {
     for (const name of this.#prepared.values()) this.#writer.closeStatement(name);
     this.#prepared.clear();
   }
 }
 
-/** Tags end in the number of rows and a zero byte: "UPDATE 0", "SELECT 12". */
+/** Returns the row count of a command tag such as "UPDATE 0" or "SELECT 12". The tag ends with a zero byte. */
 function rowsOfTag(bytes: Buffer, end: number): number {
   return Number(bytes.toString('latin1', bytes.lastIndexOf(0x20, end - 2) + 1, end - 1));
 }

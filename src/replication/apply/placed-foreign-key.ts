@@ -3,18 +3,18 @@ import type { Relation } from '../pgoutput/messages.ts';
 import type { ForeignKey, TableInfo } from './table-info.ts';
 
 /**
- * A foreign key with the places, in the rows that arrive, of what its values are made of: its columns, and instead of a
- * generated one, which is not sent, the columns that it is computed from.
+ * A foreign key together with the positions of its columns in the decoded rows. A generated column is not sent, so the
+ * positions of the columns that it is computed from are listed instead.
  */
 export interface PlacedForeignKey {
   readonly foreignKey: ForeignKey;
   readonly positions: readonly number[];
-  /** Whether NULL at the position of the same place means that no parent is needed. */
+  /**
+   * For each of `positions`, whether it is a column of the foreign key itself. NULL in such a column needs no parent.
+   */
   readonly isKey: readonly boolean[];
   readonly hasGenerated: boolean;
-  /**
-   * The values of the foreign key's columns as SQL with their types, from the placeholders of what is at `positions`.
-   */
+  /** Returns a typed SQL expression for each column of the foreign key, given a placeholder for each of `positions`. */
   readonly key: (placeholders: readonly string[]) => readonly string[];
 }
 
@@ -26,7 +26,7 @@ export function placeForeignKey(relation: Relation, info: TableInfo, foreignKey:
     const value = (name: string) => `${placeholders[names.indexOf(name)]}::${typeOf(name)}`;
     return foreignKey.columns.map((name) => {
       const computed = info.columns.get(name)?.computed;
-      // The parent's owner must not run the constraints of the child's domain.
+      // Cast to the base type, because the parent's owner must not run the constraints of the child's domain.
       const bare = info.columns.get(name)?.bare ?? typeOf(name);
       if (computed === undefined || computed === null) return `${placeholders[names.indexOf(name)]}::${bare}`;
       const row = computed.from.map((input) => `${value(input)} AS ${quote(input)}`).join(', ');
@@ -42,7 +42,10 @@ export function placeForeignKey(relation: Relation, info: TableInfo, foreignKey:
   };
 }
 
-/** For a statement that the owner must parse, because it contains the expression of a generated column. */
+/**
+ * Returns a value as an inline SQL expression. A statement that contains the expression of a generated column must be
+ * parsed by the table's owner, and therefore cannot have parameters.
+ */
 export const constant = (value: Buffer | null): string => {
   if (value === null) return 'NULL';
   const bytes = `pg_catalog.decode('${value.toString('hex')}', 'hex')`;
@@ -50,12 +53,14 @@ export const constant = (value: Buffer | null): string => {
     THEN pg_catalog.convert_from(${bytes}, pg_catalog.getdatabaseencoding()) ELSE multimaster.from_utf8(${bytes}) END)`;
 };
 
-/** Finds the parent and locks it, as ri_triggers.c does; `placeholders` are those of what is at `positions`. */
+/**
+ * Returns a query that finds and locks the parent row, as ri_triggers.c does. `placeholders` match `placed.positions`.
+ */
 export function parentSql(placed: PlacedForeignKey, placeholders: readonly string[]): string {
   const values = placed.key(placeholders);
   const parent = lockParentSql(placed.foreignKey, values);
   if (!placed.hasGenerated) return parent;
-  // Only the server knows what it computes: a NULL needs no parent.
+  // A NULL needs no parent. Only the server can compute a generated value, so the query must test for NULL.
   return `SELECT WHERE ${values.map((value) => `${value} IS NULL`).join(' OR ')} OR EXISTS (${parent})`;
 }
 

@@ -1,6 +1,4 @@
-/**
- * Statements that change how the replay's next ones are planned. What the session begins with is in apply-session.ts.
- */
+/** Statements that change planner settings during a replay. The defaults are APPLY_SETTINGS in apply-session.ts. */
 
 function enable(methods: Readonly<Record<string, boolean>>): string {
   const settings = Object.entries(methods).map(
@@ -9,14 +7,18 @@ function enable(methods: Readonly<Record<string, boolean>>): string {
   return `SELECT ${settings.join(', ')}`;
 }
 
-/** Planned each time: a plan from when the table had a few rows compares every row with every value. */
+/**
+ * Multi-row statements are replanned each time. A plan cached for a small table would compare each row with each value.
+ */
 export const MANY_VALUES = 'SET LOCAL plan_cache_mode = force_custom_plan';
 export const FEW_VALUES = 'SET LOCAL plan_cache_mode = force_generic_plan';
 
-/** Without nested loops, which the planner takes where statistics call a full table empty. */
+/** Forces hash joins. The planner would choose nested loops if stale statistics show a full table as empty. */
 export const IN_ANY_ORDER = enable({ hashjoin: true, nestloop: false });
 export const IN_ORDER = enable({ hashjoin: false, nestloop: true });
 
-/** What checks the data of a whole table, as a new foreign key does, is planned like anywhere else. */
+/**
+ * Restores normal planning for schema statements, which may scan whole tables, for example to validate a foreign key.
+ */
 export const PLAN_FREELY = enable({ seqscan: true, hashjoin: true, mergejoin: true });
 export const PLAN_BY_KEY = enable({ seqscan: false, hashjoin: false, mergejoin: false });

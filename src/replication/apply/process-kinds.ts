@@ -2,15 +2,19 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import { APPLICATION_NAME } from '../commit/origins.ts';
 
 /**
- * What a process is, unless it serves a session of this proxy: one of the proxy's own connections, `pgmm verify`, the
- * reader of a logical copy, a direct session, or a process of the server, such as autovacuum or a walsender.
+ * The kind of a PostgreSQL process that serves no client of this proxy: one of the proxy's own connections, `pgmm
+ * verify`, the reader of a logical copy, a session that bypasses the proxy, or a server process such as autovacuum or a
+ * walsender.
  */
 export type ProcessKind = 'proxy' | 'verify' | 'copy' | 'direct' | 'server';
 
-/** The sessions that read a logical copy. A replay terminates them instead of waiting, and the copy begins again. */
+/**
+ * The application_name of the sessions that read a logical copy. A replay terminates them instead of waiting for their
+ * locks, and the copy restarts.
+ */
 export const COPY_READER = 'pgmm_copy';
 
-/** The ProcessKind of row `a` of pg_stat_activity. */
+/** An SQL expression for the ProcessKind of the pg_stat_activity row with alias `a`. */
 export const PROCESS_KIND = `CASE
   WHEN a.application_name = '${APPLICATION_NAME} verify' THEN 'verify'
   WHEN a.application_name = '${COPY_READER}' THEN 'copy'

@@ -1,19 +1,20 @@
 import { isLarge, LargeMessage } from '../../wire/large-message.ts';
 
 /**
- * Deals with as many whole records from `at` on as it can without an object for each. Answers where the next one
- * begins.
+ * A fast path that consumes complete records from offset `at` without allocating an object for each. Returns the offset
+ * of the first record that it did not consume.
  */
 export type TakeRun = (bytes: Buffer, at: number) => number;
 
-/** Cuts a stream of records `[u32 length][bytes]`, which arrives in pieces, into records. */
+/** Splits a byte stream that arrives in arbitrary pieces into records of the form `[u32 length][bytes]`. */
 export class RecordReader {
   #held: Buffer[] = [];
   #heldLength = 0;
   #large: LargeMessage | undefined;
 
   /**
-   * The records that are complete with this piece; views into it or into a joined copy. Not those that `takeRun` takes.
+   * Yields the records that this piece completes, except those that `takeRun` consumes. A record is a view into the
+   * piece, or into a copy if it spans several pieces.
    */
   *push(piece: Buffer, takeRun?: TakeRun): Iterable<Buffer> {
     let bytes = piece;
@@ -31,7 +32,7 @@ export class RecordReader {
       if (piece.length < lacking) return;
       if (this.#held[0].length < 4) bytes = Buffer.concat(this.#held, this.#heldLength);
       else {
-        // Only the record that was cut is copied.
+        // Copy only the record that spans pieces, not the rest of this piece.
         yield Buffer.concat(this.#held, this.#needed()).subarray(4);
         bytes = piece.subarray(lacking);
       }
@@ -54,7 +55,7 @@ export class RecordReader {
     } else this.#heldLength = bytes.length - at;
   }
 
-  /** Bytes that must be there before another record can be complete. */
+  /** Returns the size of the buffered record with its length field, or 4 if the length field is still incomplete. */
   #needed(): number {
     const [first] = this.#held;
     return first.length >= 4 ? 4 + first.readUInt32BE(0) : 4;

@@ -7,7 +7,7 @@ const END = 'SELECT multimaster.end_refill($1::pg_catalog.regclass)';
 /** Hides the replacement of all rows of a relation from the consumers of change streams (catalog/sql/refill.ts). */
 export class Refill {
   readonly #sink: StatementSink;
-  /** `id` is that of the transfer table in which the rows come. */
+  /** The relation that is being refilled. `id` is the OID of the transfer table that carries its new rows. */
   #open: { readonly id: number; readonly name: Buffer } | undefined;
 
   constructor(sink: StatementSink) {
@@ -18,7 +18,10 @@ export class Refill {
     return this.#open !== undefined;
   }
 
-  /** Once the pipeline has settled, `isOpen` says whether this has emptied the relation. */
+  /**
+   * Tries to begin a refill, which empties the relation. After the pipeline has settled, `isOpen` shows whether it
+   * began.
+   */
   begin(id: number, table: string, isView: boolean): void {
     const name = Buffer.from(table);
     this.#sink.once(BEGIN, [name, Buffer.from(String(isView))], (rows) => {
@@ -26,7 +29,7 @@ export class Refill {
     });
   }
 
-  /** True if the record does not belong to the rows that are coming in. */
+  /** Whether this record ends the refill in progress, because it does not belong to the transfer table. */
   isEndedBy(record: Buffer): boolean {
     if (this.#open === undefined || record[0] === Message.type) return false;
     const isOfTable = record[0] === Message.insert || record[0] === Message.relation;

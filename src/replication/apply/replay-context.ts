@@ -7,44 +7,47 @@ import type { WaivedChecks } from './waived-checks.ts';
 
 /** A schema statement of the origin. */
 export interface ReplayedDdl {
-  /** What to run in its place. */
+  /** The statements to run on this node. */
   readonly statements: readonly string[];
   readonly renamed: SchemaRename | undefined;
-  /** Row changes that come before the end of the statement may be its own; see ExtensionScripts. */
+  /** True if the statement runs an extension's script, whose row changes must be skipped; see ExtensionScripts. */
   readonly runsScript: boolean;
 }
 
 export interface ReplayContext {
-  /** Sends every statement. */
+  /** All statements must be sent through this object, which chooses the role that runs them. */
   readonly role: ReplayRole;
-  /** For flow control and results only. */
+  /** The pipeline is exposed only for backpressure and results, not for sending statements. */
   readonly pipeline: Pick<RolePipeline, 'full' | 'room' | 'settle' | 'forget'>;
   readonly waived: WaivedChecks;
   readonly cache: TableCache;
-  /** Checks a DDL message's signature and gives what to run. Throws a PgError if it isn't genuine. */
+  /** Verifies a DDL message and returns the statements to run. Throws a PgError if the signature is invalid. */
   readonly ddl: (content: Buffer, ordinal: number) => ReplayedDdl;
-  /** The same for a schema statement inside a function. Also returns the DDL message for this node's WAL. */
+  /**
+   * Returns the statements to run for DDL that a function executed, and the DDL message to write to this node's WAL.
+   */
   readonly nestedDdl: (body: Buffer, ordinal: number) => ReplayedDdl & { readonly message: Buffer };
-  /** The same for a message about sequences. */
+  /** Verifies the signature of a message about sequences, and returns the statements to run. */
   readonly sequences: (content: Buffer) => readonly string[];
-  /** What it notifies, when it is committed. */
+  /** Receives a notification that must be delivered when the transaction commits. */
   readonly notifies: (content: Buffer) => void;
-  /** The schema changed within the transaction. */
+  /** Called when the transaction has changed the schema. */
   readonly schemaChanged: () => void;
-  /** Roles may have changed within it. */
+  /** Called when the transaction may have changed roles. */
   readonly rolesChanged: () => void;
 }
 
 /** How a transaction is replayed. */
 export interface Manner {
-  /** See Attempt.careful. */
+  /** True if every result is checked before PREPARE TRANSACTION is sent. */
   readonly careful: boolean;
-  /** It is read piece by piece. */
+  /** True if the transaction's changes are fetched in pieces. */
   readonly large: boolean;
-  /** Which changes are carried out many at a time; undefined: it has too few for that. */
+  /** Which changes are combined into one statement. Undefined if the transaction is too small for batching. */
   readonly together: Together | undefined;
   /**
-   * The log has committed it, so its foreign keys have been validated. This node is catching up, and has no writers.
+   * True if the decision log has already committed the transaction, so its foreign keys have been validated. This node
+   * is then catching up, and has no local writers.
    */
   readonly isDecided: boolean;
 }

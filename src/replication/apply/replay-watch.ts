@@ -11,28 +11,28 @@ import type { WantedTable } from './hot-rows.ts';
 import type { ProcessKind } from './process-kinds.ts';
 
 export interface ReplayWatchOptions {
-  /** Milliseconds after which a replay that isn't done is looked at for what it waits for. */
+  /** Milliseconds after which an unfinished replay is checked for lock waits. */
   readonly conflictCheckAfter: number;
-  /** None while PostgreSQL can't be used. */
+  /** The databases to monitor. Empty while PostgreSQL is unavailable. */
   readonly databases: () => Iterable<DatabaseReplica>;
   readonly victim: (pid: number) => ConflictVictim | undefined;
-  /** True for a client's backend, unless it waits for something that no search for deadlocks sees. */
+  /** True for a client's backend, unless it waits for an advisory lock, which could hide a deadlock with the replay. */
   readonly mayBeAwaited: (pid: number) => boolean;
   readonly events: Pick<ReplicaEvents, 'blocked' | 'progress'>;
-  /** A replay was found waiting for a row of this table. */
+  /** Called when a replay is found waiting for a row of this table. */
   readonly wanted: (database: string, table: WantedTable) => void;
   readonly log: Logger;
 }
 
-/** Milliseconds after which a replay that was found waiting is looked at again, at the latest. */
+/** The maximum milliseconds between two checks of a blocked replay. */
 const MAX_PATIENCE = 200;
-/** Milliseconds of a replay from which on it must be seen to get on, and between two looks at that. */
+/** Milliseconds after which a replay is first checked for progress, and between such checks. */
 const LONG = 1000;
-/** The same as MAX_PATIENCE of one that was found waiting for nobody. */
+/** The maximum milliseconds between two checks of a replay that is not blocked. */
 const PATIENCE_AT_WORK = 50;
-/** Looks in a row that find nobody in the way, after which a replay is left alone twice as long. */
+/** After this many consecutive checks without a blocker, the delay before a replay's first check doubles. */
 const IN_VAIN = 8;
-/** Milliseconds between two warnings about directly prepared transactions. */
+/** Milliseconds between two warnings about transactions that were prepared directly on PostgreSQL. */
 const WARNING_INTERVAL = 60_000;
 
 type Kinds = ReadonlyMap<number, ProcessKind>;
@@ -43,11 +43,11 @@ interface Patience {
   readonly until: number;
 }
 
-/** Finds out, while anything is being replayed, who stands in the way of replays that take long. */
+/** Polls PostgreSQL for the blockers of slow replays, and reports them so that conflicts can be resolved. */
 export class ReplayWatch {
   readonly #options: ReplayWatchOptions;
   #looking: NodeJS.Timeout | undefined;
-  /** Replays that were looked at, and when to look at them again. */
+  /** For each replay that was checked: its last blocker, and when the next check is due. */
   readonly #patience = new Map<Gid, Patience>();
   #lookedAtWork = 0;
   #inVain = 0;
@@ -58,15 +58,15 @@ export class ReplayWatch {
     this.#options = options;
   }
 
-  /** A replay has begun: an idle node has nothing to look at. */
+  /** Starts polling. Call this whenever a replay begins, because polling stops while there are no replays. */
   begin(): void {
     if (this.#stopped) return;
     this.#looking ??= setTimeout(() => void this.#look(), this.#firstLook);
   }
 
   /**
-   * Milliseconds of a replay before it is looked at. Where replays are slow and never blocked, looks only slow them
-   * more.
+   * Milliseconds for which a replay runs before its first check. The delay grows while checks find no blocker, because
+   * they would only add load to a server that is already slow.
    */
   get #firstLook(): number {
     const { conflictCheckAfter } = this.#options;
@@ -74,7 +74,7 @@ export class ReplayWatch {
     return Math.min(conflictCheckAfter * 2 ** Math.floor(this.#inVain / IN_VAIN), longest);
   }
 
-  /** A replay is over. */
+  /** Discards the state of a replay that has ended. */
   forget(gid: Gid): void {
     this.#patience.delete(gid);
   }
@@ -117,17 +117,21 @@ export class ReplayWatch {
   }
 
   /**
-   * What was found is being seen to: looking again costs PostgreSQL more with every session that waits for the same
-   * row. `holder`: '' for nobody.
+   * Schedules a replay's next check, with exponential backoff while the blocker stays the same. That conflict is
+   * already being resolved, and a check costs more with every session that waits for the row. `holder` is '' if there
+   * is no blocker.
    */
   #wait(gid: Gid, holder: string, before: Patience | undefined, longest: number): void {
     const shortest = this.#options.conflictCheckAfter / 2;
-    // Somebody else in the way is news, and to be seen to at once.
+    // A different blocker is a new conflict, so the backoff restarts.
     const pause = before?.holder === holder ? Math.min(before.pause * 2, longest) : shortest;
     this.#patience.set(gid, { holder, pause, until: performance.now() + pause });
   }
 
-  /** A replay can take longer than a vote may. Its origin keeps waiting while it, or one before it, makes progress. */
+  /**
+   * Reports the progress of long replays, and of the replays queued behind them. The origin then keeps waiting even if
+   * a replay takes longer than the vote timeout.
+   */
   async #lookAtWork(): Promise<void> {
     const now = performance.now();
     if (now - this.#lookedAtWork < LONG) return;
@@ -147,7 +151,10 @@ export class ReplayWatch {
     return lockQueries.processKinds(pids.filter((pid) => (this.#options.victim(pid) ?? pool.gidOf(pid)) === undefined));
   }
 
-  /** The cluster cannot end a directly prepared transaction, so that counts as a process of the server. */
+  /**
+   * Returns the holder to report. The cluster cannot abort a transaction that was prepared directly on PostgreSQL, so
+   * such a transaction is treated as a server process.
+   */
   #holderOf({ holder, table }: Blocked): Blocked['holder'] {
     if (holder.type === 'backend' || parseGid(holder.gid) !== undefined) return holder;
     if (performance.now() - this.#warnedAt >= WARNING_INTERVAL) {
@@ -157,7 +164,10 @@ export class ReplayWatch {
     return { type: 'backend', pid: PREPARED_PID };
   }
 
-  /** True if the replay waits for this backend's table lock. Without the lease, it loses against one that has it. */
+  /**
+   * Whether the replay should wait for this backend's table lock instead of treating it as a conflict. A replayed
+   * transaction without the write lease does not wait for a transaction that has the lease, but loses the conflict.
+   */
   #awaits(gid: Gid, pid: number, kinds: Kinds): boolean {
     const { victim, mayBeAwaited } = this.#options;
     if (isOfServer(pid, kinds) || kinds.get(pid) === 'direct') return true;
@@ -170,14 +180,14 @@ export class ReplayWatch {
     const other =
       holder.type === 'prepared' ? (holder.gid as Gid) : (database.pool.gidOf(holder.pid) ?? victim(holder.pid)?.held);
     if (other === gid) return;
-    // Whom it wouldn't get past in any case, wherever that one stands in the queue.
+    // Any backend ahead of the replay can block it, so consider the whole lock queue and not only the holder.
     const pids = holder.type === 'backend' && other === undefined ? [...between, holder.pid] : between;
     if (pids.some((pid) => victim(pid)?.awaited === true)) {
       events.progress(gid);
       database.pool.noteWaiting(gid);
       if (holder.type === 'backend') return;
     }
-    // As on one server, a schema statement waits for those who use its table.
+    // A schema statement waits for the transactions that use its table, as it would on a single server.
     const users = pids.filter((pid) => database.pool.gidOf(pid) === undefined);
     if (isTableLock && users.length > 0 && users.every((pid) => this.#awaits(gid, pid, kinds))) {
       database.pool.noteWaiting(gid);
@@ -190,7 +200,7 @@ export class ReplayWatch {
       if (precedence !== undefined && isOlder(precedence, gid))
         return events.blocked(gid, { type: 'backend', pid, precedence }, table);
     }
-    // A process of the server cannot retry as a client does, so only a committed transaction ends it.
+    // A server process cannot retry as a client can, so it is terminated only for an already committed transaction.
     const meet = (pid: number): void => {
       const isAwaited = isOfServer(pid, kinds);
       if (isAwaited) database.pool.noteWaiting(gid);
@@ -203,7 +213,7 @@ export class ReplayWatch {
       events.blocked(gid, { type: 'transaction', gid: other, between: clients }, table);
       if (!isOlder(gid, other)) return;
     }
-    // Whoever queues before the replay would get the row next and have to give way then.
+    // Clients ahead of the replay in the lock queue would get the row next and lose then, so report them now.
     for (const pid of clients) meet(pid);
   }
 }

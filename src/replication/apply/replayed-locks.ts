@@ -11,13 +11,14 @@ import type { TableStatements } from './statements.ts';
 const GONE = 'undefined_table OR invalid_schema_name OR wrong_object_type';
 
 /**
- * A table that is not here, or is something else, was renamed or dropped by the transaction, which locks it for that.
+ * Returns a statement that locks a table, and ignores a name that is missing or no longer denotes a table. In that case
+ * the replayed transaction has renamed or dropped the table, and so already holds a lock on it.
  */
 export function lockTable(name: string, mode: string): string {
   return `DO ${literal(`BEGIN LOCK TABLE ONLY ${name} IN ${mode} MODE; EXCEPTION WHEN ${GONE} THEN NULL; END`)}`;
 }
 
-/** The table of locked rows, as if the origin had described it with the columns that they are found by. */
+/** Builds a Relation for a table with locked rows. It has only the columns that identify those rows. */
 export function lockedRelation(schema: string, { table, columns, byKey }: RowLocks): Relation {
   return {
     id: 0,
@@ -29,8 +30,9 @@ export function lockedRelation(schema: string, { table, columns, byKey }: RowLoc
 }
 
 /**
- * Returns a statement that locks rows by an array for each column of their key, unless some column has no such array. A
- * subquery with a locking clause is planned by itself, so it uses the key's index whatever the statistics say.
+ * Returns a statement that locks rows by key, with an array parameter for each key column. Returns undefined if a
+ * column has no suitable array type. A subquery with a locking clause is planned separately, so it uses the key's index
+ * regardless of the statistics.
  */
 function lockByKeys(table: TableStatements, { columns, mode }: RowLocks): string | undefined {
   const arrays: string[] = [];
@@ -51,7 +53,10 @@ function columnArray(rows: readonly (readonly (Buffer | null)[])[], column: numb
   return array.take();
 }
 
-/** A row that is not here was removed by a transaction whose own replay will meet the lock at the origin. */
+/**
+ * Takes the row locks that the transaction holds on its origin. A missing row is ignored: another transaction has
+ * deleted it, and that transaction's replay will conflict with the lock on the origin.
+ */
 export async function lockRows(pipeline: RolePipeline, table: TableStatements, locked: RowLocks): Promise<void> {
   const { byKey, mode } = locked;
   const rows = locked.rows.map((row) => row.map((value) => value && Buffer.from(value)));

@@ -11,18 +11,15 @@ import { ReplayWatch, type ReplayWatchOptions } from './replay-watch.ts';
 export interface ReplaysOptions extends Pick<LocalReplicaOptions, 'conflictCheckAfter' | 'victim' | 'events' | 'log'> {
   readonly node: NodeId;
   readonly mayBeAwaited: ReplayWatchOptions['mayBeAwaited'];
-  /** What the core has asked for, and was not told the end of. */
+  /** The replays that the core has requested and whose results it has not yet received. */
   readonly open: Map<Gid, Replay>;
   readonly databases: DatabasesInUse;
   readonly isUp: () => boolean;
-  /** Changes when PostgreSQL is connected to anew. */
+  /** A counter that changes whenever the proxy reconnects to PostgreSQL. */
   readonly generation: () => number;
 }
 
-/**
- * Replays of others' transactions: hands them to the database that they belong to, and tells the core how they have
- * ended.
- */
+/** Dispatches other nodes' transactions to the apply pools of their databases, and reports the results to the core. */
 export class Replays {
   readonly #options: ReplaysOptions;
   readonly #watch: ReplayWatch;
@@ -42,7 +39,9 @@ export class Replays {
     });
   }
 
-  /** Begins one that is open; where it has met another over a row, when the core has had its say. */
+  /**
+   * Starts a requested replay. If HotRows finds a conflict, reports it first, so that the core can cancel the replay.
+   */
   begin(gid: Gid): void {
     const { open, events, generation } = this.#options;
     const replay = open.get(gid);
@@ -59,13 +58,18 @@ export class Replays {
     });
   }
 
-  /** A transaction of this node's has come out of the WAL: replays that want its rows wait for it. */
+  /**
+   * Registers a decoded transaction of this node, and reports the replays that change the same rows as blocked by it.
+   */
   ownDecoded(gid: Gid, database: string, data: Uint8Array): void {
     for (const { gid: replayed, table } of this.#clashes(gid, database, data))
       this.#options.events.blocked(replayed, { type: 'transaction', gid, between: [] }, table);
   }
 
-  /** Without them a conflict is found later, by PostgreSQL; damaged changes fail in their replay. */
+  /**
+   * Returns the conflicts that HotRows finds. An error is only logged: a missed conflict appears later as a lock wait,
+   * and damaged changes fail in their replay.
+   */
   #clashes(gid: Gid, database: string, data: Uint8Array): readonly Clash[] {
     try {
       return this.#hot.add(gid, database, data, performance.now());
@@ -75,7 +79,7 @@ export class Replays {
     }
   }
 
-  /** Nobody has to give way to it any more, if its locks are there at all. */
+  /** Removes a decided or aborted transaction from early conflict detection, even if it still holds its locks. */
   release(gid: Gid): void {
     this.#hot.remove(gid);
   }
@@ -112,7 +116,7 @@ export class Replays {
   onApplied(gid: Gid, result: ApplyResult): void {
     this.#watch.forget(gid);
     if (result.type !== 'prepared') this.release(gid);
-    // Whether it is prepared is found out when PostgreSQL is looked at again.
+    // The proxy determines whether the transaction is prepared after it has reconnected to PostgreSQL.
     if (result.type === 'lost') return;
     const { open, events } = this.#options;
     const begun = open.get(gid)?.since;
@@ -123,7 +127,7 @@ export class Replays {
         return events.applied(gid, undefined);
       case 'failed': {
         const { sqlstate, message, hint, fields } = result.error;
-        // PostgreSQL's own error of that kind would have the client look at its own node.
+        // Name the node in PostgreSQL's "insufficient resources" errors, or the client would suspect its own node.
         const isOfMachine = sqlstate.startsWith('53') && 'R' in fields;
         const detail = result.error.detail ?? (isOfMachine ? `It happened on node ${this.#options.node}.` : undefined);
         return events.applied(gid, { sqlstate, message, detail, hint, fields: { ...fields } });

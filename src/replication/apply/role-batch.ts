@@ -8,7 +8,7 @@ import type { RowCheck, StatementPipeline } from './pipeline.ts';
 import type { Statement, TableStatements } from './statements.ts';
 import type { TableAccess } from './table-access.ts';
 
-/** Takes the statements about one table. */
+/** Receives the statements for one table. */
 export interface TableSink {
   prepared(statement: Statement, check?: RowCheck): void;
   once(sql: string, parameters?: readonly (Buffer | null)[], check?: RowCheck): void;
@@ -18,7 +18,7 @@ export interface TableSink {
   copy(table: TableStatements, data: Buffer): void;
 }
 
-/** The arguments of `multimaster.replay_as()` other than the statements and the question. */
+/** The arguments of `multimaster.replay_as()` that determine the role and the search path. */
 export type RoleChoice = readonly [
   owner: string,
   path: string | null,
@@ -45,12 +45,13 @@ function constant(value: Buffer | null): Buffer[] {
 
 export const numbersOf = (array: string): number[] => (array.match(/\d+/g) ?? []).map(Number);
 
-/** Inside a function, EXECUTE counts only the rows that a statement returns. */
+/** Adds RETURNING to a write, because inside a function EXECUTE counts only the rows that a statement returns. */
 const returningRows = (sql: string): string => (parse(sql)?.at(0)?.name === 'SelectStmt' ? sql : `${sql} RETURNING 1`);
 
 /**
- * Consecutive statements that run under one role, in one call of `multimaster.replay_as()`. The proxy prepares them,
- * which calls no code of a user. The role supplies their values, plans them and runs them.
+ * Consecutive statements that run under one role, in one call of `multimaster.replay_as()`. The proxy's superuser role
+ * only prepares them, which runs no user-defined code. Parameter conversion, planning and execution happen under the
+ * chosen role.
  */
 export class RoleBatch implements TableSink {
   readonly choice: RoleChoice;
@@ -59,9 +60,9 @@ export class RoleBatch implements TableSink {
   readonly #checks: (RowCheck | undefined)[] = [];
   /** The tables whose owners were checked. */
   readonly #used = new Set<TableAccess>();
-  /** The views that exist until the batch is sent, by the names of their tables. */
+  /** The views through which an owner can access all rows, by table name. They are dropped at the end of the batch. */
   readonly #views = new Map<string, string>();
-  /** The table of the next statements, if they use its view. */
+  /** The current table and its view, if the next statements must go through a view. */
   #viewed: { readonly table: string; readonly view: string } | undefined;
 
   constructor(pipeline: StatementPipeline, choice: RoleChoice) {
@@ -69,12 +70,12 @@ export class RoleBatch implements TableSink {
     this.choice = choice;
   }
 
-  /** Bytes of statements. */
+  /** The size of the buffered statements, in bytes. */
   get length(): number {
     return this.#statements.length;
   }
 
-  /** The next statements are about this table. */
+  /** Selects the table for the next statements. Checks its owner, and creates its view if it needs one. */
   use(access: TableAccess): void {
     const { name, owner, needsView } = access;
     if (!this.#used.has(access)) this.#pipeline.prepared(accessChecks(access).owner);
@@ -83,7 +84,7 @@ export class RoleBatch implements TableSink {
     if (!needsView) return;
     let view = this.#views.get(name);
     if (view === undefined) {
-      // A name stays reserved while the transaction that has used it is prepared.
+      // The name is random, because it stays reserved for as long as the transaction that used it is prepared.
       view = `multimaster."view ${randomBytes(8).toString('hex')}"`;
       this.#views.set(name, view);
       this.#pipeline.once(`SELECT multimaster.create_owner_view(${[view, name, owner].map(literal).join(', ')})`);
@@ -111,14 +112,16 @@ export class RoleBatch implements TableSink {
     return Buffer.concat(parts);
   }
 
-  /** A statement without parameters is also parsed by the role, so it may contain a user's expression. */
+  /**
+   * A statement without parameters is even parsed under the chosen role, so it may safely contain a user's expression.
+   */
   once(sql: string, parameters: readonly (Buffer | null)[] = [], check?: RowCheck): void {
     if (parameters.length > 0) return this.prepared({ key: sql, sql, parameters }, check);
     this.#statements.value(Buffer.from(this.#throughView(sql)));
     this.#checks.push(check);
   }
 
-  /** A function cannot run COPY FROM STDIN. */
+  /** Inserts the rows with INSERT, because a function cannot run COPY FROM STDIN. */
   copy(table: TableStatements, data: Buffer): void {
     this.prepared(insertCopied(table, data));
   }
@@ -142,7 +145,7 @@ export class RoleBatch implements TableSink {
     });
   }
 
-  /** Adds the call to the pipeline. */
+  /** Adds the batch's call of `multimaster.replay_as()` to the pipeline, and then drops the batch's views. */
   send(): void {
     this.#sendStatements();
     for (const view of this.#views.values())

@@ -5,25 +5,28 @@ import { numbersOf, RoleBatch, type RoleChoice, type TableSink } from './role-ba
 import type { Statement } from './statements.ts';
 import { needsOwner, type TableAccess } from './table-access.ts';
 
-/** The client that wrote a row, for a table whose code may depend on it. */
+/** The search path and roles of the client that wrote a row. Functions that the table calls may depend on them. */
 export interface Writer {
   readonly path: string;
   readonly role: string | null;
   readonly sessionRole: string | null;
-  /** What its role needs on a superuser's table to run the statement, as an array; null if it must not run it. */
+  /**
+   * The privileges, as an array literal, that the client's role needs to run the statement on a superuser's table. Null
+   * if the statement must not run under that role.
+   */
   readonly privileges: string | null;
 }
 
-/** Bytes of statements from which on a batch is sent. */
+/** A batch is sent when its statements reach this many bytes. */
 const BATCH_SIZE = 128 * 1024;
 
 /**
- * Decides as whom each statement of a connection that replays runs. Statements about users' tables have no other way
- * into the pipeline, and all statements keep their order.
+ * Chooses the role under which each statement of a replay runs. All statements on users' tables pass through this
+ * class, and their order is preserved.
  *
- * - The proxy's role runs those about a table that reaches no code of a user.
- * - The owner runs the others, in a security-restricted operation (catalog/sql/replay-as.ts).
- * - If the owner is a superuser, the client's role may do so instead.
+ * - If the table can call no user-defined code, the proxy's role runs the statement.
+ * - Otherwise the table's owner runs it, in a security-restricted operation (catalog/sql/replay-as.ts).
+ * - If the owner is a superuser, the client's role may run it instead.
  */
 export class RolePipeline {
   readonly #pipeline: StatementPipeline;
@@ -42,12 +45,12 @@ export class RolePipeline {
     };
   }
 
-  /** Starts a transaction. */
+  /** Resets the state for a new transaction. */
   begin(): void {
     this.#checked.clear();
   }
 
-  /** Returns the sink for the next statements, which are about this table. */
+  /** Locks and checks a table, and returns a sink that runs statements on it under the appropriate role. */
   forTable(access: TableAccess, lock: TableLock, writer?: Writer): TableSink {
     const usesWriter = access.hasCode && writer !== undefined;
     if (usesWriter || needsOwner(access)) return this.forOwner(access, lock, writer);
@@ -56,7 +59,7 @@ export class RolePipeline {
     return this.#asProxy;
   }
 
-  /** The same for statements that the owner must run, whatever the table reaches. */
+  /** Like `forTable`, for statements that must run as the owner even if the table can call no user-defined code. */
   forOwner(access: TableAccess, lock: TableLock, writer?: Writer): TableSink {
     const choice = choose(access, writer);
     const open = this.#batch;
@@ -79,7 +82,7 @@ export class RolePipeline {
     if (this.#batch === undefined) return;
     this.#batch.send();
     this.#batch = undefined;
-    // The role's code may have altered its tables.
+    // User-defined code in the batch may have altered tables, so they must be checked again.
     this.#checked.clear();
   }
 
@@ -89,7 +92,7 @@ export class RolePipeline {
     this.#pipeline.prepared(statement, check);
   }
 
-  /** The same for one that is not worth a name. It may be a schema statement. */
+  /** Adds one of the proxy's own statements without caching it. It may be DDL, so all tables must be checked again. */
   once(sql: string, parameters?: readonly (Buffer | null)[], check?: RowCheck): void {
     this.#sendBatch();
     this.#pipeline.once(sql, parameters, check);

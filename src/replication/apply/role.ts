@@ -12,12 +12,16 @@ import { readSession, type OriginSession } from './session-messages.ts';
 import type { TableStatements } from './statements.ts';
 import { needsOwner } from './table-access.ts';
 
-/** The role that writes a superuser's table: the client's, where a session message names one, or always the owner. */
+/**
+ * The role that writes to a superuser's table. With 'client', it is the client's role if a session message names one.
+ * With 'proxy', it is always the table's owner.
+ */
 export type RowWriter = 'client' | 'proxy';
 
 /**
- * Any role can emit a session message, and this session is a superuser's. So the statement skips settings that only a
- * superuser may change, settings that a module or language may claim when it is loaded, and unknown settings.
+ * Applies the client's settings from a session message. Any role can emit such a message, and the apply session runs as
+ * a superuser. So this skips superuser-only settings, settings that a module or language may define once it is loaded,
+ * and unknown settings.
  */
 const SET_SETTINGS = `
 SELECT pg_catalog.set_config(s.key, s.value, true) FROM pg_catalog.json_each_text($1::pg_catalog.json) s
@@ -30,18 +34,19 @@ WHERE CASE WHEN s.key OPERATOR(pg_catalog.~) '[.]' THEN
   ELSE s.key OPERATOR(pg_catalog.=) ANY ($2::pg_catalog.text[]) AND pg_catalog.current_setting(s.key, true) IS NOT NULL END`;
 
 /**
- * Values arrive as ISO text with offsets, which PostgreSQL reads alike under any of these settings. lc_monetary,
- * array_nulls and xmloption are not listed, because they change how a value is read.
+ * The built-in settings that are copied from the client. They do not affect how replayed values are parsed, because
+ * dates and times arrive in ISO format with offsets. lc_monetary, array_nulls and xmloption would, so they are
+ * excluded.
  */
 const CLIENT_SETTINGS = [
   ...['DateStyle', 'IntervalStyle', 'TimeZone', 'bytea_output', 'xmlbinary'],
   ...['lc_numeric', 'lc_time', 'default_text_search_config', 'transform_null_equals', 'application_name'],
 ];
 
-/** NULL restores the value that the session started with. */
+/** Undoes SET_SETTINGS. Passing NULL to set_config() restores the value that the session started with. */
 const RESET_SETTINGS = `SELECT pg_catalog.set_config(key, NULL, true) FROM pg_catalog.json_object_keys($1::pg_catalog.json) key WHERE pg_catalog.current_setting(key, true) IS NOT NULL`;
 
-/** The privileges that the replay of a change needs. An update has to find its row by its columns. */
+/** The privileges needed to replay each type of change. SELECT is needed to find the row by its columns. */
 const PRIVILEGES = { insert: '{INSERT}', update: '{SELECT,INSERT,UPDATE,DELETE}', delete: '{SELECT,DELETE}' };
 
 const RUN_FOR_ORIGIN = 'SELECT multimaster.run_for_origin($1)';
@@ -57,14 +62,14 @@ function generatedKey({ relation }: TableStatements, key: string): PgError {
 const list = (names: readonly string[]): Buffer => Buffer.from(`{${names.join(',')}}`);
 
 /**
- * Gives the statements of one apply session to role-pipeline.ts, with what is known of the client. A replay has no
- * other way to send a statement. A schema statement chooses its role itself (catalog/ddl-message.ts).
+ * Passes an apply session's statements to RolePipeline, together with the original client's role and search path. A
+ * replay has no other way to send a statement. A schema statement chooses its role itself (catalog/ddl-message.ts).
  *
  * Rows are written under the client's settings, because generated columns, CHECK constraints, indexes and domains can
  * depend on them. Those settings stay in effect until `resetSettings` or the next session message.
  */
 export class ReplayRole {
-  /** Takes the proxy's own statements. */
+  /** The sink for the proxy's own statements, which run under its superuser role. */
   readonly asProxy: StatementSink;
   /** Runs the proxy's own catalog queries. The caller settles the pipeline first. */
   readonly catalog: ServerConnection;
@@ -82,7 +87,9 @@ export class ReplayRole {
     this.catalog = connection;
   }
 
-  /** Starts an attempt. A session message follows the rows that it describes, so the caller reads all in advance. */
+  /**
+   * Starts an attempt. The caller passes all session messages in advance, because each follows the rows it describes.
+   */
   begin(sessionMessages: readonly Buffer[], writer: RowWriter): void {
     this.#sessions = sessionMessages.map(readSession);
     this.#writer = writer;
@@ -119,14 +126,14 @@ export class ReplayRole {
   }
 
   /**
-   * Adds the query for the referenced row of a foreign key value. If either table reaches a user's code, the parent's
-   * owner runs it, as in PostgreSQL's own trigger.
+   * Adds the query that finds and locks the parent row of a foreign key value. If either table can call user-defined
+   * code, the query runs as the parent's owner, as in PostgreSQL's own trigger.
    */
   findParent({ table, placed, values }: ForeignKeyCheck, onRows: RowCheck): void {
     const { access } = table.info;
     const { parentAccess } = placed.foreignKey;
     if (!needsOwner(access)) {
-      // The statement names the child's types.
+      // Lock and check the child table too, because the query names the types of its columns.
       if (access.types !== '') this.#pipeline.forTable(access, 'ROW SHARE');
       const writer = needsOwner(parentAccess) ? this.#reader : undefined;
       return this.#pipeline.forTable(parentAccess, 'ROW SHARE', writer).prepared(table.parent(placed, values), onRows);
@@ -146,7 +153,9 @@ export class ReplayRole {
     sink.once(table.childSql(placed, values.map(constant)), [], onRows);
   }
 
-  /** The client's search path for a query, which can follow the last session message. */
+  /**
+   * The client session whose search path a foreign key query uses. After the final session message, that one applies.
+   */
   get #reader(): Writer | undefined {
     const session = this.#sessions.at(this.#at) ?? this.#sessions.at(-1);
     return session && { ...session, privileges: null };
@@ -173,7 +182,9 @@ export class ReplayRole {
     this.#settings = undefined;
   }
 
-  /** The replay has reached a session message: the next message describes the rows that follow. */
+  /**
+   * Advances to the next session. Call this at each session message, because a message describes the rows before it.
+   */
   nextSession(): void {
     this.resetSettings();
     this.#at += 1;

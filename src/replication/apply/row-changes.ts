@@ -11,7 +11,7 @@ import type { TableSink } from './role-batch.ts';
 import type { Manner, ReplayContext } from './replay-context.ts';
 import type { TableStatements, Statement } from './statements.ts';
 
-/** Turns the row changes of one replay into statements, and checks their numbers of rows. */
+/** Turns the row changes of one replay into statements, and checks the row count of each. */
 export class RowChanges {
   readonly #context: ReplayContext;
   readonly #checks: ForeignKeyChecks;
@@ -26,11 +26,11 @@ export class RowChanges {
   );
   readonly #moves: PartitionMoves;
   readonly identity: IdentityColumns;
-  /** Some rows were changed by one statement that the origin has changed one after the other. */
+  /** True if several of the origin's row changes were combined into one statement. */
   hasBulk = false;
-  /** An UPDATE has assumed that an identity column stays, and misses its row otherwise. */
+  /** True if an UPDATE assumed that an identity column is unchanged. If the assumption is wrong, it finds no row. */
   assumesIdentity = false;
-  /** An unexpected row count. The next attempt may explain it. */
+  /** Describes the first unexpected row count. The attempt then fails, but the next attempt may succeed. */
   doubt: string | undefined;
 
   constructor(
@@ -57,7 +57,7 @@ export class RowChanges {
     }
   }
 
-  /** A promise means that the caller has to wait for it before the next change. */
+  /** Adds a change. If this returns a promise, the caller must await it before adding the next change. */
   add(change: TableRecord): Promise<void> | undefined {
     const deleted = this.deletes.add(change);
     return deleted === undefined ? undefined : this.#move(deleted, change);
@@ -80,14 +80,16 @@ export class RowChanges {
     }
   }
 
-  /** Carries out a change, together with others as far as that can be. */
+  /** Adds a change to a batch if possible, and otherwise sends it as a statement of its own. */
   #write({ table, record }: TableRecord): void {
     if (this.bulk?.add(table, record) === true) return;
     this.bulk?.flush();
     this.#send(table, readRowChange(record));
   }
 
-  /** `named` is the table that the statements name, if they write a partition through it. */
+  /**
+   * Prepares `table` for a write and returns its sink. `named` is the ancestor, if a partition is written through one.
+   */
   #sinkFor(table: TableStatements, type: RowChange['type'], named = table): TableSink {
     const { name, info } = table;
     const { ofCheck = null, other = null } = info.writers ?? {};
@@ -104,7 +106,8 @@ export class RowChanges {
   #send(table: TableStatements, change: RowChange): void {
     let statement = table.build(change, this.#careful);
     if (statement.identity !== undefined) {
-      // The trigger can need a lock in pg_class, which a transaction later in the log must not get first.
+      // Catch-up uses DELETE and INSERT instead of the identity trigger. Adding the trigger can lock a row of pg_class,
+      // and a transaction later in the log must not get that lock first.
       if (this.#isDecided) statement = table.replace(change, this.#careful);
       else this.identity.open(table);
     }

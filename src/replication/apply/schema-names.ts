@@ -5,24 +5,24 @@ export interface SchemaRename {
   readonly to: string;
 }
 
-/** What an ALTER SCHEMA … RENAME TO does; undefined of any other statement. */
+/** Returns the old and new name of an ALTER SCHEMA ... RENAME TO, or undefined for any other statement. */
 export function schemaRename(statement: string): SchemaRename | undefined {
-  // Most statements are something else; one that is too deep for the parser here is, too.
+  // Most statements need not be parsed. A statement that is nested too deeply to parse is no rename either.
   if (!/\bschema\b/i.test(statement)) return undefined;
   const only = parse(statement)?.at(0);
   if (only?.name !== 'RenameStmt' || text(only.node, 'renameType') !== 'OBJECT_SCHEMA') return undefined;
   return { from: text(only.node, 'subname'), to: text(only.node, 'newname') };
 }
 
-/** What one transaction calls the schemas that it has found. */
+/** Tracks the schemas that one transaction has renamed. */
 export class SchemaNames {
-  /** The name now, by the one before the transaction. */
+  /** Maps a schema's name before the transaction to its current name. */
   readonly #names = new Map<string, string>();
 
   rename({ from, to }: SchemaRename): void {
     const before = [...this.#names].find(([, name]) => name === from)?.[0];
     if (before !== undefined) this.#names.set(before, to);
-    // One of that name that is another's place by now was made by the transaction itself.
+    // If the original `from` was already renamed, this schema was created by the transaction and needs no entry.
     else if (!this.#names.has(from)) this.#names.set(from, to);
   }
 

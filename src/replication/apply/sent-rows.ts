@@ -3,17 +3,17 @@ import { readRelation, type Relation } from '../pgoutput/messages.ts';
 import { SENT_ROWS, SENT_STATEMENTS } from '../decode/transaction-records.ts';
 
 /**
- * Whose rows it is that come in the tables by which an origin says "these are now all the rows of this relation". The
- * message is worth nothing without such a table, which only a superuser can make, and which the message about its
- * relation comes right before.
+ * Maps transfer tables to their target relations. An origin uses a transfer table to send the complete new contents of
+ * a relation (catalog/sql/rows.ts). A logical message directly before the table names the target. A forged message has
+ * no effect by itself, because only a superuser can create a transfer table.
  */
 export class SentRows {
   readonly #early = new Map<number, Relation>();
-  /** The number of the relation that statements come in. */
+  /** The origin's OID of the table whose rows carry statements to run. */
   #statements: number | undefined;
   #relation: Pick<Relation, 'schema' | 'name'> | undefined;
 
-  /** Anybody can write such a message: one that no proxy has made says nothing. */
+  /** Records the target of the next transfer table. Any role can emit this message, so malformed content is ignored. */
   message(content: Buffer): void {
     const relation = readRelationName(content);
     if (relation === undefined) return;
@@ -23,8 +23,9 @@ export class SentRows {
   }
 
   /**
-   * A table that is not here. Inside a function, CREATE TABLE AS is told behind the rows that it has written, and with
-   * it all rows once more: so those before are left out, and `finish` sees to it that they came again.
+   * Records a table that does not exist on this node yet, so that its rows are skipped. Inside a function, CREATE TABLE
+   * AS is announced only after the rows that it wrote, and all rows are then sent again. `finish` verifies that they
+   * were.
    */
   awaits(relation: Relation): void {
     this.#early.set(relation.id, relation);
@@ -39,7 +40,9 @@ export class SentRows {
       throw new PgError('42P01', `table "${schema}"."${name}" does not exist on this node`);
   }
 
-  /** Whether a RELATION message is about the table of statements that belong to the one before. */
+  /**
+   * Whether a RELATION message describes the table that carries follow-up statements of DDL. If so, records its OID.
+   */
   bringsStatements(bytes: Buffer): boolean {
     if (!bytes.toString('latin1', 5, 5 + SENT_STATEMENTS.length).startsWith(SENT_STATEMENTS)) return false;
     this.#statements = bytes.readUInt32BE(1);
@@ -50,18 +53,18 @@ export class SentRows {
     return relation === this.#statements;
   }
 
-  /** What tells a definition of a relation from every other one. */
+  /** Returns a cache key for the table definition in a RELATION message. A transfer table's key includes its target. */
   key(bytes: Buffer): string {
     const key = bytes.toString('latin1', 5);
     return key.startsWith(SENT_ROWS) ? `${JSON.stringify(this.#relation)} ${key}` : key;
   }
 
-  /** Whether such a key is of a table that brings all rows of another. */
+  /** Whether a result of `key` denotes a transfer table. */
   isRewritten(key: string): boolean {
     return key.includes(` ${SENT_ROWS}`);
   }
 
-  /** The relation that a RELATION message is about. */
+  /** Parses a RELATION message. For a transfer table, the result has the name of the target relation. */
   read(bytes: Buffer): Relation {
     const relation = readRelation(bytes);
     if (!bytes.toString('latin1', 5, 5 + SENT_ROWS.length).startsWith(SENT_ROWS)) return relation;

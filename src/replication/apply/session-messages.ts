@@ -13,11 +13,15 @@ export interface OriginSession {
 const isText = (value: unknown): boolean => typeof value === 'string';
 
 /**
- * The origin leaves pg_catalog out of the path: behind another schema it would change what replay's statements mean.
+ * Matches a search path that lists pg_catalog, which the origin's proxy never sends. If pg_catalog came after another
+ * schema, that schema could override built-in names in the replay's statements.
  */
 const NAMES_CATALOG = /(?:^|[\s",])pg_catalog(?:$|[\s",])/i;
 
-/** Any role can emit a session message. Returns undefined for one that does not have the form that a proxy writes. */
+/**
+ * Parses a session message. Any role can emit one, so this returns undefined unless it has the form that a proxy
+ * writes.
+ */
 export function readSession(content: Buffer): OriginSession | undefined {
   let parsed: Partial<Record<keyof OriginSession | 'writer', unknown>> | null;
   try {
@@ -46,7 +50,9 @@ export async function scanForSessions(pieces: Iterable<Buffer> | AsyncIterable<B
   return messages;
 }
 
-/** The same for a transaction in memory. Most have none, which a search for the prefix shows without parsing. */
+/**
+ * Returns the session messages of an in-memory transaction. Most have none, which a byte search shows without parsing.
+ */
 export function sessionsOf(data: Buffer): Buffer[] {
   return data.includes(SESSION_PREFIX) ? [...sessionsIn(new RecordReader().push(data))] : [];
 }

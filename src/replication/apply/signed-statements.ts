@@ -9,8 +9,8 @@ import { schemaRename } from './schema-names.ts';
 import type { ReplayedDdl } from './replay-context.ts';
 
 /**
- * The statements that messages in others' transactions ask for: anybody may emit a message, so it must bear the
- * signature of a proxy of this cluster.
+ * Turns logical messages in other nodes' transactions into the statements to run. Any role can emit a logical message,
+ * so each must be signed by a proxy of this cluster.
  */
 export class SignedStatements {
   readonly #ddl: DdlMessages;
@@ -18,7 +18,7 @@ export class SignedStatements {
   readonly #onOwn: (gid: Gid, statement: string) => void;
   readonly #onClaims: ((gid: Gid) => void) | undefined;
 
-  /** `onOwn` is told of the statements that are a proxy's own, and `onClaims` of messages about sequences. */
+  /** `onOwn` is called for DDL that a proxy issued itself, and `onAllocation` for each message about sequences. */
   constructor(secret: string, onOwn: (gid: Gid, statement: string) => void, onClaims?: (gid: Gid) => void) {
     this.#onClaims = onClaims;
     this.#ddl = new DdlMessages(secret);
@@ -37,7 +37,9 @@ export class SignedStatements {
     });
   }
 
-  /** One inside a function, as its record has it, with the DDL message for this node's own WAL. */
+  /**
+   * Decodes the record of a schema statement that ran inside a function, and signs a DDL message for this node's WAL.
+   */
   nestedDdl(gid: Gid, body: Buffer, ordinal: number): ReplayedDdl & { readonly message: Buffer } {
     const ddl = readNestedStatement(body.toString());
     return { ...replayed(ddl), message: Buffer.from(this.#ddl.encode(gid, ordinal, ddl)) };
@@ -53,7 +55,10 @@ export class SignedStatements {
   }
 }
 
-/** One that a function ran is told as it was written there. */
+/**
+ * Builds the replay of a schema statement. DDL from inside a function arrives as it was written, so `withoutRows` must
+ * be applied here.
+ */
 const replayed = (ddl: DdlStatement): ReplayedDdl => ({
   statements: replayStatements({ ...ddl, statement: withoutRows(ddl.statement) }),
   renamed: schemaRename(ddl.statement),

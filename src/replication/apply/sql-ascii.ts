@@ -2,7 +2,9 @@
 import { PgError } from '../../runtime/errors.ts';
 import type { Relation } from '../pgoutput/messages.ts';
 
-/** True if a name has changed when it was read from this RELATION message. */
+/**
+ * Whether a name in this RELATION message is invalid UTF-8, so that decoding it has inserted replacement characters.
+ */
 export function hasInvalidName({ schema, name, columns }: Relation, message: Buffer): boolean {
   const names = [schema, name, ...columns.map((column) => column.name)];
   return names.some((one) => one.includes('\ufffd') && !message.includes(one));

@@ -2,12 +2,15 @@ import { availableParallelism } from 'node:os';
 import type { ControlClient } from '../../postgres/control-client.ts';
 import type { ApplySession } from './apply-session.ts';
 
-/** Only so many of the newest spare sessions take turns, so that the others are closed after a burst. */
+/** Only this many of the newest spare sessions are reused, so that the others time out after a burst. */
 const ROTATION = 8;
 /** Milliseconds after which a spare session is closed. */
 const IDLE = 3000;
 
-/** Stand-ins leave a fifth of the connections that ordinary roles may use to the clients and the proxy. */
+/**
+ * Counts the connections left for stand-ins. A fifth of the unreserved connections stays free for clients and the
+ * proxy.
+ */
 const ROOM = `
 SELECT (pg_catalog.current_setting('max_connections')::int
     - pg_catalog.current_setting('superuser_reserved_connections')::int
@@ -22,20 +25,22 @@ export async function roomForStandIns(control: ControlClient): Promise<number> {
 
 interface Room {
   left: number;
-  /** The sessions that were starting. They are subtracted from `left`, although the server may have counted them. */
+  /**
+   * The sessions that were connecting during the query. They are subtracted from `left`, so they may be counted twice.
+   */
   readonly opening: readonly Promise<unknown>[];
 }
 
 /**
- * Opens the sessions of one database's stand-ins, and keeps them for the next ones. Starting a session takes much
- * processor time, and dozens that start together would leave none for the proxy. So only `atOnce` start together.
+ * Opens and reuses the sessions of one database's stand-ins. Starting a backend takes much CPU time, and dozens that
+ * start together would starve the proxy. So at most `atOnce` sessions connect concurrently.
  */
 export class StandInSessions {
   readonly #connect: () => Promise<ApplySession>;
   readonly #room: () => Promise<number>;
-  /** Each with the timer that closes it. */
+  /** The unused sessions, each with the idle timer that closes it. */
   readonly #spares = new Map<ApplySession, NodeJS.Timeout>();
-  /** The requests of a burst share one query. */
+  /** The running query for free connections. Concurrent requests share its result. */
   #asking: Promise<Room> | undefined;
   readonly #opening = new Set<Promise<ApplySession>>();
   #freeTurns: number;
@@ -47,7 +52,9 @@ export class StandInSessions {
     this.#room = room;
   }
 
-  /** Rejects if there is no spare session, and the server has too few free connections. */
+  /**
+   * Returns a spare or new session. Rejects if there is no spare session and the server has too few free connections.
+   */
   async take(): Promise<ApplySession> {
     const spare = this.#takeSpare();
     if (spare !== undefined) return spare;
@@ -61,7 +68,7 @@ export class StandInSessions {
   }
 
   #takeSpare(): ApplySession | undefined {
-    // The oldest comes first, because a query for lock waits may just have seen the newest in its former transaction.
+    // Prefer the oldest session. A query for lock waits may just have seen the newest in its previous transaction.
     for (const [session, idle] of [...this.#spares].slice(-ROTATION)) {
       clearTimeout(idle);
       this.#spares.delete(session);
@@ -87,7 +94,7 @@ export class StandInSessions {
     return { left: (await this.#room()) - opening.length, opening };
   }
 
-  /** Takes a session that has neither an origin nor a transaction. */
+  /** Keeps a session for reuse. It must have neither a replication origin nor an open transaction. */
   keep(session: ApplySession): void {
     const close = (): void => {
       this.#spares.delete(session);

@@ -10,25 +10,27 @@ const WARNING_PAUSE = 10_000;
 interface StandIn {
   readonly gid: Gid;
   borrowed: { readonly session: ApplySession; readonly from: StandInSessions } | undefined;
-  /** True if it has taken a complete list, and every list since. */
+  /** True if the stand-in has taken a complete list of its transaction's locks, and every incremental list since. */
   isComplete: boolean;
   isDropped: boolean;
-  /** Resolves when it has tried all locks that were asked for. Never rejects. */
+  /** Resolves when the stand-in has processed all lock requests so far. Never rejects. */
   work: Promise<unknown>;
 }
 
 /**
- * Open transactions that hold the locks of other nodes' long transactions (docs/internals/lease.md). The replay of such
- * a transaction continues its stand-in, so that no waiter gets a row in between.
+ * Open transactions that hold the locks of other nodes' long transactions (docs/internals/lease.md). A long transaction
+ * is later replayed inside its stand-in, so its locks are never released to a waiter in between.
  */
 export class StandIns {
   readonly #sessions: (database: string) => Promise<StandInSessions>;
   readonly #log: Logger;
   readonly #all = new Map<Gid, StandIn>();
-  /** Includes those that a replay is taking over, and those that are being rolled back. */
+  /**
+   * The stand-ins by backend PID, including those that a replay is taking over and those that are being rolled back.
+   */
   readonly #byBackend = new Map<number, StandIn>();
   #warnedAt = -Infinity;
-  /** Since the last warning. */
+  /** The number of failures since the last warning. */
   #failures = 0;
 
   constructor(sessions: (database: string) => Promise<StandInSessions>, log: Logger) {
@@ -37,8 +39,8 @@ export class StandIns {
   }
 
   /**
-   * Adds locks to the transaction's stand-in. `isComplete` says that they include those of all earlier lists. Resolves
-   * to true if the stand-in now has these locks and all earlier ones. Never rejects.
+   * Adds locks to the transaction's stand-in. `isComplete` means that `locks` also repeats all earlier locks. Resolves
+   * to true if the stand-in now holds both the new and all earlier locks. Never rejects.
    */
   hold(gid: Gid, database: string, locks: Uint8Array, isComplete: boolean): Promise<boolean> {
     const standIn = this.#all.get(gid) ?? this.#create(gid);
@@ -112,18 +114,23 @@ export class StandIns {
     return standIn?.work.then(() => standIn.borrowed?.session);
   }
 
-  /** The session that `take` returned is an ordinary one from now on. */
+  /** Stops treating the session's backend as a stand-in. */
   forget(session: ApplySession): void {
     this.#byBackend.delete(session.pid);
   }
 
-  /** A dropped stand-in belongs to no transaction, so a replay waits for its rollback and cannot lose to it. */
+  /**
+   * Returns the transaction for which this backend is the stand-in. Returns undefined for a dropped stand-in, so that a
+   * replay waits for its rollback instead of losing a conflict to it.
+   */
   gidOf(pid: number): Gid | undefined {
     const standIn = this.#byBackend.get(pid);
     return standIn?.isDropped === false ? standIn.gid : undefined;
   }
 
-  /** A stand-in has the priority of its transaction. */
+  /**
+   * Returns the backend's stand-in as a party to a conflict. It has the priority of the transaction that it represents.
+   */
   victim(pid: number): ConflictVictim | undefined {
     const gid = this.gidOf(pid);
     if (gid === undefined) return undefined;

@@ -6,7 +6,7 @@ import type { ColumnInfo, TableInfo } from './table-info.ts';
 
 /** A statement and its parameters in text format. */
 export interface Statement {
-  /** Tells it from every other statement of the same session. */
+  /** Identifies the statement in the session's cache of prepared statements. */
   readonly key: string;
   readonly sql: string;
   readonly parameters: readonly (Buffer | null)[];
@@ -18,13 +18,15 @@ export interface RowStatement extends Statement {
   readonly identity?: Buffer;
 }
 
-/** What was found out about local tables, shared by the transactions of one session until the schema changes. */
+/** The cached definitions of local tables. The transactions of one session share them until the schema changes. */
 export interface TableCache {
-  /** By the bytes of the origin's RELATION message: another definition there is another key here. */
+  /**
+   * The key is the content of the origin's RELATION message, so a changed definition on the origin gets a new entry.
+   */
   readonly statements: Map<string, TableStatements>;
-  /** Counts the tables looked up, so that each has an identity of its own. */
+  /** Counts table lookups, to give each TableStatements a unique ID. */
   lookups: number;
-  /** True if it was filled after a schema statement, whose transaction may be rolled back. */
+  /** True if the cache was filled after a schema statement, whose transaction may still be rolled back. */
   isTentative?: boolean;
 }
 
@@ -34,7 +36,10 @@ type Assignment = readonly [column: number, sent: string];
 export const tableName = (relation: { schema: string; name: string }): string =>
   `${quote(relation.schema)}.${quote(relation.name)}`;
 
-/** SQL: whether two lists of values have the same bytes. Bare row constructors would use each type's own `*=`. */
+/**
+ * Returns an SQL condition that two lists of values are binary-equal. Without the casts to record, PostgreSQL would
+ * compare the rows column by column, and look for a `*=` operator of each type.
+ */
 const sameImage = (a: readonly string[], b: readonly string[]): string =>
   `ROW(${a.join(', ')})::record OPERATOR(pg_catalog.*=) ROW(${b.join(', ')})::record`;
 
@@ -49,7 +54,8 @@ class Parameters {
 }
 
 /**
- * How a row is found; `shape` tells apart the conditions that one table can need. Written only when it's first needed.
+ * A WHERE condition that finds a row. `shape` distinguishes the variants of the condition in cache keys. `condition` is
+ * a function so that the SQL is built only on a cache miss.
  */
 interface Match {
   readonly shape: string;
@@ -57,26 +63,31 @@ interface Match {
 }
 
 /**
- * Writes row changes as statements on the local table: found by name, as ids differ from node to node. Every value
- * comes as text and takes the column's type, so only the same columns have to exist on both sides.
+ * Builds the SQL statements that apply row changes to a local table. Tables and columns are identified by name, because
+ * OIDs differ between nodes. Every value arrives as text and is converted to the local column's type, so both sides
+ * only need to have the same columns.
  */
 export class TableStatements {
   readonly id: string;
   readonly relation: Relation;
   readonly info: TableInfo;
   readonly name: string;
-  /** The table without its heirs, as FROM has it. */
+  /** The table's name for a FROM clause, with ONLY unless the table is partitioned. */
   readonly only: string;
   readonly foreignKeys: readonly PlacedForeignKey[];
-  /** Positions of the columns that replay writes: what the server generates, it generates here too. */
+  /**
+   * The positions of the columns that replay writes. Generated columns are excluded, because this server computes them.
+   */
   readonly writtenColumns: readonly number[];
   readonly keyColumns: readonly number[];
   readonly #sql = new Map<string, string>();
-  /** GENERATED ALWAYS AS IDENTITY outside the key: whether an UPDATE changed it isn't said. */
+  /**
+   * The GENERATED ALWAYS AS IDENTITY columns outside the key. Decoding does not show whether an UPDATE changed them.
+   */
   readonly #hiddenIdentity: readonly number[];
   readonly #identityKey: readonly number[];
 
-  /** `id` tells it from other tables, and from other definitions of the same one. */
+  /** `id` must be unique in the session, also among different definitions of the same table. */
   constructor(relation: Relation, info: TableInfo, id: string) {
     this.relation = relation;
     this.info = info;
@@ -106,8 +117,8 @@ export class TableStatements {
   }
 
   /**
-   * The statement that carries out a change. `careful` assumes that an UPDATE has changed an identity column outside
-   * the key, and finds rows without a key by their text where nothing else does.
+   * Returns the statement that applies a change. With `careful`, an UPDATE also sets identity columns outside the key,
+   * and a row without a key is matched by its text form if no row is binary-equal.
    */
   build(change: RowChange, careful: boolean): RowStatement {
     const { old, row } = change;
@@ -164,11 +175,12 @@ export class TableStatements {
     );
     const assignments = written.map((i): Assignment => [i, parameters.add(row[i])]);
     const { condition, shape } = this.match(old ?? row, byKey, parameters, careful);
-    // A changed identity shows as a missing row, and a careful attempt follows.
+    // Require identity columns to be unchanged. If one has changed, no row is found, and a careful attempt follows.
     const hidden = setsIdentity ? [] : this.#hiddenIdentity;
     const unchanged = hidden.map((i) => `${this.#quoted(i)} = ${parameters.add(row[i])}`);
     const complete = written.length === this.writtenColumns.length;
-    // PostgreSQL recomputes a generated column if one of its inputs is set, and under a trigger in any case.
+    // Avoid setting unchanged inputs of a generated column, because PostgreSQL would recompute it. With a trigger, the
+    // column is recomputed in any case.
     const sparesInputs = careful && !hasTrigger && this.info.hasChecksums === true;
     const kind = `${setsIdentity ? 'a' : sparesInputs ? 'g' : 'u'}${complete ? '*' : written.join(',')};${shape}`;
     return this.#statement(kind, parameters.values, () => {
@@ -187,7 +199,7 @@ export class TableStatements {
     return [...this.info.columns.values()].some(({ computed }) => computed?.from.includes(name) === true);
   }
 
-  /** An assignment that changes nothing, of a column that is not unique if possible. */
+  /** Returns a no-op assignment `c = c`, preferably of a column that is not unique. */
   #idleAssignment(alias = ''): string | undefined {
     const settable = this.writtenColumns.filter((i) => !this.#always(i));
     const column = settable.find((i) => this.#column(i)?.unique !== true) ?? settable.at(0);
@@ -195,8 +207,9 @@ export class TableStatements {
   }
 
   /**
-   * An UPDATE that names the spared columns only for rows in which one of them changes. `update` writes a statement
-   * that ends in its condition, and `alias` precedes the names of the table's columns in it.
+   * Returns an UPDATE that sets the columns chosen by `isSpared` only in rows where at least one of them changes.
+   * `update` builds a statement from a SET list, and that statement must end with its WHERE condition. `alias` is the
+   * prefix of the table's columns in it.
    */
   updateSql(
     assignments: readonly Assignment[],
@@ -220,7 +233,10 @@ export class TableStatements {
       SELECT FROM changed UNION ALL SELECT FROM spared`;
   }
 
-  /** Nobody checks again what stays as it was, which a constraint of its domain might not take now. */
+  /**
+   * Returns the expression to assign to a column. An unchanged value of a domain is kept instead of being cast again,
+   * because the domain's constraints might no longer accept it.
+   */
   #newValue(i: number, sent: string, now: string): string {
     const { base, type } = this.#column(i) ?? {};
     if (typeof base !== 'string') return sent;
@@ -231,7 +247,10 @@ export class TableStatements {
     return this.#hiddenIdentity.includes(i) || this.#identityKey.includes(i);
   }
 
-  /** An UPDATE as DELETE and INSERT, which a waiter would skip. A value that was not sent is the deleted row's. */
+  /**
+   * Returns a statement that applies an UPDATE as DELETE and INSERT. A concurrent statement that waits for the row
+   * would skip it. Values that were not sent are taken from the deleted row.
+   */
   replace({ old, oldIsKey, row = [] }: RowChange, careful: boolean): Statement {
     const parameters = new Parameters();
     const { condition, shape } = this.match(old ?? row, old === undefined || oldIsKey, parameters, careful);
@@ -254,7 +273,10 @@ export class TableStatements {
     return this.#statement(`d${shape}`, parameters.values, () => `DELETE FROM ${this.only} WHERE ${condition()}`);
   }
 
-  /** Finds a row by its key, if it has these values of a foreign key. `values` begins with those of the key. */
+  /**
+   * Returns a query that finds a row only if it has the given foreign key. `values` has the row's key, then the foreign
+   * key.
+   */
   rowWith(placed: PlacedForeignKey, values: readonly (Buffer | null)[]): Statement {
     const placeholders = values.map((_, at) => `$${at + 1}`);
     return this.#statement(`k${placed.foreignKey.name}`, values, () => this.rowWithSql(placed, placeholders));
@@ -279,7 +301,7 @@ export class TableStatements {
     );
   }
 
-  /** Locks a row without changing it. `mode`: what follows FOR. */
+  /** Returns a query that locks a row. `mode` is the lock strength, such as KEY SHARE. */
   lock(before: Tuple, byKey: boolean, mode: string): Statement {
     const parameters = new Parameters();
     const { condition, shape } = this.match(before, byKey, parameters);
@@ -290,7 +312,7 @@ export class TableStatements {
     );
   }
 
-  /** Finds a child row with this key. */
+  /** Returns a query for any row of this table that has the given foreign key values. */
   child(placed: PlacedForeignKey, values: readonly (Buffer | null)[]): Statement {
     const placeholders = values.map((_, at) => `$${at + 1}`);
     return this.#statement(`c${placed.foreignKey.name}`, values, () => this.childSql(placed, placeholders));
@@ -303,7 +325,7 @@ export class TableStatements {
     return `SELECT FROM ${this.only} WHERE ${conditions.join(' AND ')} LIMIT 1`;
   }
 
-  /** Finds exactly one row: by the key, or, under identity FULL, one of those whose image is the same. */
+  /** Returns a condition for exactly one row: by key or, under REPLICA IDENTITY FULL, any one row with equal values. */
   match(before: Tuple, byKey: boolean, parameters: Parameters, careful = false): Match {
     return byKey ? this.#matchKey(before, parameters) : this.#matchImage(before, parameters, careful);
   }
@@ -314,7 +336,7 @@ export class TableStatements {
     return { condition: () => this.#keySql(placeholders), shape: '' };
   }
 
-  /** With casts: for the operators of records and of other polymorphic types a bare parameter could be anything. */
+  /** The values are cast, because operators of records and other polymorphic types cannot infer a parameter's type. */
   #keySql(values: readonly string[]): string {
     return this.keyColumns
       .map((i, at) => `${this.#quoted(i)} ${this.#column(i)?.equals ?? '='} ${values[at]}${this.#cast(i)}`)
@@ -332,8 +354,9 @@ export class TableStatements {
   }
 
   /**
-   * Equal values need not be the same bytes: an array that once had a NULL in it keeps room for more of them. So if
-   * none has the same, one whose text is the same will do, which is all that the origin has sent.
+   * Returns the condition that finds one row of a keyless table by binary equality. Equal values can differ in their
+   * bytes: an array that once contained NULL keeps its null bitmap. So with `careful`, the condition falls back to
+   * comparing the text form, which is all that the origin has sent.
    */
   #imageSql(before: Tuple, first: number, careful: boolean): string {
     const names: string[] = [];
@@ -350,14 +373,15 @@ export class TableStatements {
       const isNull = before[i] === null;
       lookups.push(`${this.#quoted(i)} ${isNull ? 'IS NULL' : `${column.equals ?? '='} ${placeholder}`}`);
     });
-    // Two bare row constructors would be compared column by column, with each type's own `*=`.
+    // Without the casts to record, PostgreSQL would compare column by column, and look for a `*=` operator of each
+    // type.
     const [here, sent] = [`ROW(${names.join(', ')})::record`, `ROW(${values.join(', ')})::record`];
     const inner = lookups.map((lookup) => `t.${lookup}`);
     const found = (image: string, place = 't.ctid') =>
       `(SELECT ${place} FROM ${this.only} t WHERE ${[...inner, image].join(' AND ')} LIMIT 1)`;
     const same = found(`${here} OPERATOR(pg_catalog.*=) ${sent}`);
     const text = `${here}::pg_catalog.text OPERATOR(pg_catalog.=) ${sent}::pg_catalog.text`;
-    // The lookups also prune the partitions of the outer statement.
+    // Repeat the lookup conditions in the outer statement, so that its partitions are pruned too.
     if (this.info.isPartitioned === true)
       return [...lookups, `(tableoid, ctid) = ${found(text, 't.tableoid, t.ctid')}`].join(' AND ');
     return careful ? `ctid = COALESCE(${same}, ${found(text)})` : `ctid = ${same}`;

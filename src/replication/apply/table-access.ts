@@ -1,13 +1,13 @@
 import { literal } from '../../runtime/sql-text.ts';
 
-/** What decides as whom statements about a table run; see catalog/sql/user-code.ts. */
+/** The facts that determine the role under which statements on a table run; see catalog/sql/user-code.ts. */
 export interface TableAccess {
-  /** The table's name as SQL. */
+  /** The table's qualified and quoted name. */
   readonly name: string;
   readonly owner: string;
   readonly ownerId: string;
   readonly isOfSuperuser: boolean;
-  /** The OIDs of all superusers, whose tables, types and C functions were trusted. */
+  /** The OIDs of all superusers at the time of the lookup, which trusted their tables, types and C functions. */
   readonly superusers: readonly string[];
   /** True if a statement about the table can call a function that is not known to be harmless. */
   readonly hasCode: boolean;

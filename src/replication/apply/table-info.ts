@@ -5,10 +5,11 @@ import type { ServerConnection } from '../../postgres/connection.ts';
 import { nameArray, type TableAccess } from './table-access.ts';
 
 /**
- * A foreign key of the table, as the child. Names are unquoted; operators are ready to be written between two operands.
+ * A foreign key by which the table references a parent. Names are unquoted, and operators can be used in SQL as they
+ * are.
  */
 export interface ForeignKey {
-  /** The constraint's, which stays when it or a table is renamed. */
+  /** The constraint's OID, which survives a rename of the constraint or of a table. */
   readonly oid: string;
   readonly name: string;
   readonly columns: readonly string[];
@@ -17,11 +18,11 @@ export interface ForeignKey {
   readonly parentPartitioned: boolean;
   readonly parentAccess: TableAccess;
   readonly parentColumns: readonly string[];
-  /** Parent column = child's value, as PostgreSQL's own trigger compares them. */
+  /** The operators that compare each parent column with a child's value, as in PostgreSQL's own trigger. */
   readonly parentOperators: readonly string[];
-  /** Child column = child's value. */
+  /** The operators that compare each child column with a child's value. */
   readonly childOperators: readonly string[];
-  /** FOREIGN KEY … PERIOD of 18: the last column's range must be covered by all its parents together. */
+  /** True for FOREIGN KEY ... PERIOD (PostgreSQL 18): the parent rows together must cover the last column's range. */
   readonly period: boolean;
 }
 
@@ -30,64 +31,67 @@ export interface ColumnInfo {
   /** The type's name with its modifier, qualified. */
   readonly type: string;
   /**
-   * Of a domain with a constraint that is NOT VALID, or not immutable: the type below it, which takes the values that
-   * are there.
+   * The base type, if the column's domain has a constraint that is NOT VALID or not immutable. Stored values may
+   * violate such a constraint, but the base type accepts them.
    */
   readonly base: string | null;
-  /** Of any domain: the type below it. */
+  /** The base type, if the column's type is a domain of any kind. */
   readonly bare?: string | null;
   readonly generated: boolean;
-  /** Of a generated column that is stored: how, and from which columns. */
+  /** The expression and the input columns of a stored generated column. */
   readonly computed?: { readonly expression: string; readonly from: readonly string[] } | null;
-  /** GENERATED ALWAYS AS IDENTITY: an UPDATE can't set it. */
+  /** True for GENERATED ALWAYS AS IDENTITY, which an UPDATE cannot set. */
   readonly identityAlways: boolean;
-  /** Part of a unique index that a foreign key could reference. */
+  /** True if the column is part of a unique index that a foreign key could reference. */
   readonly unique?: boolean;
-  /** Leads a B-tree index, so rows without a key are better looked for through it. */
+  /** True if this is the first column of a B-tree index, which speeds up finding the rows of a keyless table. */
   readonly indexed: boolean;
   /**
-   * The equality operator of an index that the column is part of. The search path is empty, so the plain `=` of a type
-   * such as citext would be another type's.
+   * The qualified equality operator of an index on the column. Replay has an empty search path, so for a type such as
+   * citext a plain `=` would resolve to another type's operator.
    */
   readonly equals: string | null;
   /**
-   * The type of arrays of it, by which many values can be sent at once; null where a value in an array would be read in
-   * another way.
+   * The array type in which many values of the column can be sent at once. Null if an array element would be parsed
+   * differently from a single value.
    */
   readonly array: string | null;
 }
 
-/** What replay has to know of a local table beyond what the origin's RELATION message says. */
+/** The facts about a local table that replay needs in addition to the origin's RELATION message. */
 export interface TableInfo {
   readonly oid: string;
   readonly access: TableAccess;
   readonly columns: ReadonlyMap<string, ColumnInfo>;
   readonly foreignKeys: readonly ForeignKey[];
   /**
-   * Has a DEFERRABLE unique or exclusion constraint whose trigger does not fire on replay: without it PostgreSQL would
-   * accept duplicates (index.c, `indimmediate`).
+   * The name of a DEFERRABLE unique or exclusion constraint whose trigger does not fire on replay, if there is one.
+   * Without the trigger, PostgreSQL would accept duplicates (`indimmediate` in index.c).
    */
   readonly uncheckedConstraint: string | null;
-  /** Has a DEFERRABLE unique or exclusion constraint at all. */
+  /** True if the table has any DEFERRABLE unique or exclusion constraint. */
   readonly deferrable: boolean;
-  /** A materialized view. */
+  /** True for a materialized view. */
   readonly isView: boolean;
-  /** Only a subscription brings rows for such a table: other nodes send those of its partitions. */
+  /** Only subscriptions send changes for a partitioned table. Other nodes send the changes of its partitions. */
   readonly isPartitioned?: boolean;
-  /** Of a partition: the OID of the topmost table. */
+  /** The OID of the root of the partition tree, if the table is a partition. */
   readonly root?: string | null;
-  /** True if this describes partition `oid` under the name of a table above it; see partition-moves.ts. */
+  /** True if statements access the partition `oid` through one of its ancestors; see partition-moves.ts. */
   readonly isThroughAncestor?: boolean;
-  /** Has a row trigger BEFORE INSERT, or BEFORE UPDATE, whether or not it fires on replay. */
+  /** Whether the table has a BEFORE INSERT or BEFORE UPDATE row trigger, even one that does not fire on replay. */
   readonly beforeInsert?: boolean;
   readonly beforeUpdate?: boolean;
-  /** Has triggers of the user that fire on replay, and may look at anything. */
+  /** True if the table has user-defined triggers that fire on replay. Such triggers may read any table. */
   readonly hasTriggers: boolean;
-  /** Its generated columns are compared with the origin's; see catalog/sql/generated-columns.ts. */
+  /** True if the values of generated columns are compared with the origin's; see catalog/sql/generated-columns.ts. */
   readonly hasChecksums?: boolean;
-  /** Functions that write rows: one that a CHECK of the table calls, and one that anything else does. */
+  /**
+   * The names of row-writing functions that the table calls: `ofCheck` from a CHECK constraint, and `other` from a
+   * domain, index or generated column.
+   */
   readonly writers?: { readonly ofCheck: string | null; readonly other: string | null } | undefined;
-  /** All of the above as it was read, to be compared with a later reading. */
+  /** The JSON from which this object was parsed. Comparing it with a later lookup detects a changed definition. */
   readonly text: string;
 }
 
@@ -99,12 +103,12 @@ async function loadWriters(connection: ServerConnection, schema: string, name: s
   return { ofCheck, other };
 }
 
-/** A session's first lookup makes the plans, which is most of its cost. This one does that, and locks no user table. */
+/** A warm-up lookup that locks no user table. Most of the cost of a session's first lookup is planning its queries. */
 export const PLAN_LOOKUP = `SELECT multimaster.table_info('pg_catalog', 'pg_am', NULL)`;
 
 /**
- * Looks a table up over the apply session's own connection, so that DDL of the transaction in progress is seen.
- * `columns` are those that an INSERT will name, if there can be one.
+ * Reads a table's definition on the apply session's own connection, so that the transaction's uncommitted DDL is
+ * visible. `columns` are the columns that an INSERT will name, or null if there will be no INSERT.
  */
 export async function loadTableInfo(
   connection: ServerConnection,

@@ -6,19 +6,20 @@ import { PROCESS_KIND, type ProcessKind } from './process-kinds.ts';
 
 /** The locks of a migration, with the names resolved. */
 export interface ResolvedLocks {
-  /** Those that its transaction does not hold yet. */
+  /** The locks that the migration's transaction does not hold yet. */
   readonly all: readonly RelationLock[];
-  /** Of those, the ones that the statement takes first and that LOCK TABLE can take, in the statement's order. */
+  /** The subset of `all` that the statement takes first and that LOCK TABLE can take, in the statement's order. */
   readonly named: readonly RelationLock[];
-  /** True if the transaction or its session holds a lock that somebody could wait for. */
+  /** True if the transaction or its session holds a lock that another session could wait for. */
   readonly holdsLocks: boolean;
 }
 
 const QUALIFIED = `pg_catalog.format('%I.%I', n.nspname, c.relname)`;
 
 /**
- * This reads only catalogs, so it waits for no lock. It leaves out what the role may not lock, and a name that a
- * relation in a temporary schema may hide. OFFSET 0 keeps the plan from reading all of pg_class.
+ * Resolves the table names of a migration's locks. The query reads only catalogs, so it waits for no lock. It omits
+ * relations that the role may not lock, and names that a temporary relation may hide. OFFSET 0 prevents a plan that
+ * scans all of pg_class.
  */
 const RESOLVE = `
 WITH RECURSIVE wanted AS (
@@ -64,8 +65,9 @@ WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f') AND n.nspname NOT LIKE 'pg\\_%' AND
 GROUP BY n.nspname, c.relname, c.relkind, l.mode ORDER BY pg_catalog.min(l.place)`;
 
 /**
- * The conditions on the modes are the table "Conflicting Lock Modes" of PostgreSQL's manual. A leader stands for its
- * parallel workers. Ordinary autovacuum is left out, because PostgreSQL cancels it only for a waiter in the lock queue.
+ * Finds the holders of locks that conflict with the given ones, according to "Conflicting Lock Modes" in PostgreSQL's
+ * manual. Parallel workers are represented by their leader. Ordinary autovacuum is omitted, because PostgreSQL cancels
+ * it only when a request waits in the lock queue.
  */
 const USERS = `
 WITH locks AS MATERIALIZED (SELECT * FROM pg_catalog.pg_locks WHERE granted)
@@ -91,14 +93,17 @@ WHERE l.database = (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_ca
     WHEN 'ShareLock' THEN w.mode <> 'SHARE'
     ELSE true END`;
 
-/** The schemas of a value of search_path. */
+/** Splits a search_path value into schema names. */
 function schemasOf(searchPath: string, role: string): string[] {
   return (searchPath.match(/"(?:[^"]|"")*"|[^\s,]+/g) ?? [])
     .map((name) => (name.startsWith('"') ? name.slice(1, -1).replaceAll('""', '"') : name.toLowerCase()))
     .map((name) => (name === '$user' ? role : name));
 }
 
-/** The session itself cannot resolve the names, because a query before LOCK TABLE would take its snapshot. */
+/**
+ * Resolves a migration's table names on a control connection. In the client's session, a query before LOCK TABLE would
+ * take the transaction's snapshot too early.
+ */
 export async function resolveLocks(client: ControlClient, migration: Migration): Promise<ResolvedLocks> {
   const { locks, searchPath, role, backend } = migration;
   type Row = { relation: string; mode: StrongMode; is_named: boolean; holds_locks: boolean };
@@ -112,7 +117,7 @@ export async function resolveLocks(client: ControlClient, migration: Migration):
   };
 }
 
-/** Returns the transactions whose locks conflict with these, except the proxy's own. */
+/** Returns the transactions whose locks conflict with `locks`, except the proxy's own transactions. */
 export async function findUsers(
   client: ControlClient,
   locks: readonly RelationLock[],

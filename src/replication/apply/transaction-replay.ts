@@ -74,7 +74,7 @@ export class TransactionReplay {
   readonly #careful: boolean;
   readonly #large: boolean;
   readonly #isDecided: boolean;
-  /** A row without its parent does not count against the transaction. */
+  /** True if a missing parent row does not fail the replay. */
   #takesOrphans: boolean;
   readonly #tables = new Map<number, TableStatements>();
   readonly #relations = new Map<number, { readonly relation: Relation; readonly key: string }>();
@@ -88,12 +88,12 @@ export class TransactionReplay {
   #nextOrdinal = 0;
   #deferred = false;
   #changesCronJobs = false;
-  /** The origin's digest of the objects that it has changed. */
+  /** The origin's digest of the schema objects that the transaction has changed. */
   #digest: Buffer | undefined;
   rows = 0;
-  /** The number of records that it has taken, of all types. */
+  /** The number of records of all types that were replayed so far. */
   records = 0;
-  /** It runs schema statements, whose tables only it can see until it commits. */
+  /** True if the transaction has run a schema statement, whose effects no other session sees before the commit. */
   changesSchema = false;
 
   constructor(context: ReplayContext, manner: Manner) {
@@ -111,7 +111,7 @@ export class TransactionReplay {
     this.#takesOrphans = isDecided;
   }
 
-  /** Adds a record. A promise means that the caller has to wait for it before the next one. */
+  /** Replays one record. If this returns a promise, the caller must await it before passing the next record. */
   record(bytes: Buffer): Promise<void> | undefined {
     this.records += 1;
     if (this.#refill.isEndedBy(bytes)) this.#endRefill();
@@ -143,7 +143,7 @@ export class TransactionReplay {
     }
   }
 
-  /** Inserts that go on with the last record's COPY, and have no parents to look for. */
+  /** The fast path for INSERT records that continue an open COPY batch and need no foreign key checks. */
   readonly takeRun: TakeRun = (bytes, at) => {
     if (this.changes.bulk === undefined || bytes[at + 4] !== Message.insert || at + 9 > bytes.length) return at;
     if (!this.changes.deletes.isEmpty) return at;
@@ -157,7 +157,9 @@ export class TransactionReplay {
     return end;
   };
 
-  /** Before everything else. `isOpen`: a stand-in has begun the transaction, so BEGIN would log a warning. */
+  /**
+   * Starts the replay. `isOpen` means that a stand-in has already begun the transaction, so BEGIN would log a warning.
+   */
   begin(isOpen: boolean): void {
     const { cache } = this.#context;
     if (cache.isTentative === true) cache.statements.clear();
@@ -174,7 +176,7 @@ export class TransactionReplay {
     const relation = known?.relation ?? this.#sent.read(bytes);
     if (known === undefined && hasInvalidName(relation, bytes)) throw notUtf8(`a name in table ${tableName(relation)}`);
     this.#relations.set(id, { relation, key });
-    // It may be gone again.
+    // Do not look up the table yet, because the extension's script may have dropped it again.
     if (this.#scripts.running) return undefined;
     if (known === undefined) return this.#load(id);
     this.#use(id, known);
@@ -196,7 +198,7 @@ export class TransactionReplay {
       return;
     }
     if (info.uncheckedConstraint !== null) throw uncheckedConstraint(relation, info.uncheckedConstraint);
-    // Rows that a schema statement has rewritten had their keys before, with or without parents.
+    // Rows that a schema statement has rewritten keep their old foreign key values, so their parents are not checked.
     const foreignKeys = this.#sent.isRewritten(key) ? [] : info.foreignKeys;
     const table = new TableStatements(relation, { ...info, foreignKeys }, String(++cache.lookups));
     cache.statements.set(key, table);
@@ -210,7 +212,10 @@ export class TransactionReplay {
     return this.#settled();
   }
 
-  /** What was one statement at the origin comes row by row: keys may be there twice in between. */
+  /**
+   * Registers a table for this transaction, and defers constraints if it has deferrable keys. One statement of the
+   * origin is replayed row by row, so keys may be duplicated temporarily.
+   */
   #use(id: number, table: TableStatements): void {
     this.#tables.set(id, table);
     this.#changesCronJobs ||= table.name === CRON_JOBS;
@@ -220,8 +225,8 @@ export class TransactionReplay {
   }
 
   /**
-   * TRUNCATE and ALTER TABLE are refused while checks are pending that the origin has long made. A check that fails
-   * stays pending: the origin may have deferred it as well.
+   * Runs the deferred constraint checks now, because PostgreSQL refuses TRUNCATE and ALTER TABLE while checks are
+   * pending. A check that fails stays pending, because the origin may have deferred it too.
    */
   #checkDeferred(): void {
     if (!this.#deferred) return;
@@ -255,7 +260,7 @@ export class TransactionReplay {
     }
     if (this.#sent.isAwaited(id)) return undefined;
     const table = this.#tables.get(id);
-    // After DDL a table that it didn't touch is not described again, but has to be looked up again.
+    // DDL clears the table cache, but pgoutput repeats the RELATION message only for tables that the DDL changed.
     if (table === undefined) return this.#load(id).then(() => this.#onRow(record));
     this.rows += 1;
     if (table.info.isView) this.#openView(table.name);
@@ -264,7 +269,9 @@ export class TransactionReplay {
     return moving === undefined ? this.#afterRow() : moving.then(() => this.#afterRow());
   }
 
-  /** It belongs to the schema statement before it. Each comes as a row that is removed at once. */
+  /**
+   * Runs a follow-up statement of the preceding DDL. The origin sends it as a row that it inserts and deletes at once.
+   */
   #runForOrigin({ type, row }: RowChange): void {
     if (type !== 'insert') return;
     this.changes.flush();
@@ -321,8 +328,9 @@ export class TransactionReplay {
   }
 
   /**
-   * What the origin had locked without changing it, so that nobody here can have what excludes it. Renaming a schema
-   * takes nothing of its tables, and the origin calls them by the names that others know.
+   * Takes the locks that the origin holds on tables and unchanged rows, so that no local transaction can hold a
+   * conflicting lock. The record uses the schema names that other sessions see, and renaming a schema does not lock its
+   * tables. So the names are translated if this transaction has renamed a schema.
    */
   async #lock({ tables, rows }: Locks): Promise<void> {
     const role = this.#role;
@@ -360,7 +368,7 @@ export class TransactionReplay {
     if (prefix === DIGEST_PREFIX) this.#digest = asBytea(content);
     if (prefix === GID_PREFIX) this.changes.deletes.endTransaction();
     if (prefix === GID_PREFIX || prefix === DIGEST_PREFIX) return undefined;
-    // A trigger may notify between any two rows, which then would be replayed one by one.
+    // A notification does not flush the batches. A trigger may notify after every row, which would defeat batching.
     if (prefix !== NOTIFY_PREFIX) this.changes.flush();
     if (prefix === ROWS_PREFIX) {
       this.#sent.message(content);
@@ -377,7 +385,7 @@ export class TransactionReplay {
     if (prefix === UNCHECKED_PREFIX) this.#checks.drop();
     if (prefix === MAY_SKIP_PREFIX) this.#takesOrphans = true;
     if (prefix === CHECKED_PREFIX) this.#checks.confirm();
-    // Only the end of a script matters, here and to readers of this node's WAL.
+    // An end message matters only if it ends an extension's script, both here and for readers of this node's WAL.
     if (prefix === END_PREFIX && !this.#scripts.end()) return undefined;
     this.#repeat(prefix, content);
     if (prefix === NAMES_PREFIX) this.#role.asProxy.once(CHECK_NAMES, [asBytea(content)]);
@@ -385,13 +393,16 @@ export class TransactionReplay {
     return undefined;
   }
 
-  /** As bytes, which no encoding of a database changes: a schema statement is signed. */
+  /**
+   * Writes a logical message to this node's WAL too. It is passed as bytea, as encoding conversion would break a
+   * signature.
+   */
   #repeat(prefix: string, content: Buffer): void {
     this.#role.asProxy.once(EMIT_BYTES, [Buffer.from(prefix), asBytea(content)]);
   }
 
   #runDdl(content: Buffer): Promise<void> {
-    // Never one that came already: a statement that is copied into another place has too low a number for it.
+    // Ordinals must increase. A copy of an earlier message is then verified with the wrong ordinal, and is rejected.
     const ordinal = Math.max(statedOrdinal(content) ?? 0, this.#nextOrdinal);
     this.#nextOrdinal = ordinal + 1;
     return this.#runStatement(this.#context.ddl(content, ordinal), content);
@@ -407,7 +418,7 @@ export class TransactionReplay {
     this.changesSchema = true;
     const { pipeline, cache } = this.#context;
     const role = this.#role;
-    // By the names and keys that the tables had.
+    // Check pending foreign keys now, before the statement can change the tables' names and keys.
     if (this.#checks.size > 0) await this.#checkOnTheWay();
     role.resetSettings();
     this.changes.identity.close();
@@ -431,7 +442,9 @@ export class TransactionReplay {
     if (mayChangeRoles(content)) this.#context.rolesChanged();
   }
 
-  /** Everything is in: the last checks, and the message that says in the WAL what the transaction is called. */
+  /**
+   * Completes the replay after the last record: runs the final checks, and writes the gid message (`names`) to the WAL.
+   */
   async finish(names: string): Promise<void> {
     if (this.#refill.isOpen) this.#endRefill();
     this.changes.flush();
@@ -452,11 +465,13 @@ export class TransactionReplay {
     if (this.#changesCronJobs) role.asProxy.once(RELOAD_CRON_JOBS);
     if (this.#digest !== undefined && !this.#isDecided) role.asProxy.once(COMPARE_DIGEST, [this.#digest]);
     role.asProxy.prepared({ key: 'emit', sql: EMIT, parameters: [Buffer.from(GID_PREFIX), Buffer.from(names)] });
-    // ROLLBACK follows, and statements that were left in the pipeline would run outside the transaction.
+    // Drain the pipeline before the caller's ROLLBACK. Statements left in it would run outside the transaction.
     if (this.changes.doubt !== undefined) await this.#settled();
   }
 
-  /** Parents that are there already need not be remembered; the others may yet come. */
+  /**
+   * Checks the foreign keys collected so far. Keeps only those without a parent, which a later record may still insert.
+   */
   async #checkOnTheWay(): Promise<void> {
     this.changes.bulk?.flush();
     this.#checks.keepOnly(await this.#parents.missing());
@@ -480,7 +495,7 @@ export class TransactionReplay {
 
 const asBytea = (content: Buffer): Buffer => Buffer.from(`\\x${content.toString('hex')}`);
 
-/** This node's data is not what the origin's was: an operator has to know. */
+/** Builds the error which reports that this node's data differs from the origin's. */
 export function divergence(what: string): PgError {
   return new PgError('XX001', `could not replay a transaction: ${what}`, {
     detail: 'The data of this node differs from that of the node where the transaction ran.',

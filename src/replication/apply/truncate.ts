@@ -5,14 +5,17 @@ import type { TableStatements } from './statements.ts';
 export interface TruncateOptions {
   readonly restartIdentity: boolean;
   readonly cascade: boolean;
-  /** True if other tables may refer to these: the origin has emptied them too, or brings the rows back. */
+  /**
+   * True to ignore foreign keys that reference the tables. The origin has either truncated the referencing tables too,
+   * or sends the rows again.
+   */
   readonly ignoresReferences: boolean;
 }
 
 /**
- * Empties exactly these tables, and runs no code of a user. PostgreSQL evaluates the conditions of a table's triggers,
- * and asks which tables refer to it, only if `relhastriggers` is set. CASCADE is kept for those who decode this node's
- * WAL, unless it would reach another table.
+ * Returns a statement that truncates exactly these tables and runs no user-defined code. It clears `relhastriggers`
+ * temporarily, because PostgreSQL then neither evaluates trigger conditions nor looks for referencing tables. CASCADE
+ * is preserved for consumers of this node's WAL, unless it would truncate another table.
  */
 export function truncate(tables: readonly Pick<TableStatements, 'name' | 'only'>[], options: TruncateOptions): string {
   const list = tables.map(({ only }) => only).join(', ');

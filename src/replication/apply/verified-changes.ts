@@ -20,7 +20,10 @@ export class VerifiedChanges {
     this.#verifier = new ChecksumVerifier({ gid, members: source.members, isRequired });
   }
 
-  /** Changes in memory are verified before any is replayed. `onPiece` can throw to stop a large transaction. */
+  /**
+   * Passes all records to the replay. Inline changes are verified first. `onPiece` can throw to stop a large
+   * transaction.
+   */
   async feed(replay: TransactionReplay, onPiece: () => void): Promise<void> {
     const { source } = this;
     const reader = new RecordReader();
@@ -47,9 +50,9 @@ export class VerifiedChanges {
   }
 
   /**
-   * Returns the error to report for a failed replay. Damage can make it fail before the checksum is read, as with a
-   * duplicate key for a repeated piece, so this reads the rest. If that fails, the cause stays unknown, and the result
-   * is the error of the reading.
+   * Returns the error to report for a failed replay. Damaged changes can fail before their checksum is reached; a
+   * repeated piece causes a duplicate key, for example. So this reads the remaining changes and verifies the checksum.
+   * If they cannot be read, the cause is unknown, and the read error is returned.
    */
   async causeOf(error: PgError, onPiece: () => void): Promise<PgError> {
     if (this.#isRead || isChecksumFailure(error) || INDEPENDENT_OF_CHANGES.test(error.sqlstate)) return error;

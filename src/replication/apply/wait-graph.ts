@@ -1,19 +1,19 @@
 /**
- * How one backend's waiting ends: at a backend that waits for nobody, or at prepared transactions that `waiter` waits
- * for.
+ * A chain of lock waits that starts at backend `root`. It ends either at a backend that is not waiting, or at the
+ * prepared transactions that block backend `waiter`.
  */
 export interface Wait {
   readonly root: number;
   readonly end:
     { readonly type: 'backend'; readonly pid: number } | { readonly type: 'prepared'; readonly waiter: number };
-  /** Backends on the shortest way there; they wait themselves, and are served before the root. */
+  /** The waiting backends on the shortest path from `root` to `end`. They get their locks before `root`. */
   readonly between: readonly number[];
 }
 
 /**
- * All ends of the root's waiting. `blockers` has whom each waiting backend waits for, as pg_blocking_pids tells it, 0
- * standing for prepared transactions; a backend that is not in it waits for nobody. A ring of waiting has no end:
- * PostgreSQL's own deadlock detector sees to it.
+ * Returns all wait chains that start at `root`. `blockers` has the result of pg_blocking_pids() for each waiting
+ * backend, where 0 means a prepared transaction. A cycle yields no chain, and is left to PostgreSQL's deadlock
+ * detector.
  */
 export function waitsOf(root: number, blockers: ReadonlyMap<number, readonly number[]>): Wait[] {
   const waits: Wait[] = [];

@@ -6,26 +6,29 @@ export const CHECK_VIOLATION = '23514';
 const NOT_NULL_VIOLATION = '23502';
 
 /**
- * The tables whose CHECK or NOT NULL constraints one transaction's replay has failed at; see
- * catalog/sql/waived-checks.ts.
+ * Tracks the constraints that failed in one transaction's replay, and disables them in later attempts. The rows have
+ * already passed them on the origin; see catalog/sql/waived-checks.ts.
  */
 export class WaivedChecks {
   readonly #sink: StatementSink;
-  /** By their names as SQL. */
+  /** The first violation in each table, by the table's qualified and quoted name. */
   readonly #failures = new Map<string, PgError>();
   readonly #open = new Set<string>();
-  /** The tables whose deferrable keys are not checked now; undefined while all are. */
+  /** The tables whose deferrable keys are currently unchecked. Undefined until `waiveKeys` allows that. */
   #keys: Set<string> | undefined;
   readonly #isNext: boolean;
   #domains: 'checked' | 'waived' | 'open' = 'checked';
 
-  /** `isNext`: all before the transaction in the log is committed, so nothing that it waits for can wait for it. */
+  /**
+   * `isNext` means that all earlier log entries are committed. Only then may domain constraints be waived: that locks
+   * them until the commit, which could deadlock with a replay that must commit first.
+   */
   constructor(sink: StatementSink, isNext: boolean) {
     this.#sink = sink;
     this.#isNext = isNext;
   }
 
-  /** Whether another attempt may get past this error. */
+  /** Waives the violated CHECK or NOT NULL constraint for later attempts. Returns whether a retry may now succeed. */
   waive(error: PgError): boolean {
     if (this.#isNext && this.#domains === 'checked' && violatesDomain(error)) {
       this.#domains = 'waived';
@@ -37,47 +40,56 @@ export class WaivedChecks {
     return true;
   }
 
-  /** Whether another attempt may get past this error, by which a restricted role could not defer a key's check. */
+  /**
+   * Waives the checks of deferrable keys, if the error is that a security-restricted operation cannot defer such a
+   * check. Returns whether a retry may now succeed.
+   */
   waiveKeys({ fields }: PgError): boolean {
     if (this.#keys !== undefined || fields['R'] !== 'afterTriggerMarkEvents') return false;
     this.#keys = new Set();
     return true;
   }
 
-  /** What to tell the client: the first error at a table names a constraint, a later one only its stand-in. */
+  /** Returns the error for the client. Only a table's first error names the real constraint, not its temporary copy. */
   original(error: PgError): PgError {
     return this.#failures.get(violatedTable(error) ?? '') ?? error;
   }
 
-  /** Before each attempt. */
+  /** Marks all constraints as enabled. Call this before each attempt. */
   begin(): void {
     this.#open.clear();
     this.#keys?.clear();
     if (this.#domains === 'open') this.#domains = 'waived';
   }
 
-  /** Before a value is read as one of its column's type. */
+  /** Disables domain constraints if they are waived. Call this before any value is converted to its column's type. */
   openDomains(): void {
     if (this.#domains !== 'waived') return;
     this.#domains = 'open';
     this.#sink.once('SELECT multimaster.waive_domain_checks()');
   }
 
-  /** Before a row of the table is written. `always`: a CHECK of it writes rows, which the origin has sent. */
+  /**
+   * Disables the table's checks if they are waived. Call this before writing a row. Pass `always` if a CHECK constraint
+   * of the table writes rows, because the origin already sends those rows.
+   */
   open(table: string, always: boolean): void {
     if (!(always || this.#failures.has(table)) || this.#open.has(table)) return;
     this.#open.add(table);
     this.#sink.once('SELECT multimaster.waive_checks($1)', [Buffer.from(table)]);
   }
 
-  /** Before a row is written to a table that has deferrable keys and reaches a user's code. */
+  /**
+   * Disables the table's deferrable keys if they are waived. Call this before writing to a table with user-defined
+   * code.
+   */
   openKeys(table: string): void {
     if (this.#keys === undefined || this.#keys.has(table)) return;
     this.#keys.add(table);
     this.#sink.once('SELECT multimaster.waive_keys($1)', [Buffer.from(table)]);
   }
 
-  /** Before a schema statement, and before PREPARE. */
+  /** Restores all disabled constraints. Call this before a schema statement and before PREPARE. */
   close(): void {
     for (const table of this.#open) this.#sink.once('SELECT multimaster.restore_checks($1)', [Buffer.from(table)]);
     for (const table of this.#keys ?? [])

@@ -6,7 +6,9 @@ const CLOSE = 0x7d;
 
 const FIRST_SIZE = 4096;
 
-/** Gathers values as the text of an array ("Array Input and Output Syntax"), every one of them quoted. */
+/**
+ * Builds an array literal in which every value is quoted; see "Array Input and Output Syntax" in PostgreSQL's manual.
+ */
 export class ArrayText {
   #buffer = Buffer.allocUnsafe(FIRST_SIZE);
   #length = 0;
@@ -49,7 +51,7 @@ export class ArrayText {
     return all;
   }
 
-  /** Before a value of so many bytes. */
+  /** Reserves space for a value of `bytes` bytes, and writes the brace or comma that precedes it. */
   #separate(bytes: number): void {
     this.#room(bytes + 1);
     this.#buffer[this.#length] = this.#length === 0 ? OPEN : COMMA;

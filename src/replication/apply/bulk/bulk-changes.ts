@@ -6,33 +6,36 @@ import { KeylessChanges } from './keyless-changes.ts';
 import type { BulkSink } from './sink.ts';
 
 /**
- * Bytes of changes that may wait. Of a table without a key each statement reads all rows: few large ones are better.
+ * The maximum bytes of buffered changes. The limit is high because each statement on a keyless table scans all rows.
  */
 const MAX_SIZE = 16 * 1024 * 1024;
 
 /**
- * Of one query in PostgreSQL, less those that changes of a table without a key need beside each column's old and new
- * values.
+ * PostgreSQL's limit of columns in a query, minus the helper columns of `changeByImage`. That statement also needs two
+ * columns for each column of the table, for the old and the new value.
  */
 const MOST_COLUMNS = 1660;
 
-/** Changes without a key are merged, where they meet in one row. Checksums are of every row that the origin wrote. */
+/**
+ * Whether KeylessChanges may take this change. It merges successive changes of one row, which would break the checksums
+ * of generated columns: those cover every row version that the origin wrote.
+ */
 const mayMerge = ({ info }: TableStatements, type: number): boolean =>
   info.hasChecksums !== true || type === Message.delete;
 
-/** Which changes may be taken together; others are carried out one by one, in their order. */
+/** Which updates and deletes may be combined into one statement. The others are applied one by one, in order. */
 export type Together = 'all' | 'keyless' | 'none';
 
 /**
- * The changes of a large transaction, gathered by table: rows of different tables may overtake each other, as nothing
- * but a trigger of the user can see that. `flush` comes before everything that is no row change.
+ * Batches the row changes of a large transaction by table. Changes of different tables may be reordered, because only a
+ * user's trigger could observe their order. The caller must call `flush` before anything other than a row change.
  */
 export class BulkChanges {
   readonly #sink: BulkSink;
   readonly #together: Together;
-  /** By the name of the table, which there can be two descriptions of. */
+  /** The open batches. The key is the table's name, because one table can have two TableStatements objects. */
   readonly #gathered = new Map<string, Inserts | KeyedChanges | KeylessChanges>();
-  /** Bytes that they hold, about. */
+  /** The approximate size of all open batches, in bytes. */
   #size = 0;
 
   constructor(sink: BulkSink, together: Together) {
@@ -41,7 +44,8 @@ export class BulkChanges {
   }
 
   /**
-   * False for a change that only a statement of its own can carry out; what has to come before it is handed over then.
+   * Adds a change to its table's batch. Returns false if the change needs a statement of its own. The changes that must
+   * precede it have then been flushed.
    */
   add(table: TableStatements, record: Buffer): boolean {
     if (table.info.hasTriggers) {
@@ -59,7 +63,7 @@ export class BulkChanges {
     return true;
   }
 
-  /** See `Inserts.addRun`. */
+  /** Adds consecutive INSERT records to the table's open batch of inserts, if there is one; see `Inserts.addRun`. */
   addRun(table: TableStatements, bytes: Buffer, at: number): Run {
     const gathering = this.#gathered.get(table.name);
     if (!(gathering instanceof Inserts) || gathering.table !== table) return { rows: 0, end: at };

@@ -18,7 +18,7 @@ function unescaped(data: Buffer, start: number, end: number): Buffer {
   return value.subarray(0, length);
 }
 
-/** Returns an INSERT of whole rows that are in the text format of COPY TO. */
+/** Converts complete rows in COPY's text format into one INSERT statement. */
 export function insertCopied(table: TableStatements, data: Buffer): Statement {
   const arrays = table.writtenColumns.map(() => new ArrayText());
   let column = 0;

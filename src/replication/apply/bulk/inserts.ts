@@ -7,25 +7,25 @@ import { CopyText } from '../copy-text.ts';
 import type { TableStatements } from '../statements.ts';
 import { MANY, type BulkSink, type Gathering } from './sink.ts';
 
-/** Bytes of COPY data that travel in one command: so many that they are sent without being copied. */
+/** The bytes of data in one COPY command. Data of this size is sent without being copied to another buffer. */
 const COPY_SIZE = LARGE;
 
-/** Where the new row of an INSERT record begins. */
+/** The offset of the new row in an INSERT record. */
 const ROW = 6;
 
-/** Records that were taken together, and where the next one begins. */
+/** The result of consuming consecutive records: their number, and the offset of the next record. */
 export interface Run {
   readonly rows: number;
   readonly end: number;
 }
 
-/** Rows for one table, by COPY as soon as they are many. */
+/** A batch of inserts into one table. It uses COPY once it has MIN_BATCH_ROWS rows, and single INSERTs otherwise. */
 export class Inserts implements Gathering {
   readonly table: TableStatements;
   readonly #sink: BulkSink;
   readonly #text = new CopyText();
   readonly #places = new TuplePlaces();
-  /** The first few records. */
+  /** The records that are buffered until there are enough for COPY. */
   #first: Buffer[] = [];
   #firstSize = 0;
   #isMany = false;
@@ -51,8 +51,8 @@ export class Inserts implements Gathering {
   }
 
   /**
-   * Takes the whole records `[u32 length][INSERT]` from `at` on that are of the first one's relation. It sends nothing:
-   * the record that fills a COPY is left to `add`, whose caller waits for the server.
+   * Consumes the consecutive complete records `[u32 length][INSERT]` of one relation, starting at offset `at`. Stops
+   * when the COPY buffer is full, and sends nothing. Sending is left to `add`, whose caller handles backpressure.
    */
   addRun(bytes: Buffer, at: number): Run {
     if (!this.#isMany) return { rows: 0, end: at };

@@ -6,31 +6,34 @@ import { ArrayText } from './array-text.ts';
 import { changeByKey } from './many-rows.ts';
 import { MANY, type BulkSink, type Gathering } from './sink.ts';
 
-/** Bytes of values that travel in one statement. */
+/** A statement is sent when its parameters reach this many bytes. */
 const STATEMENT_SIZE = 512 * 1024;
 
-/** Where the old key of a DELETE record begins, and the new row of an UPDATE record that has no old one. */
+/** The offset of the old key in a DELETE record, and of the new row in an UPDATE record without an old row. */
 const ROW = 6;
 
 /**
- * Updates that leave the key alone, or deletes, of rows that are found by their key. Rows are changed in the order of
- * the arrays, which is that of the origin: unique keys may wander from row to row.
+ * A batch of either deletes or updates on a table with a key. The updates must not change the key. Rows are updated in
+ * the same order as on the origin, because a unique value may move from one row to another.
  */
 export class KeyedChanges implements Gathering {
   readonly type: number;
   readonly table: TableStatements;
   readonly #sink: BulkSink;
   readonly #key: readonly number[];
-  /** Of an UPDATE: columns that it may set. */
+  /** The columns that an UPDATE may set. Empty for a batch of deletes. */
   readonly #settable: readonly number[];
   readonly #places = new TuplePlaces();
   #first: Buffer[] = [];
-  /** Of an UPDATE: columns that the rows in the making have values for; undefined before the first. */
+  /** The settable columns for which the pending statement's rows have values. Undefined before its first row. */
   #sent: readonly number[] | undefined;
   #arrays: ArrayText[] = [];
   #size = 0;
   #rows = 0;
-  /** One statement updates a row once. As hashes: two keys with the same one only end a statement early. */
+  /**
+   * Hashes of the keys in the pending UPDATE, because one statement can update a row only once. A hash collision is
+   * harmless: it only ends the statement early.
+   */
   readonly #keys = new Set<number>();
   #statement: { readonly written: string; readonly sql: string } | undefined;
 
@@ -43,8 +46,8 @@ export class KeyedChanges implements Gathering {
   }
 
   /**
-   * Whether changes of this table can be gathered at all: of an identity that may have changed only the row itself
-   * tells.
+   * Whether the table's changes can be batched. An identity column outside the key prevents that, because only a
+   * comparison with the stored row shows whether an UPDATE changed the column.
    */
   static suits(table: TableStatements): boolean {
     return table.keyColumns.length > 0 && !table.hasHiddenIdentity;
@@ -54,9 +57,10 @@ export class KeyedChanges implements Gathering {
     return this.#size;
   }
 
-  /** False for a change that only a statement of its own can carry out, after what was gathered. */
+  /** Returns false if the change needs a statement of its own. The caller must then flush this batch first. */
   add(record: Buffer): boolean {
-    // K: the key is another one; O: the old row as a whole.
+    // An UPDATE must begin with its new row (N), and a DELETE with its key (K). An UPDATE with K has changed the key,
+    // and O introduces a complete old row.
     if (record[5] !== (this.type === Message.update ? 0x4e : 0x4b)) return false;
     if (this.#settable.length === 0 && this.type === Message.update) return false;
     if (this.#rows > 0 && this.#gather(record)) return true;
@@ -66,13 +70,13 @@ export class KeyedChanges implements Gathering {
     const held = this.#first;
     this.#first = [];
     this.#size = 0;
-    // The same few rows again and again.
+    // Batching does not pay if the same few rows are changed repeatedly.
     if (new Set(held.map((one) => this.#readKey(one))).size < MANY) this.#oneByOne(held);
     else for (const one of held) this.#gather(one);
     return true;
   }
 
-  /** FNV-1a, cut to what V8 holds as a small integer. */
+  /** Parses the record's row, and returns the FNV-1a hash of its key, truncated to fit V8's small integers. */
   #readKey(record: Buffer): number {
     this.#places.read(record, ROW);
     const { starts, ends } = this.#places;
@@ -84,7 +88,10 @@ export class KeyedChanges implements Gathering {
     return hash >> 1;
   }
 
-  /** False, and nothing done but what was gathered sent, where the row is changed already. */
+  /**
+   * Adds a row to the pending statement. If that already updates the row, sends the statement instead and returns
+   * false.
+   */
   #gather(record: Buffer): boolean {
     const key = this.#readKey(record);
     if (this.#keys.has(key)) {
@@ -102,7 +109,7 @@ export class KeyedChanges implements Gathering {
     return true;
   }
 
-  /** An UPDATE that changed nothing still has to find its row. */
+  /** Returns the columns to set. An UPDATE without new values sets its key, because it must still find its row. */
   #written(sent: readonly number[]): readonly number[] {
     return this.type === Message.update && sent.length === 0 ? this.#key : sent;
   }
@@ -116,7 +123,9 @@ export class KeyedChanges implements Gathering {
     this.#size += array.length - before;
   }
 
-  /** Large values that stayed as they were are not sent. */
+  /**
+   * Whether the current row has values for the same columns as the pending rows. Unchanged TOASTed values are omitted.
+   */
   #sendsTheSame(): boolean {
     if (this.#sent === undefined) return true;
     let at = 0;

@@ -10,8 +10,8 @@ import { openImage, RowImages, type RowImage } from './row-images.ts';
 import { MANY, type BulkSink, type Gathering } from './sink.ts';
 
 /**
- * A row that was there before what is gathered here (`old`), and what has become of it. A new row has no old one, a
- * deleted one is nothing now.
+ * The net effect of a batch on one row: its image before the batch (`old`) and after it (`now`). An inserted row has no
+ * `old`, and a deleted row has no `now`.
  */
 interface Fate {
   readonly old: RowImage | undefined;
@@ -19,9 +19,9 @@ interface Fate {
 }
 
 /**
- * Changes of a table without a key, as many as may be: each statement reads the whole table. Rows of which all values
- * are the same are as good as each other, so all that matters is how many of which there are: a row that is changed
- * twice is changed once, to what it is in the end.
+ * A batch of changes to a table without a key. Batches should be large, because each statement scans the whole table.
+ * Rows with equal values are interchangeable, so only the final number of each matters. Several changes of one row are
+ * therefore merged into one.
  */
 export class KeylessChanges implements Gathering {
   readonly table: TableStatements;
@@ -29,9 +29,9 @@ export class KeylessChanges implements Gathering {
   readonly #images: RowImages;
   readonly #first: Buffer[] = [];
   readonly #fates: Fate[] = [];
-  /** Those with a row that was made here, by its image. */
+  /** The rows that this batch has inserted or updated, by their current image. */
   readonly #made = new Map<RowImage, Fate[]>();
-  /** Of GENERATED ALWAYS AS IDENTITY, which an UPDATE can't set. */
+  /** The columns that are GENERATED ALWAYS AS IDENTITY, which an UPDATE cannot set. */
   readonly #fixed: readonly number[];
   size = 0;
 
@@ -42,7 +42,7 @@ export class KeylessChanges implements Gathering {
     this.#fixed = table.writtenColumns.filter((i) => columnInfo(table, i)?.identityAlways === true);
   }
 
-  /** False for a change that only a statement of its own can carry out, after what was gathered. */
+  /** Returns false if the change needs a statement of its own. The caller must then flush this batch first. */
   add(record: Buffer): boolean {
     const images = this.#images;
     if (!images.read(record)) return false;
@@ -54,7 +54,7 @@ export class KeylessChanges implements Gathering {
     return true;
   }
 
-  /** The change that was read last. */
+  /** Merges the change that `#images` has just read into the batch. */
   #apply(): void {
     const { old, new: now } = this.#images;
     const made = old === undefined || this.#made.size === 0 ? undefined : this.#made.get(old)?.pop();
@@ -108,7 +108,7 @@ export class KeylessChanges implements Gathering {
   }
 }
 
-/** An array for each of some columns of images. */
+/** Transposes row images into one array parameter for each selected column. */
 class ImageColumns {
   readonly #columns: readonly number[];
   readonly #arrays: readonly ArrayText[];

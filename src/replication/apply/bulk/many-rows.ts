@@ -4,14 +4,14 @@ import type { TableStatements } from '../statements.ts';
 import type { ColumnInfo } from '../table-info.ts';
 
 /**
- * Statements that carry out many changes of one table at once. What they change comes as one array for each column,
- * whose type reads a value as the column itself would; where there is none, as text that is cast.
+ * Builds statements that apply many changes to one table. The values are passed as one array parameter for each column.
+ * A column without a suitable array type (see `ColumnInfo.array`) uses text[], and each element is cast.
  */
 
 export const columnInfo = ({ relation, info }: TableStatements, i: number): ColumnInfo | undefined =>
   info.columns.get(relation.columns[i].name);
 
-/** Row sets of arrays, `s.v1` the value of the first. */
+/** Returns a FROM item `s` that unnests the array parameters. Column `s.v1` has the elements of $1, and so on. */
 function sent(table: TableStatements, columns: readonly number[], more: readonly string[] = []): string {
   const types = [...columns.map((i) => columnInfo(table, i)?.array ?? 'pg_catalog.text[]'), ...more];
   const arrays = types.map((type, at) => `pg_catalog.unnest($${at + 1}::${type})`);
@@ -26,7 +26,10 @@ function value(table: TableStatements, i: number, at: number, from = 's'): strin
 
 const quoted = (table: TableStatements, i: number): string => quote(table.relation.columns[i].name);
 
-/** Updates rows `t` with the values in `from`. statements.ts says why a trigger makes it spare unique columns. */
+/**
+ * Returns an UPDATE of the rows `t` with the values in `from`. If the table has a BEFORE UPDATE trigger, unique columns
+ * are set only where they change; `TableStatements.#update` explains why.
+ */
 function update(table: TableStatements, written: readonly number[], from: string, found: string): string {
   return table.updateSql(
     written.map((i, at) => [i, value(table, i, at, from)]),
@@ -44,15 +47,15 @@ export function insertMany(table: TableStatements): string {
 }
 
 /**
- * Changes rows with these keys, or deletes them where nothing is written. Parameters: an array for each written column,
- * then for each of the key.
+ * Returns an UPDATE of rows by key, or a DELETE if `written` is empty. Parameters: an array for each written column,
+ * then an array for each key column.
  *
- * The subquery leaves the planner no choice. After a VACUUM beside a load, statistics call a full table empty, and a
- * plain join would compare every row with every key.
+ * The LATERAL subquery forces an index lookup for each key. After a VACUUM during a bulk load, the statistics can show
+ * a full table as empty, and a plain join would then compare every row with every key.
  */
 export function changeByKey(table: TableStatements, written: readonly number[], key: readonly number[]): string {
   const { equals = '=', array = null } = columnInfo(table, key[0]) ?? {};
-  // In whichever order, and so by one pass through the index.
+  // The order of deletes does not matter, so a single index scan can find all rows.
   if (written.length === 0 && key.length === 1 && array !== null)
     return `DELETE FROM ONLY ${table.name} t WHERE t.${quoted(table, key[0])} ${equals} ANY ($1::${array})`;
   const conditions = key.map(
@@ -66,8 +69,8 @@ export function changeByKey(table: TableStatements, written: readonly number[], 
 }
 
 /**
- * Returns the numbers of the rows that lack these values of a foreign key. Parameters: an array for each column of the
- * table's key, for each position of the foreign key, and of the rows' numbers.
+ * Returns a query for the ordinals of the rows that do not currently have the given foreign key values. Parameters: an
+ * array for each key column, an array for each of `placed.positions`, and an array of the ordinals.
  */
 export function rowsWithout(table: TableStatements, placed: PlacedForeignKey): string {
   const columns = [...table.keyColumns, ...placed.positions];
@@ -79,7 +82,9 @@ export function rowsWithout(table: TableStatements, placed: PlacedForeignKey): s
 const image = (values: readonly string[]): string =>
   `ROW(${values.join(', ')})::pg_catalog.text COLLATE pg_catalog."C"`;
 
-/** A column by which an index finds all of some rows. It finds no NULLs by a list of values. */
+/**
+ * Returns an indexed column by which a batch's rows can be found. It must have no NULLs, which `= ANY` cannot match.
+ */
 export function indexedColumn(table: TableStatements, hasNulls: (column: number) => boolean): number | undefined {
   return table.writtenColumns.find((i) => {
     const info = columnInfo(table, i);
@@ -87,7 +92,9 @@ export function indexedColumn(table: TableStatements, hasNulls: (column: number)
   });
 }
 
-/** The condition for that index. `before`: parameters before the arrays of the rows. */
+/**
+ * Returns the index condition on column `indexed`. `before` is the number of parameters before the old rows' arrays.
+ */
 function lookup(table: TableStatements, indexed: number | undefined, before: number): string {
   if (indexed === undefined) return 'true';
   const { equals, array } = columnInfo(table, indexed) ?? {};
@@ -96,9 +103,12 @@ function lookup(table: TableStatements, indexed: number | undefined, before: num
 }
 
 /**
- * Changes or deletes rows without a key: those with these images as text, of equal ones as many as are wanted. The
- * table is read once, or what an index finds by `indexed`, whose values come first among the parameters of the old
- * rows. Parameters: an array for each written column, for each column of the old rows, and which of equal rows it is.
+ * Returns an UPDATE of a keyless table, or a DELETE if `written` is empty. Rows are matched by their text form. Among
+ * equal rows, only as many are changed as were passed. The table is scanned once, through the index on column `indexed`
+ * if there is one.
+ *
+ * Parameters: an array for each written column, an array for each column of the old rows, and an array with each row's
+ * ordinal among equal rows.
  */
 export function changeByImage(table: TableStatements, written: readonly number[], indexed: number | undefined): string {
   const columns = table.writtenColumns;
@@ -120,7 +130,9 @@ export function changeByImage(table: TableStatements, written: readonly number[]
     ${change.replace(/^WITH /, ', ')}`;
 }
 
-/** Locks all rows with these images, and reads the table once for that. Parameters: an array for each column. */
+/**
+ * Returns a query that locks all rows with the given values in one table scan. Parameters: an array for each column.
+ */
 export function lockByImage(table: TableStatements, indexed: number | undefined, mode: string): string {
   const columns = table.writtenColumns;
   const arrays = sent(

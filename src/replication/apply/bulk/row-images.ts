@@ -2,15 +2,15 @@ import { Message } from '../../pgoutput/messages.ts';
 import { NOT_SENT, TuplePlaces } from '../../pgoutput/tuple-places.ts';
 
 /**
- * Some columns of a row as "TupleData", byte for character. Equal rows have equal images; and one text costs a fraction
- * of a Buffer for each value.
+ * Selected columns of a row in pgoutput's TupleData format, as a latin1 string. Equal rows have equal images, and one
+ * string is much cheaper than a Buffer for each value.
  */
 export type RowImage = string;
 
-/** Where a change's first row begins, behind the byte that says which one it is. */
+/** The offset of the first row in a change record. The preceding byte marks the row as old or new. */
 const FIRST_ROW = 6;
 const WHOLE_OLD_ROW = 0x4f;
-/** Before a value's text: its kind and its length. */
+/** The bytes that precede a value's text: one for its kind, and four for its length. */
 const VALUE_HEADER = 5;
 
 /** Reads the rows of changes to a table with REPLICA IDENTITY FULL, one change at a time. */
@@ -19,7 +19,7 @@ export class RowImages {
   readonly #old = new TuplePlaces();
   readonly #new = new TuplePlaces();
   #record: Buffer = Buffer.alloc(0);
-  /** Where the new row begins, and where it ends. */
+  /** The start and end offsets of the new row in the record. */
   #middle = 0;
   #end = 0;
 
@@ -27,7 +27,7 @@ export class RowImages {
     this.#columns = columns;
   }
 
-  /** False where an UPDATE or DELETE lacks the old row. */
+  /** Parses a change record. Returns false for an UPDATE or DELETE without the complete old row. */
   read(record: Buffer): boolean {
     const isInsert = record[0] === Message.insert;
     if (!isInsert && record[FIRST_ROW - 1] !== WHOLE_OLD_ROW) return false;
@@ -37,7 +37,7 @@ export class RowImages {
     return true;
   }
 
-  /** Of an UPDATE. */
+  /** Whether the current record, which must be an UPDATE, changes this column. */
   changes(column: number): boolean {
     return this.#value(this.#old, column) !== this.#newValue(column);
   }
@@ -53,7 +53,7 @@ export class RowImages {
     return this.#whole(this.#new, this.#middle, this.#end) ?? this.#imageOf((column) => this.#newValue(column));
   }
 
-  /** Where the row is its image as it stands. */
+  /** Returns the row's bytes as its image, if the row has exactly the selected columns and omits no value. */
   #whole({ starts }: TuplePlaces, start: number, end: number): RowImage | undefined {
     if (this.#record.readUInt16BE(start) !== this.#columns.length) return undefined;
     for (const column of this.#columns) if (starts[column] === NOT_SENT) return undefined;
@@ -65,7 +65,7 @@ export class RowImages {
     return String.fromCharCode(count >> 8, count & 255) + this.#columns.map(value).join('');
   }
 
-  /** A large value that stayed as it was is not sent again. */
+  /** An unchanged TOASTed value is omitted from the new row, so it is taken from the old row. */
   #newValue(column: number): string {
     return this.#value(this.#new.starts[column] === NOT_SENT ? this.#old : this.#new, column);
   }
@@ -75,7 +75,7 @@ export class RowImages {
   }
 }
 
-/** The bytes of an image; `places` says where its values stand in them. */
+/** Returns the bytes of an image, and stores the offsets of its values in `places`. */
 export function openImage(image: RowImage, places: TuplePlaces): Buffer {
   const bytes = Buffer.from(image, 'latin1');
   places.read(bytes, 0);

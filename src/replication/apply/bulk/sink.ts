@@ -1,23 +1,25 @@
 import type { RowChange } from '../../pgoutput/tuples.ts';
 import type { Statement, TableStatements } from '../statements.ts';
 
-/** Takes what bulk changes are turned into, in order. */
+/** Receives the statements that batches produce, in execution order. */
 export interface BulkSink {
-  /** A change by a statement of its own. */
+  /** Applies a single change with a statement of its own. */
   one(table: TableStatements, change: RowChange): void;
-  /** A statement that must change so many rows. `allRows`: it has to look at the whole table for that. */
+  /**
+   * Runs a statement that must change exactly `rows` rows. `allRows` is true if it may have to scan the whole table.
+   */
   many(table: TableStatements, statement: Statement, rows: number, allRows: boolean): void;
   copy(table: TableStatements, data: Buffer): void;
 }
 
-/** Changes of one table that wait for more of their kind. */
+/** Buffered changes of one table that can be applied together. */
 export interface Gathering {
   readonly table: TableStatements;
-  /** Bytes that it holds, about. */
+  /** The approximate size of the buffered changes, in bytes. */
   readonly size: number;
-  /** Hands over all of them. */
+  /** Passes all buffered changes to the sink. */
   flush(): void;
 }
 
-/** Changes of one kind from which on one statement for all is quicker than one for each. */
+/** The minimum number of similar changes for which one combined statement is faster than a statement for each. */
 export const MANY = 16;
