@@ -2,13 +2,13 @@ import type { Logger } from '../../runtime/log.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
 
 export interface LaneWishes {
-  /** See LocalReplicaOptions. */
+  /** The setting `commit.order`. */
   readonly order: 'strict' | 'relaxed';
   readonly committers: number;
   readonly log: Logger;
 }
 
-/** How many committers can be at work in these databases, which must all have the same number. */
+/** Returns the number of lanes (parallel committers) to use. All databases must use the same number. */
 export async function chooseLanes(databases: readonly DatabaseReplica[], wishes: LaneWishes): Promise<number> {
   const { order, committers, log } = wishes;
   const ready = await Promise.all(databases.map((one) => one.lanesAreReady()));

@@ -9,27 +9,30 @@ import { CommitStatements, type Members } from './commit-statements.ts';
 import type { HeldTransactions } from './held-transactions.ts';
 import { lendOrigin, reclaimOrigin } from './lent-origins.ts';
 
-/** Commits on another session, whose origin stands at 0. */
+/** Commits some of a group's transactions on another session, whose replication origin stays at position 0. */
 export type CommitHelper = (members: Members) => Promise<void>;
 
 /**
- * Those that have nothing to do now, to be called at once: waiting for another could last until the group is committed.
+ * Returns the helpers that are idle now, which must be used at once. Waiting for a busy session could deadlock, because
+ * its replay may be waiting for this group to commit.
  */
 export type CommitHelpers = () => readonly CommitHelper[];
 
 export interface OriginCommitOptions {
-  /** Holds the origin already. */
+  /** A connection that has already set up the replication origin `origin`. */
   readonly connection: ServerConnection;
   readonly origin: string;
   readonly helpers: CommitHelpers;
   readonly held: HeldTransactions;
-  /** The origin was lent and has not come back: nobody may believe its position before all is connected anew. */
+  /**
+   * Called if the replication origin was lent and not returned. Its position is unreliable until the proxy reconnects.
+   */
   readonly originLost: (error: Error) => void;
 }
 
 /**
- * The connection that commits in one database. Its replication origin's position is the log index, which PostgreSQL
- * stores with the commit record: what is committed is known exactly after any crash (I7).
+ * The connection that commits in one database. It sets its replication origin's position to the log index, and
+ * PostgreSQL stores that position in the commit record. So the committed entries are known exactly after a crash (I7).
  */
 export class OriginCommitConnection implements CommitConnection {
   readonly #connection: ServerConnection;
@@ -50,8 +53,9 @@ export class OriginCommitConnection implements CommitConnection {
   }
 
   /**
-   * What is prepared here under one name goes in one pipeline. Of a group that is prepared member by member the last
-   * one goes with what follows, when all others are committed: only it moves the origin on (docs/internals/groups.md).
+   * Commits log entries in order. Consecutive entries with one prepared transaction each share a pipeline. If a group's
+   * transactions are prepared separately, all but the last are committed first. The last then joins the next pipeline,
+   * and only its commit advances the replication origin (docs/internals/groups.md).
    */
   async commit(
     entries: readonly DueCommit[],
@@ -78,7 +82,8 @@ export class OriginCommitConnection implements CommitConnection {
   }
 
   /**
-   * PostgreSQL lets one session at a time have the origin: the one that holds the transaction has it for its COMMIT.
+   * Commits an unprepared transaction in its client's session. Only one session at a time can use a replication origin,
+   * so the committer lends its origin to that session for the COMMIT.
    */
   async #commitHeld({ gid, index, time }: DueCommit, held: HeldTransaction): Promise<void> {
     const position = lsn(BigInt(index));
@@ -94,7 +99,8 @@ export class OriginCommitConnection implements CommitConnection {
   }
 
   /**
-   * Side by side, so that PostgreSQL writes several to the disk at once. Nothing is under way any more when it rejects.
+   * Commits a group's transactions on several sessions in parallel, so that they share WAL flushes. After an error,
+   * this waits for all sessions before it rejects.
    */
   async #commitOthers(names: readonly Gid[], time: number, done: (gid: Gid) => void): Promise<void> {
     const own: CommitHelper = (members) => this.#statements.commitMembers(members);

@@ -1,19 +1,19 @@
-/** Commits among which the quickest is taken for the disk's own time: a busy machine makes some of them slow. */
+/** The flush time is estimated as the fastest of this many recent commits, because load slows some of them down. */
 const LAST = 8;
-/** Milliseconds of a flush from which on it pays to wait for company. */
+/** The minimum flush time, in milliseconds, at which it pays to wait for other commits. */
 const SLOW = 2;
-/** Of a flush, and milliseconds at the most. */
+/** The delay is this fraction of the flush time, but at most MAX_DELAY milliseconds. */
 const SHARE = 1 / 6;
 const LONGEST = 2;
 
 /**
- * `commit_delay` for sessions that commit the members of a group side by side. Without it the first of them flushes the
- * WAL alone and the others wait for that, so that each commit takes two flushes.
+ * Computes `commit_delay` for the sessions that commit a group's transactions in parallel. Without a delay, the first
+ * session flushes the WAL alone while the others wait, so each commit takes the time of two flushes.
  */
 export class CommitDelay {
   readonly #times: number[] = [];
 
-  /** One commit by itself has taken so long. */
+  /** Records the duration of a single commit. */
   took(milliseconds: number): void {
     if (this.#times.push(milliseconds) > LAST) this.#times.shift();
   }

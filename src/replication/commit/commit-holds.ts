@@ -4,7 +4,7 @@ import { deadline } from '../../runtime/deadline.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 import { furthest } from './commit-origins.ts';
 
-/** What was seen while nothing was committed, and the index up to which everything was. */
+/** The result of a read during a pause of commits, and the log index up to which all entries were committed then. */
 export interface HeldLook<T> {
   readonly index: LogIndex;
   readonly found: T;
@@ -12,21 +12,18 @@ export interface HeldLook<T> {
 
 export interface CommitHoldsOptions {
   readonly committer: Committer;
-  /** Changes when PostgreSQL is connected to anew; undefined while it is not in use. */
+  /** A counter that changes whenever the proxy reconnects to PostgreSQL. Undefined while it is disconnected. */
   readonly generation: () => number | undefined;
-  /** Everything up to here was seen to be committed. */
+  /** The log index up to which all entries are known to be committed. */
   readonly committed: () => LogIndex;
-  /** What the origins of each database's committers say. */
+  /** Reads the positions of the committers' replication origins in each database. */
   readonly positions: () => Promise<readonly ReadonlyMap<number, LanePositions>[]>;
 }
 
-/**
- * Moments in which nothing is committed in the local PostgreSQL, for whoever needs to see exactly what a log entry
- * leaves behind.
- */
+/** Pauses commits on the local PostgreSQL, so that a caller can read the exact state at one log index. */
 export class CommitHolds {
   readonly #options: CommitHoldsOptions;
-  /** One hold at a time: the end of one would be the end of another. */
+  /** Serializes the pauses. If two overlapped, the end of the first would resume commits during the second. */
   #last: Promise<unknown> = Promise.resolve();
 
   constructor(options: CommitHoldsOptions) {
@@ -34,9 +31,8 @@ export class CommitHolds {
   }
 
   /**
-   * Runs `look` in such a moment, and gives what it gives with the index up to which everything is committed, and
-   * nothing beyond. Rejects when it is not done within `limit` milliseconds; commits go on then, and what it saw must
-   * not be used.
+   * Runs `read` while commits are paused. Returns its result with a log index: exactly the entries up to that index are
+   * committed. Rejects after `limit` milliseconds. Commits then resume, and anything that `read` saw must be discarded.
    */
   run<T>(limit: number, look: () => Promise<T>): Promise<HeldLook<T>> {
     const held = this.#last.then(() => this.#hold(limit, look));

@@ -6,18 +6,24 @@ import { takeOver } from './origins.ts';
 
 const PREFIX = 'pgmm_commit_';
 
-/** The origin of a committer of the database with this oid. One lane is the order "strict". */
+/**
+ * Returns the name of the replication origin for one lane (parallel committer) of the database with this OID. The
+ * commit order "strict" has a single lane.
+ */
 export function commitOrigin(oid: string, lane: number, lanes: number): string {
   return `${PREFIX}${oid}_${lane}${lanes === 1 ? '' : `of${lanes}`}`;
 }
 
-/** Which lane of how many an origin belongs to; undefined for an origin that is not a committer's. */
+/** The inverse of `commitOrigin`. Returns undefined for a replication origin that does not belong to a committer. */
 export function parseCommitOrigin(name: string): { readonly lane: number; readonly lanes: number } | undefined {
   const found = /^pgmm_commit_\d+_(?<lane>\d+)(?:of(?<lanes>\d+))?$/.exec(name)?.groups;
   return found === undefined ? undefined : { lane: Number(found['lane']), lanes: Number(found['lanes'] ?? 1) };
 }
 
-/** Positions by the number of lanes, from the names of origins and what they say. Those that are missing stand at 0. */
+/**
+ * Groups the positions of replication origins by the lane count in their names. A lane without an origin has position
+ * 0.
+ */
 export function positionsByLanes(
   origins: readonly (readonly [name: string, position: LogIndex])[],
 ): Map<number, LogIndex[]> {
@@ -32,7 +38,7 @@ export function positionsByLanes(
   return sets;
 }
 
-/** What the origins of a database say is committed, or those of all. */
+/** Reads the positions of the committers' replication origins, for the database `oid` or else for all databases. */
 export async function readCommitPositions(
   control: ControlClient,
   oid?: string,
@@ -45,10 +51,10 @@ export async function readCommitPositions(
   return positionsByLanes(rows.map(({ name, position }) => [name, toIndex(position ?? '0/0')]));
 }
 
-/** An origin's position stands for a log index. */
+/** Converts the position of a replication origin, formatted as an LSN, to the log index that it encodes. */
 export const toIndex = (position: string): LogIndex => logIndex(Number(parseLsn(position)));
 
-/** The furthest of several databases: their entries went through the same lanes. */
+/** Returns each lane's highest position over all databases. The entries of all databases share the same lanes. */
 export function furthest(databases: readonly ReadonlyMap<number, LanePositions>[]): LanePositions[] {
   const sets = new Map<number, LogIndex[]>();
   for (const [lanes, positions] of databases.flatMap((one) => [...one])) {
@@ -62,10 +68,11 @@ export function furthest(databases: readonly ReadonlyMap<number, LanePositions>[
 }
 
 /**
- * Creates the origins of several lanes, if they are missing. Whether they can be used: a transaction is decoded by the
- * catalog as it was when the transaction began, and one that began before its origin was there would come out of the
- * history without its index. So not before all that is in progress began later, prepared transactions included; which
- * is asked at the next start if it is not so now.
+ * Creates any missing replication origins for `lanes` lanes, and returns whether they can be used yet.
+ *
+ * A transaction is decoded with the catalog as of its start. If it began before its origin existed, the history slot
+ * would yield it without its log index. So the origins are usable only when all running and prepared transactions are
+ * younger than they are. If that is not true yet, the next start checks again.
  */
 export async function prepareLanes(control: ControlClient, oid: string, lanes: number): Promise<boolean> {
   const marker = (what: string) => `pgmm_lanes_${oid}_${lanes}${what}`;
@@ -73,7 +80,8 @@ export async function prepareLanes(control: ControlClient, oid: string, lanes: n
     control,
     Array.from({ length: lanes }, (_, lane) => commitOrigin(oid, lane, lanes)),
   );
-  // In a later transaction: what began behind this one began behind the others' end.
+  // Create the marker in a separate transaction. Any transaction with a higher XID then began after the origins
+  // existed.
   await create(control, [marker('')]);
   const { rows } = await control.ask<{ isOver: boolean; isOlder: boolean }>(
     `SELECT EXISTS (SELECT FROM pg_catalog.pg_replication_origin WHERE roname = $2) AS "isOver",
@@ -84,14 +92,14 @@ export async function prepareLanes(control: ControlClient, oid: string, lanes: n
   );
   const [{ isOver, isOlder }] = rows;
   if (!isOver && !isOlder) return false;
-  // The marker's xmin will be assigned again after 2^32 transactions.
+  // Persist the result, because the comparison with the marker's xmin becomes invalid after XID wraparound.
   await create(control, [marker('_used')]);
   return true;
 }
 
 /**
- * Whether PostgreSQL can keep the positions of that many committers in so many databases. It does so of every origin
- * that was ever used, until that is dropped: those of another number of committers take room as well.
+ * Whether PostgreSQL can track enough replication origins for `lanes` committers in each database. It tracks every
+ * origin that was ever used until that origin is dropped, so the origins of other lane counts also take up capacity.
  */
 export async function hasRoomForLanes(control: ControlClient, lanes: number, databases: number): Promise<boolean> {
   const { rows } = await control.ask<{ name: string | null; most: number }>(
@@ -102,12 +110,12 @@ export async function hasRoomForLanes(control: ControlClient, lanes: number, dat
   );
   const taken = rows.filter(({ name }) => name !== null);
   const isThere = taken.filter(({ name }) => parseCommitOrigin(name!)?.lanes === lanes).length;
-  // One more has it noted down how far all of them are.
+  // `persistCommitted` needs one more origin, that of the single lane, unless it is already tracked.
   const note = taken.some(({ name }) => parseCommitOrigin(name!)?.lanes === 1) ? 0 : 1;
   return rows[0].most - taken.length >= lanes * databases - isThere + note;
 }
 
-/** Whether a node that is set up so still uses this origin, or note about origins. */
+/** Whether a node with this number of committers still needs this replication origin or `prepareLanes` marker. */
 export function isInUse(name: string, committers: number): boolean {
   const lanes = parseCommitOrigin(name)?.lanes ?? /^pgmm_lanes_\d+_(\d+)/.exec(name)?.[1];
   return lanes === undefined || Number(lanes) === 1 || Number(lanes) === committers;
@@ -122,14 +130,14 @@ async function create(control: ControlClient, origins: readonly string[]): Promi
 }
 
 /**
- * Notes down durably that everything up to an index is committed, which the origins of several lanes may not prove by
- * themselves: a lane that has had nothing to commit for long stays behind. On the origin of the order "strict", which
- * nobody holds then.
+ * Durably records that all entries up to `index` are committed. The origins of several lanes may not prove that,
+ * because an idle lane's position lags behind. The index is stored in the replication origin of the commit order
+ * "strict", which no session holds while there are several lanes.
  */
 export async function noteCommitted(control: ControlClient, oid: string, index: LogIndex): Promise<void> {
   const origin = commitOrigin(oid, 0, 1);
   await create(control, [origin]);
-  // With a transaction id, so that the end of the transaction flushes what was written.
+  // Assign a transaction ID, so that the commit flushes the WAL.
   const advance = `SELECT pg_catalog.set_config('synchronous_commit', 'on', true), pg_catalog.pg_current_xact_id(),
     pg_catalog.pg_replication_origin_advance($1, $2::pg_catalog.pg_lsn)`;
   await takeOver(control, () => control.ask(advance, [origin, formatLsn(lsn(BigInt(index)))]));

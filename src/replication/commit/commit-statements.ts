@@ -9,12 +9,15 @@ import { FrontendWriter } from '../../wire/frontend.ts';
 import { SET_POSITION } from './origins.ts';
 
 /**
- * A prepared transaction's rows are counted by the backend that commits it. That one would keep its counts for up to
- * ten seconds, whatever the client does: so an ANALYZE that follows a load would have them added to its own once more.
+ * Flushes the table statistics at once. The backend that runs COMMIT PREPARED counts the transaction's rows, and would
+ * otherwise keep the counts for up to ten seconds. If a client ran ANALYZE meanwhile, the rows would be counted twice.
  */
 const FLUSH_COUNTS = 'pg_catalog.pg_stat_force_next_flush()';
 
-/** A session that commits a prepared transaction is nobody's sibling, as it has no transaction id. NULL resets. */
+/**
+ * Returns SQL that sets commit_delay and commit_siblings; NULL resets them. A delay needs commit_siblings = 0, because
+ * a session that runs COMMIT PREPARED has no transaction ID and so does not count as a sibling.
+ */
 const setDelay = (delay: string, siblings: string): string =>
   `pg_catalog.set_config('commit_delay', ${delay}, false), pg_catalog.set_config('commit_siblings', ${siblings}, false)`;
 
@@ -24,31 +27,31 @@ const TEXTS = {
   delayed: `SELECT ${SET_POSITION}, ${setDelay('$3', `'0'`)}`,
   undelayed: `SELECT ${setDelay('NULL', 'NULL')}`,
   entry: `SELECT ${SET_POSITION}, ${FLUSH_COUNTS}`,
-  // Written at once, not with a transaction: so before the COMMIT PREPARED behind it.
+  // The message is non-transactional, so it is in the WAL before the COMMIT PREPARED that follows.
   group: `SELECT ${SET_POSITION}, ${FLUSH_COUNTS}, pg_catalog.pg_logical_emit_message(false, '${GROUP_PREFIX}', $3::pg_catalog.text)`,
   commit: 'COMMIT',
 };
 
-/** Statements before COMMIT PREPARED. */
+/** The number of statements that `#setUp` sends before COMMIT PREPARED. */
 const SET_UP = 3;
 
-/** Members of a group, none of them its last. */
+/** Some of a group's transactions, to be committed on one session. The group's last transaction is never among them. */
 export interface Members {
   readonly names: readonly Gid[];
   /**
-   * Milliseconds of the decision. Without it PostgreSQL would give all that a session commits the time of its first
-   * commit.
+   * The time of the decision in milliseconds, used as the commit timestamp. Without it, PostgreSQL would give every
+   * commit of a session the timestamp of the session's first commit.
    */
   readonly time: number;
-  /** Microseconds; see commit-delay.ts. */
+  /** The value of commit_delay in microseconds; see commit-delay.ts. */
   readonly delay: number;
-  /** Called with each as it is committed. */
+  /** Called for each transaction as soon as it is committed. */
   readonly done: (gid: Gid) => void;
 }
 
 /**
- * COMMIT PREPARED on one session that has a replication origin, each with its position and its time. A call is one
- * pipeline with a single Sync, so that the first error stops all that follows.
+ * Runs COMMIT PREPARED on a session that has a replication origin, and sets the origin's position and timestamp for
+ * each commit. Each call sends one pipeline with a single Sync, so that an error skips all later commits.
  */
 export class CommitStatements {
   readonly #connection: ServerConnection;
@@ -59,7 +62,10 @@ export class CommitStatements {
     this.#connection = connection;
   }
 
-  /** At position 0, which says that they belong to a log entry that is not committed yet (history/group-parts.ts). */
+  /**
+   * Commits transactions of a group at origin position 0. That position marks them as parts of a log entry that is not
+   * fully committed yet (history/group-parts.ts).
+   */
   commitMembers({ names, time, delay, done }: Members): Promise<void> {
     const values = ['0/0', String(time / 1000)];
     if (delay === 0) this.#setUp('member', values);
@@ -71,7 +77,7 @@ export class CommitStatements {
     });
   }
 
-  /** Of each entry the last name, with the entry's index for its position. */
+  /** Commits the last prepared transaction of each entry, with the entry's log index as the origin's position. */
   commitEntries(entries: readonly DueCommit[], done: (index: LogIndex) => void): Promise<void> {
     for (const [at, { index, gid, members, names, time }] of entries.entries()) {
       const last = names[names.length - 1];
@@ -86,9 +92,9 @@ export class CommitStatements {
   }
 
   /**
-   * COMMIT PREPARED may not follow another statement in a pipeline unless that ended its transaction, hence BEGIN and
-   * COMMIT around the call. Prepared once: parsing them for every commit costs a tenth of all that PostgreSQL does for
-   * it.
+   * Adds the statement that sets the origin's position. It is wrapped in BEGIN and COMMIT, because in a pipeline COMMIT
+   * PREPARED may only follow a statement that ended its transaction. The statements are prepared once, because parsing
+   * them each time would take a tenth of PostgreSQL's work for a commit.
    */
   #setUp(name: keyof typeof TEXTS, values: readonly string[]): void {
     const writer = this.#writer;
@@ -100,11 +106,12 @@ export class CommitStatements {
 
   #commit(name: Gid, hasNext: boolean): void {
     this.#writer.run(`COMMIT PREPARED ${literal(name)}`);
-    // Without it the answers would wait for the Sync, and the first client for the last commit.
+    // Without Flush, the server would buffer its replies until Sync, and the first client would wait for the last
+    // commit.
     if (hasNext) this.#writer.flush();
   }
 
-  /** `completed` is called with the number of each statement that is done. */
+  /** Sends the pipeline. `completed` is called with the 1-based number of each statement as it completes. */
   #send(completed: (statement: number) => void): Promise<void> {
     this.#writer.sync();
     return new Promise((resolve, reject) => {

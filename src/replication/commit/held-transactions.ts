@@ -2,8 +2,8 @@ import type { Gid } from '../../runtime/ids.ts';
 import type { HeldTransaction, LentOrigin } from '../../ports/commits.ts';
 
 /**
- * Transactions of this node that PostgreSQL does not prepare: their sessions hold them open until they are told to
- * commit or to roll back (docs/internals/unprepared.md).
+ * This node's transactions that PostgreSQL cannot prepare. Each stays open in its client's session until its outcome is
+ * decided (docs/internals/unprepared.md).
  */
 export class HeldTransactions {
   readonly #held = new Map<Gid, { readonly database: string; readonly transaction: HeldTransaction }>();
@@ -24,12 +24,12 @@ export class HeldTransactions {
     return this.#held.get(gid)?.database;
   }
 
-  /** With their databases. */
+  /** The gid and the database of each unprepared transaction. */
   get all(): readonly (readonly [Gid, string])[] {
     return [...this.#held].map(([gid, { database }]) => [gid, database]);
   }
 
-  /** Whatever comes of it, nothing is left that could be told to do it again. */
+  /** Commits the transaction. It is unregistered even after a failure, because its COMMIT cannot be retried. */
   async commit(gid: Gid, transaction: HeldTransaction, origin: LentOrigin): Promise<void> {
     try {
       await transaction.commit(origin);
@@ -38,7 +38,7 @@ export class HeldTransactions {
     }
   }
 
-  /** False where no session holds it. */
+  /** Rolls back the transaction. Returns false if `gid` is not a registered unprepared transaction. */
   async rollBack(gid: Gid): Promise<boolean> {
     const transaction = this.get(gid);
     if (transaction === undefined) return false;

@@ -5,8 +5,8 @@ import type { ControlClient } from '../../postgres/control-client.ts';
 import { takeOver } from './origins.ts';
 
 /**
- * The committer lets go of its origin for the session that holds a transaction. Answers the seal by which that takes
- * it.
+ * Releases the committer's replication origin for the session of the unprepared transaction `xid`. Returns the _seal_,
+ * a token that this session must present to acquire the origin.
  */
 export async function lendOrigin(
   committer: ServerConnection,
@@ -20,7 +20,7 @@ export async function lendOrigin(
   return seal ?? '';
 }
 
-/** When that session has committed with it, and let go of it. */
+/** Reacquires a lent replication origin, after the borrowing session has committed and released it. */
 export async function reclaimOrigin(committer: ServerConnection, origin: string): Promise<void> {
   await committer.query(
     `BEGIN; SET LOCAL synchronous_commit = off; DELETE FROM multimaster.lent_origin WHERE origin = ${literal(origin)}; COMMIT;
@@ -48,8 +48,9 @@ END
 $do$`;
 
 /**
- * To be called before anybody asks what is committed. From PostgreSQL 16 on a transaction moves its origin also when it
- * aborts: a session that died just before its COMMIT has left the origin at an entry which this server lacks.
+ * Resets the replication origins that were lent to transactions which did not commit. Call this before reading origin
+ * positions. From PostgreSQL 16, an abort also advances an origin. A session that died just before its COMMIT therefore
+ * leaves the origin at a log entry that this server has not committed.
  */
 export async function settleLentOrigins(control: ControlClient): Promise<void> {
   await takeOver(control, () => control.ask(SETTLE));

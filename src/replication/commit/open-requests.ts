@@ -6,20 +6,20 @@ import type { RecordSource } from '../apply/pieces.ts';
 export interface Replay {
   readonly database: string;
   readonly source: RecordSource;
-  /** In monotonic milliseconds. */
+  /** When the replay was requested, in monotonic milliseconds. */
   readonly since: number;
-  /** The core does not want it any more, and waits to be told that it has ended. */
+  /** True if the core has cancelled the replay and is waiting for the report that it has ended. */
   isCancelled: boolean;
 }
 
 /**
- * What the core has asked of PostgreSQL, and was not told the end of: when connections are lost, it has to be found out
- * or done again.
+ * The commits, replays and rollbacks that the core has requested and whose results it has not yet received. After a
+ * lost connection, each must be checked against PostgreSQL or repeated.
  */
 export class OpenRequests {
   readonly commits = new Map<LogIndex, DueCommit>();
   readonly replays = new Map<Gid, Replay>();
-  /** With their databases. */
+  /** The database of each transaction that is to be rolled back. */
   readonly rollbacks = new Map<Gid, string>();
 
   areIn(key: string): boolean {
@@ -27,7 +27,7 @@ export class OpenRequests {
     return [...databases, ...this.rollbacks.values()].includes(key);
   }
 
-  /** The core knows no longer of any. */
+  /** Discards all requests, for use when the core no longer expects their results. */
   clear(): void {
     this.commits.clear();
     this.replays.clear();
@@ -35,20 +35,21 @@ export class OpenRequests {
   }
 }
 
-/** What PostgreSQL says of commits and of prepared transactions. */
+/** The commit progress and the prepared transactions, as read from PostgreSQL. */
 export interface Found {
   readonly progress: CommitProgress;
   readonly prepared: ReadonlyMap<Gid, string>;
 }
 
 /**
- * What is left to be committed of an entry whose COMMIT PREPARED may have been sent: without names where all of it is
- * committed. The position of the committer's origin says so, never the absence of a prepared transaction. Undefined if
- * PostgreSQL has neither, which must not be.
+ * Returns the part of an entry that remains to be committed, when its COMMIT PREPARED may already have been sent.
+ * `names` is empty if the entry is fully committed. Only the replication origin's position proves that, never the
+ * absence of a prepared transaction. Returns undefined if the entry is neither committed nor prepared, which must not
+ * happen.
  */
 export function remainder(entry: DueCommit, { progress, prepared }: Found): DueCommit | undefined {
   if (progress.has(entry.index)) return { ...entry, names: [] };
   const names = entry.names.filter((name) => prepared.has(name));
-  // The last one moves the origin on: it is committed when all others are.
+  // The entry's last transaction must still be prepared, because its commit would have advanced the origin.
   return names.at(-1) === entry.names.at(-1) ? { ...entry, names } : undefined;
 }

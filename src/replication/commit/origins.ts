@@ -3,7 +3,7 @@ import { errorCode } from '../../postgres/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 
-/** Every connection of this program's own says so in its application_name; nobody else's backend is ever ended. */
+/** The application_name prefix of the proxy's own connections. Cleanup after an earlier run terminates only these. */
 export const APPLICATION_NAME = 'pgmm';
 
 const OBJECT_IN_USE = '55006';
@@ -11,19 +11,19 @@ const UNIQUE_VIOLATION = '23505';
 const ATTEMPTS = 50;
 const PAUSE = 100;
 
-/** What the session commits from here on has this position of its origin, and this time: seconds. */
+/** Sets the replication origin's position ($1) and timestamp ($2, in Unix seconds) for the session's next commits. */
 export const SET_POSITION =
   'pg_catalog.pg_replication_origin_xact_setup($1::pg_catalog.pg_lsn, pg_catalog.to_timestamp($2::pg_catalog.float8))';
 
 const APPLY_PREFIX = 'pgmm_apply_';
 
-/** The origins of the apply sessions of the database with this oid begin so. */
+/** Returns the name prefix of the apply sessions' replication origins in the database with this OID. */
 export const applyOrigins = (oid: string): string => `${APPLY_PREFIX}${oid}_`;
 export const isApplyOrigin = (name: string): boolean => name.startsWith(APPLY_PREFIX);
 
 /**
- * Ends a backend that an earlier run of this program left behind, which still holds an origin or a slot. Only if it is
- * this program's: the error names the process.
+ * Terminates the backend that an "object in use" error names, if it is one of the proxy's connections. Such a backend
+ * is left from an earlier run, and still holds a replication origin or slot.
  */
 async function endLeftover(control: ControlClient, error: Error): Promise<void> {
   const pid = /PID (\d+)/.exec(error.message)?.[1];
@@ -35,13 +35,13 @@ async function endLeftover(control: ControlClient, error: Error): Promise<void> 
   );
 }
 
-/** Connections that prepare, commit and roll back others' transactions, by their application_name. */
+/** The application_name values of the proxy's connections that prepare, commit or roll back transactions. */
 const WRITERS = ['apply', 'committer', 'rollback'].map((purpose) => `${APPLICATION_NAME} ${purpose}`);
 
 /**
- * Ends what earlier connections to this database still do, and waits for it: a backend that waits for a lock does not
- * notice that its client is gone, and would prepare a transaction when nobody knows of it any more. To be called before
- * there are new ones.
+ * Terminates the proxy's earlier writing backends in this database, and waits until they have exited. A backend in a
+ * lock wait does not notice that its client has disconnected, and could later prepare a transaction that the proxy no
+ * longer tracks. Call this before opening new connections.
  */
 export async function endWriters(control: ControlClient): Promise<void> {
   for (let left = ATTEMPTS; ; left--) {
@@ -56,7 +56,10 @@ export async function endWriters(control: ControlClient): Promise<void> {
   }
 }
 
-/** Tries until nothing of an earlier run stands in the way any more. Rejects with the last error after five seconds. */
+/**
+ * Retries `attempt` while it fails with "object in use", and terminates the leftover backend that holds the object.
+ * Rejects with the last error after five seconds.
+ */
 export async function takeOver<T>(control: ControlClient, attempt: () => Promise<T>): Promise<T> {
   for (let left = ATTEMPTS; ; left--) {
     try {
@@ -69,7 +72,7 @@ export async function takeOver<T>(control: ControlClient, attempt: () => Promise
   }
 }
 
-/** Creates the origin if it's missing and makes it this session's. */
+/** Creates the replication origin if it is missing, and sets it up for this session. */
 export async function holdOrigin(connection: ServerConnection, control: ControlClient, origin: string): Promise<void> {
   const name = literal(origin);
   try {
@@ -77,7 +80,7 @@ export async function holdOrigin(connection: ServerConnection, control: ControlC
       `SELECT pg_catalog.pg_replication_origin_create(${name}) WHERE pg_catalog.pg_replication_origin_oid(${name}) IS NULL`,
     );
   } catch (error) {
-    // Another session may have created it meanwhile.
+    // Another session may have created the origin concurrently.
     if (errorCode(error) !== UNIQUE_VIOLATION) throw error;
   }
   await takeOver(control, () => connection.query(`SELECT pg_catalog.pg_replication_origin_session_setup(${name})`));

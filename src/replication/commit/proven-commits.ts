@@ -2,21 +2,26 @@ import { CommitProgress } from '../../commit/core/commit-progress.ts';
 import type { LogIndex } from '../../runtime/ids.ts';
 
 export interface ProvenCommitsOptions {
-  /** Committers at work since PostgreSQL was connected to. */
+  /** The number of lanes (parallel committers), which is chosen whenever the proxy connects to PostgreSQL. */
   readonly lanes: () => number;
-  /** Notes down in PostgreSQL that everything up to here is committed. */
+  /** Durably records in PostgreSQL that all entries up to `index` are committed. */
   readonly note: (index: LogIndex) => Promise<void>;
 }
 
 /**
- * Up to where everything is committed in the local PostgreSQL, as this run has seen it and as PostgreSQL can prove it.
+ * Tracks two log indexes up to which all entries are committed locally: the index that this process has observed, and
+ * the index that PostgreSQL's replication origins would prove after a restart.
  */
 export class ProvenCommits {
   readonly #options: ProvenCommitsOptions;
-  /** Everything up to here was seen to be committed in this run; and was noted down where several lanes commit. */
+  /**
+   * The committed index that this process has observed, and the index that it has persisted while using several lanes.
+   */
   #last = 0 as LogIndex;
   #noted = 0 as LogIndex;
-  /** What PostgreSQL had when it was last looked at, and what a single lane has committed. */
+  /**
+   * The progress that was last read from PostgreSQL, and the last index that was committed while using a single lane.
+   */
   #found = new CommitProgress([]);
   #singly = 0 as LogIndex;
 
@@ -24,35 +29,38 @@ export class ProvenCommits {
     this.#options = options;
   }
 
-  /** Everything up to here was seen to be committed in this run. */
+  /** The log index up to which this process has seen all entries commit. */
   get last(): LogIndex {
     return this.#last;
   }
 
-  /** PostgreSQL is sure to say after a restart that everything up to here is committed; Infinity: of all that is. */
+  /**
+   * The log index up to which PostgreSQL can prove all commits after a restart. Infinity if it can prove every commit.
+   */
   get proven(): LogIndex {
     return this.#options.lanes() === 1 ? this.#found.provenBy(this.#singly) : this.#noted;
   }
 
-  /** In the order of the log. */
+  /** Records a commit. Calls must be in log order. */
   onCommitted(index: LogIndex): void {
     this.#last = index;
     if (this.#options.lanes() === 1) this.#singly = index;
   }
 
-  /** PostgreSQL has this, and goes on from there. */
+  /** Sets the progress that was read from PostgreSQL, from which committing resumes. */
   goOnFrom(progress: CommitProgress): void {
     this.#found = progress;
   }
 
-  /** PostgreSQL does not have all that this run has seen to be committed. */
+  /** Whether PostgreSQL lacks a commit that this process has observed. */
   isMissingIn(progress: CommitProgress): boolean {
     return this.#last > progress.contiguous && !progress.has(this.#last);
   }
 
   /**
-   * Several lanes prove less than was committed where one of them had nothing to commit for a while. What this run has
-   * seen is as true, unless PostgreSQL has lost what it had: then the core is told, and stops (I7).
+   * Returns and persists the committed index, given the progress read from PostgreSQL. With several lanes, the origins
+   * understate the index if a lane was idle, so the index that this process observed is preferred. If PostgreSQL has
+   * lost commits, its lower index is returned, which makes the core stop (I7).
    */
   async complete(progress: CommitProgress): Promise<LogIndex> {
     const { contiguous } = progress;
@@ -63,7 +71,7 @@ export class ProvenCommits {
     return committed;
   }
 
-  /** So that a restart finds it proven. */
+  /** Persists the observed index, so that it is still known after a restart. */
   noteLast(): Promise<void> {
     return this.#note(this.#last);
   }

@@ -3,11 +3,10 @@ import type { Gid } from '../../runtime/ids.ts';
 import type { Logger } from '../../runtime/log.ts';
 
 export interface RollbacksOptions {
-  /** Rolls back in this database. */
   readonly rollBack: (gid: Gid, database: string) => Promise<void>;
   /**
-   * What has become true when what was begun until now must not be tried again: connections are lost, or PostgreSQL is
-   * looked at anew.
+   * Called when a rollback begins. Returns a predicate that becomes true when the rollback must no longer be retried,
+   * because the connections were lost or PostgreSQL's state is being read again.
    */
   readonly over: () => () => boolean;
   readonly done: (gid: Gid) => void;
@@ -17,9 +16,9 @@ export interface RollbacksOptions {
 const RETRY_DELAY = 100;
 
 /**
- * ROLLBACK PREPARED of what the core has given up, until it succeeds: what stays prepared holds its locks for ever.
- * PostgreSQL refuses it for one while the session that prepares it is still at that, and has no connection to spare at
- * times.
+ * Runs ROLLBACK PREPARED for aborted transactions, and retries until it succeeds, because a prepared transaction would
+ * hold its locks forever. A rollback can fail while the transaction's PREPARE is still running, or when PostgreSQL has
+ * no free connection.
  */
 export class Rollbacks {
   readonly #options: RollbacksOptions;

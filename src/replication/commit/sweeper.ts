@@ -3,20 +3,20 @@ import type { Logger } from '../../runtime/log.ts';
 import type { DatabaseReplica } from '../database-replica.ts';
 
 export interface SweeperOptions {
-  /** By key, those that are to be looked through now; none while it is not known what PostgreSQL has. */
+  /** The databases to scan, with their keys. Empty while the state of PostgreSQL is unknown. */
   readonly databases: () => Iterable<readonly [string, Pick<DatabaseReplica, 'preparedGids' | 'rollbackPrepared'>]>;
-  /** See LocalReplicaOptions. */
+  /** True for a prepared transaction of this node that no session waits for, and that the log can no longer commit. */
   readonly isAbandoned: (gid: Gid) => boolean;
   readonly log: Logger;
 }
 
 /**
- * A PREPARE whose connection broke can still be carried out after it was looked for in vain. What is found twice in a
- * row, and nobody knows of, is such a one.
+ * Rolls back orphaned prepared transactions. A PREPARE whose connection broke can still complete after the proxy has
+ * checked for it and found nothing. A transaction counts as orphaned if two consecutive sweeps find it abandoned.
  */
 export class Sweeper {
   readonly #options: SweeperOptions;
-  /** With the keys of their databases. */
+  /** The abandoned transactions that the previous sweep found, with the keys of their databases. */
   #suspects = new Map<Gid, string>();
 
   constructor(options: SweeperOptions) {
@@ -26,8 +26,8 @@ export class Sweeper {
   async sweep(): Promise<void> {
     const { isAbandoned, log } = this.#options;
     const databases = new Map(this.#options.databases());
-    // Whoever is suspected stays so while PostgreSQL can't be asked: where connections are lost again and again, what
-    // is left prepared would else hold its locks for as long.
+    // Keep the suspects while PostgreSQL is unavailable. Otherwise repeated connection losses could prevent a second
+    // sighting, and an orphan would keep its locks.
     if (databases.size === 0) return;
     const found = new Map([...this.#suspects].filter(([, name]) => !databases.has(name)));
     try {
