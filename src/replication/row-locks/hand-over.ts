@@ -1,21 +1,18 @@
-/**
- * Questions in a row before the first pause: as a rule one or two are enough, and a timer would take longer than they
- * do.
- */
+/** The number of polls before the first pause. One or two usually suffice, and take less time than a timer would. */
 const ASK_AT_ONCE = 10;
-/** Milliseconds of the first pause, which doubles up to the longest. */
+/** The pause between polls, in milliseconds. It doubles from FIRST_PAUSE up to LONGEST_PAUSE. */
 const FIRST_PAUSE = 1;
 const LONGEST_PAUSE = 100;
 
-/** Milliseconds to wait before the question after so many that were answered with "not yet". */
+/** Returns the milliseconds to wait after the given number of unsuccessful polls. */
 export function pauseAfter(asked: number): number {
   return asked < ASK_AT_ONCE ? 0 : Math.min(FIRST_PAUSE * 2 ** (asked - ASK_AT_ONCE), LONGEST_PAUSE);
 }
 
 /**
- * PREPARE is in the WAL before the transaction's locks have gone over from its backend to what pg_locks shows of it:
- * all of them have when the backend has let go of the transaction id (PrepareTransaction in xact.c). A matter of
- * microseconds, except where PREPARE waits for a standby (synchronous_standby_names): for as long as that takes.
+ * Waits until pg_locks shows all locks of a prepared transaction. PostgreSQL writes PREPARE to the WAL before it
+ * transfers the locks from the backend. The transfer is complete when the backend has cleared its transaction ID
+ * (PrepareTransaction in xact.c). That takes microseconds, unless PREPARE waits for a synchronous standby.
  */
 export async function handedOver(isPreparing: () => Promise<boolean>): Promise<void> {
   for (let asked = 1; await isPreparing(); asked++) {

@@ -23,23 +23,26 @@ export interface LockCompletionOptions {
   readonly log: Logger;
 }
 
-/** Completes decoded transactions of one database by what they have locked. */
+/** Appends records of their row and table locks to the decoded transactions of one database. */
 export class LockCompletion {
   readonly #options: LockCompletionOptions;
-  /** Opened when a transaction has locked something for the first time. */
+  /** The survey and its connection are opened when the first transaction needs them. */
   #survey: Promise<LockSurvey> | undefined;
 
   constructor(options: LockCompletionOptions) {
     this.#options = options;
   }
 
-  /** Without what it has locked a transaction must not be replayed anywhere. `decoded` covers its changes. */
+  /**
+   * Appends the transaction's locks and final checksum to the spool. If the locks cannot be determined, the transaction
+   * fails, because it must not be replayed without them. `decoded` is the checksum of its changes.
+   */
   async complete(gid: Gid, decoded: Checksum, question: LockQuestion): Promise<void> {
     const { spool, key, own, events, isClosed, log } = this.#options;
     try {
       const survey = await this.#opened();
       const records = await survey.look(question, () => events.decoding(key));
-      // It will be decoded again, and completed then.
+      // After a reconnect, the transaction is decoded and completed again.
       if (isClosed()) return;
       let checksum = decoded;
       for (const record of records) {
@@ -59,7 +62,7 @@ export class LockCompletion {
 
   #opened(): Promise<LockSurvey> {
     this.#survey ??= this.#open().catch((error: unknown) => {
-      // What kept it from being opened may be over when the next transaction needs it.
+      // The failure may be temporary, so let the next transaction try again.
       this.#survey = undefined;
       throw error;
     });

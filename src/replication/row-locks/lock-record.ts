@@ -1,6 +1,8 @@
 import { pack, unpack } from 'msgpackr';
 
-/** Type of the record; no message of pgoutput has it, so that nobody can forge one by way of the WAL. */
+/**
+ * The type byte of a lock record. No pgoutput message has this type, so a user cannot forge the record through the WAL.
+ */
 export const LOCKS_RECORD = 0x4c; // L
 
 export type LockMode = 'KEY SHARE' | 'SHARE' | 'NO KEY UPDATE' | 'UPDATE';
@@ -11,7 +13,9 @@ export interface RowLocks {
   readonly table: string;
   /** Names of the columns that the rows are found by. */
   readonly columns: readonly string[];
-  /** Those are a key; else they are all columns, and any row with these values is as good as another. */
+  /**
+   * True if `columns` form a key. Otherwise they are all of the table's columns, and equal rows are interchangeable.
+   */
   readonly byKey: boolean;
   readonly mode: LockMode;
   /** Values as text, in the order of `columns`. */
@@ -22,7 +26,7 @@ export interface RowLocks {
 export interface TableLock {
   readonly schema: string;
   readonly table: string;
-  /** As LOCK TABLE spells it: SHARE ROW EXCLUSIVE. */
+  /** The lock mode in the syntax of LOCK TABLE, such as SHARE ROW EXCLUSIVE. */
   readonly mode: string;
 }
 
@@ -32,8 +36,7 @@ export interface Locks {
 }
 
 /**
- * A record for the end of a transaction's changes, in the form that TransactionRecords gives them: `[u32
- * length][L][msgpack]`.
+ * Encodes locks as `[u32 length][L][msgpack]`. The record follows a transaction's changes, and has the same framing.
  */
 export function encodeLocks(locks: Locks): Buffer {
   const body = pack(locks);
@@ -43,7 +46,7 @@ export function encodeLocks(locks: Locks): Buffer {
   return Buffer.concat([head, body]);
 }
 
-/** `bytes`: the record without its length. */
+/** Decodes a lock record. `bytes` excludes the length prefix. */
 export function decodeLocks(bytes: Buffer): Locks {
   let locks: Partial<Locks> | null;
   try {

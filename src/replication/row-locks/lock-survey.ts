@@ -14,13 +14,14 @@ import { TransactionLocks } from './transaction-locks.ts';
 import { WAL_PAGE, WalReader } from './wal-reader.ts';
 
 /**
- * What to look for, and where: a transaction that is prepared, so that its WAL is on disk, or `held` by its session
- * (docs/internals/unprepared.md).
+ * Identifies a transaction whose locks are needed, and its range of WAL. The transaction is either prepared, so that
+ * its WAL is on disk, or unprepared and still open in its session (docs/internals/unprepared.md).
  */
 export interface LockQuestion {
   readonly xid: number;
+  /** True for an unprepared transaction. */
   readonly held?: boolean;
-  /** Positions before its first record, and behind its last. */
+  /** An LSN before the transaction's first WAL record, and an LSN after its last. */
   readonly from: Lsn;
   readonly to: Lsn;
 }
@@ -30,30 +31,30 @@ export interface HeldRelation extends TableLock {
   /** pg_class.relkind and relfilenode. */
   readonly kind: string;
   readonly node: number;
-  /** The names at the top of its partition or inheritance tree. Multiple inheritance gives several. */
+  /** The root tables of the relation's partition or inheritance tree. Multiple inheritance can give several. */
   readonly roots: readonly string[];
 }
 
 export interface OpenTransaction {
   readonly xid: number | undefined;
-  /** The end of its WAL so far, which is on disk. */
+  /** An LSN after the transaction's latest record. The WAL is flushed up to this point. */
   readonly to: Lsn;
-  /** Includes the locks of its queries and row changes. */
+  /** All table locks of the transaction, including the weak locks that queries and row changes take. */
   readonly relations: readonly HeldRelation[];
 }
 
 const nameOf = ({ schema, table }: { readonly schema: string; readonly table: string }): string =>
   tableName({ schema, name: table });
 
-/** Bytes of WAL that are read at once; in between other work goes on. */
+/** The bytes of WAL that one query reads. Other work can run between two queries. */
 const CHUNK = 512 * 1024;
 /** The end of a Bind message without parameters that asks for binary results. */
 const BINARY_RESULT = Buffer.from([0, 0, 0, 0, 0, 1, 0, 1]);
 
-/** The replay of a change takes that change's lock by itself. */
+/** Selects only locks that exceed those of the row changes, because replaying a change takes its lock anyway. */
 const BEYOND_CHANGES: RowChoice = { withChanged: false, sinceRound: 0 };
 
-/** Locks of tables that statements on rows don't take. */
+/** The table lock modes that queries and row changes do not take, from their pg_locks names to LOCK TABLE syntax. */
 const TABLE_MODES: ReadonlyMap<string, string> = new Map([
   ['ShareUpdateExclusiveLock', 'SHARE UPDATE EXCLUSIVE'],
   ['ShareLock', 'SHARE'],
@@ -70,8 +71,8 @@ const ALL_TABLE_MODES: ReadonlyMap<string, string> = new Map([
 ]);
 
 /**
- * Those that leave nobody else a row to lock or change. Under ACCESS EXCLUSIVE, which ALTER TABLE takes, the survey
- * could not even read there.
+ * The table lock modes that keep others from locking or changing any row, so row locks need not be listed. Under ACCESS
+ * EXCLUSIVE, which ALTER TABLE takes, the survey could not even read the rows.
  */
 const COVERS_ROWS: ReadonlySet<string> = new Set(['EXCLUSIVE', 'ACCESS EXCLUSIVE']);
 
@@ -82,11 +83,11 @@ const tableLocks = (rows: readonly (readonly (string | null)[])[]): TableLock[] 
     mode: ALL_TABLE_MODES.get(mode ?? '') ?? '',
   }));
 
-/** The relations that all nodes have. */
+/** An SQL condition for the relations that exist on all nodes. */
 const SHARED = `c.relpersistence = 'p' AND c.oid >= 16384 AND n.nspname <> 'multimaster'`;
 const REPLICATED = `c.relkind IN ('r', 'p') AND ${SHARED}`;
 
-/** Prepared once, as planning takes longer than running them. */
+/** The survey's queries. They are prepared once, because planning them takes longer than running them. */
 const PREPARED = `
 PREPARE wal (text, pg_catalog.int8, pg_catalog.int8) AS
 SELECT pg_catalog.pg_read_binary_file('pg_wal/' || pg_catalog.pg_walfile_name($1::pg_catalog.pg_lsn), $2, $3);
@@ -139,8 +140,8 @@ LEFT JOIN LATERAL (
 WHERE c.oid = pg_catalog.pg_filenode_relation($1, $2) AND ${REPLICATED}`;
 
 /**
- * Finds out which rows and tables a prepared transaction of this server has locked, other than by changing them: from
- * its WAL and from pg_locks. On a connection of its own, whose settings make values as text mean the same everywhere.
+ * Determines which rows and tables a local transaction has locked, from its WAL and from pg_locks. It uses a dedicated
+ * connection, whose settings ensure that the text form of a key means the same on every node.
  */
 export class LockSurvey {
   readonly #connection: ServerConnection;
@@ -154,8 +155,8 @@ export class LockSurvey {
   }
 
   /**
-   * Takes a connection of a superuser, and the slot that the transactions are decoded from. Rejects on a server that
-   * was built with another size of WAL pages.
+   * `connection` must be a superuser's, and `slot` is the slot that the transactions are decoded from. Rejects if the
+   * server was built with a nondefault WAL page size.
    */
   static async open(connection: ServerConnection, slot: string): Promise<LockSurvey> {
     const [[segment, page]] = await connection.query(
@@ -169,8 +170,8 @@ export class LockSurvey {
   }
 
   /**
-   * Records for the end of its changes; empty if it locked nothing more. `progress` is called after each piece of the
-   * WAL, and each record.
+   * Returns the lock records to append to a transaction's changes. The result is empty if the changes imply all of its
+   * locks. `progress` is called after each chunk of WAL and after each record.
    */
   async look(question: LockQuestion, progress: () => void = () => undefined): Promise<Buffer[]> {
     const found = new TransactionLocks(question.xid);
@@ -183,7 +184,7 @@ export class LockSurvey {
 
   /** Describes the transaction that a backend has open, in one round trip. */
   async transactionOf(backend: number): Promise<OpenTransaction> {
-    // In this order, the relations include all that the WAL mentions.
+    // Read the WAL position first, so that the relations include every relation that the WAL mentions up to there.
     const [[[xid, position]], rows] = await Promise.all([
       this.#connection.query(`EXECUTE progress (${backend})`),
       this.#connection.query(`EXECUTE relations_of_backend (${backend})`),
@@ -196,7 +197,7 @@ export class LockSurvey {
     return { xid: xid === null ? undefined : Number(xid), to: parseLsn(position ?? ''), relations };
   }
 
-  /** Returns records of the table locks, and of the chosen rows that those do not cover. */
+  /** Returns records for the table locks, and for the chosen row locks that no table lock covers. */
   async encode(
     tables: readonly TableLock[],
     found: TransactionLocks | undefined,
@@ -221,9 +222,10 @@ export class LockSurvey {
   }
 
   /**
-   * A transaction can have run for long before it changed or locked anything: what came before is not read, and may be
-   * gone. What a slot that decodes it still needs reaches back to the first thing that it did
-   * (ReorderBufferGetOldestTXN in logical.c). Returns false if `isEnough` has ended the reading early.
+   * Adds the WAL records between `from` and `to` to `found`. Returns false if `isEnough` stopped the scan early.
+   *
+   * The scan starts no earlier than the slot's restart_lsn, because older WAL may have been removed. No lock is missed:
+   * a slot retains the WAL from the first record of every open transaction (ReorderBufferGetOldestTXN in logical.c).
    */
   async read(
     found: TransactionLocks,
@@ -246,11 +248,11 @@ export class LockSurvey {
     return true;
   }
 
-  /** What one file holds of it, from the beginning of a page. */
+  /** Reads a chunk of WAL, without crossing the end of a segment. `from` must be the start of a page. */
   async #readWal(from: bigint, to: bigint): Promise<Buffer> {
     const offset = from % this.#segmentSize;
     const end = [to - from, BigInt(CHUNK), this.#segmentSize - offset].reduce((a, b) => (a < b ? a : b));
-    // A position at the very beginning of a file counts as the end of the one before.
+    // Add 1, because pg_walfile_name() can assign an LSN at a segment boundary to the previous segment.
     const within = formatLsn(lsn(from + 1n));
     const request = new FrontendWriter(256).parse('', `EXECUTE wal ('${within}', ${offset}, ${end})`);
     request.bindPortal('', '', BINARY_RESULT).execute().sync();
@@ -265,8 +267,7 @@ export class LockSurvey {
   }
 
   /**
-   * The table that a file belongs to; undefined for what is not replicated, and for a table that this transaction has
-   * made.
+   * Returns the table that a file belongs to. Undefined if it is not replicated, or if the transaction has created it.
    */
   async #describe({ file }: LockedFile): Promise<LockedTable | undefined> {
     const described = await this.#connection.query(`EXECUTE table_of_file (${file.tablespace}, ${file.node})`);

@@ -26,22 +26,22 @@ interface Multixacts {
 
 export interface RowLock {
   readonly place: Place;
-  /** A LockStrength or NO_LOCK. The members of the multixacts may have a stronger lock. */
+  /** A LockStrength or NO_LOCK. The transaction may hold a stronger lock as a member of one of the `multixacts`. */
   readonly strength: number;
   readonly multixacts: Multixacts | undefined;
 }
 
 /** Which rows to list. */
 export interface RowChoice {
-  /** Includes the locks that UPDATE and DELETE take by themselves. */
+  /** Whether to include the locks that UPDATE and DELETE take implicitly. */
   readonly withChanged: boolean;
-  /** Omits the rows whose locks were complete before this round. */
+  /** Omits the rows whose locks last changed before this round; see `TransactionLocks.beginRound`. */
   readonly sinceRound: number;
-  /** Omits the rows that are not known to have more than a FOR SHARE lock. */
+  /** Lists only the rows that are known to be locked FOR NO KEY UPDATE or FOR UPDATE. */
   readonly onlyExclusive?: boolean;
 }
 
-/** What the files of one transaction share. */
+/** The state that all LockedFile objects of one transaction share. */
 export interface TransactionState {
   readonly xid: number;
   /** The subtransactions that were rolled back. */
@@ -49,13 +49,13 @@ export interface TransactionState {
   readonly round: number;
 }
 
-/** Everything that the transaction holds of a row. If subtransaction `xid` is rolled back, `before` applies again. */
+/** The transaction's locks on one row. If subtransaction `xid` is rolled back, the state `before` applies again. */
 interface RowState {
   readonly xid: number;
   readonly round: number;
   readonly locked: number;
   readonly changed: number;
-  /** The strongest lock, from whichever cause. */
+  /** The strongest lock on the row, whether it was taken explicitly or by a change. */
   readonly held: number;
   readonly multixacts: Multixacts | undefined;
   readonly before: RowState | undefined;
@@ -63,7 +63,10 @@ interface RowState {
 
 type RowEvent = Partial<Record<'lock' | 'change' | 'held' | 'multixact', number>>;
 
-/** Has an array for each block. A Map with an entry for each row would stall the process whenever it grows. */
+/**
+ * A map keyed by ctid, with an array for each block. A Map with an entry for each row would stall the process to
+ * rehash.
+ */
 class PlaceMap<Value> {
   readonly blocks = new Map<number, (Value | undefined)[]>();
 
@@ -78,23 +81,23 @@ class PlaceMap<Value> {
   }
 }
 
-/** Rows that are looked up by one statement, and that one record names. */
+/** The number of rows that one statement looks up, and that one lock record lists. */
 const BATCH = 1000;
-/** Rows that are examined before the event loop runs again. */
+/** The number of rows to examine before yielding to the event loop. */
 const WITHOUT_PAUSE = 20_000;
 
 /**
- * The rows of one relation that a transaction has locked or changed. Each event takes constant time. A row is known by
- * its _original_ place, where other transactions see it, however often this transaction has updated it.
+ * The rows of one relation that a transaction has locked or changed. Each event takes constant time. A row is
+ * identified by its _original_ ctid, at which other transactions see it, however often this transaction has updated it.
  */
 export class LockedFile {
   readonly file: RelationFile;
   readonly #transaction: TransactionState;
   readonly #rows = new PlaceMap<RowState>();
-  /** For each version that an UPDATE has written: the row's original place, and the subtransaction. */
+  /** For each row version that an UPDATE has written: the row's original ctid, and the subtransaction that wrote it. */
   readonly #originals = new PlaceMap<Place>();
   readonly #writers = new PlaceMap<number>();
-  /** The rows of one statement share this object. */
+  /** The most recent state. Consecutive rows with an equal state, as from one statement, share this object. */
   #latest: RowState | undefined;
   #lasting = 0;
   /** The subtransactions that have inserted or updated a row. */
@@ -107,7 +110,7 @@ export class LockedFile {
     this.#transaction = transaction;
   }
 
-  /** At least so many of the rows stay locked exclusively, whichever savepoints are rolled back. */
+  /** A lower bound on the number of rows that stay locked exclusively, even if savepoints are rolled back. */
   get lasting(): number {
     return this.#lasting;
   }
@@ -136,7 +139,7 @@ export class LockedFile {
     this.#raise(xid, at, { multixact });
   }
 
-  /** `held` is the row's lock afterwards, which the change may or may not have taken by itself. */
+  /** Records an UPDATE or DELETE. `held` is the row's lock afterwards, which may stem from an earlier explicit lock. */
   change(xid: number, at: Place, change: Change, held: number = change): void {
     this.#raise(xid, at, { change, held });
   }
@@ -147,7 +150,9 @@ export class LockedFile {
     this.#writing.add(xid);
   }
 
-  /** PostgreSQL may give the place of a version that was rolled back to another row. */
+  /**
+   * Returns a row version's original ctid. A rolled-back version is ignored, because another row may reuse its ctid.
+   */
   #original(at: Place): Place {
     const writer = this.#writers.get(at);
     return writer === undefined || this.#transaction.aborted.has(writer) ? at : this.#originals.get(at)!;
@@ -159,7 +164,10 @@ export class LockedFile {
     return state;
   }
 
-  /** A rollback that undoes a lock undoes all later ones too, so a lock that adds nothing need not be recorded. */
+  /**
+   * Merges an event into the row's state. A lock that is no stronger than an earlier lock is not recorded, because any
+   * rollback that undoes the earlier lock undoes the later one too.
+   */
   #raise(xid: number, at: Place, { lock = NO_LOCK, change = NO_LOCK, held = lock, multixact }: RowEvent): void {
     const original = this.#original(at);
     const before = this.#surviving(this.#rows.get(original));
@@ -180,7 +188,9 @@ export class LockedFile {
     this.#rows.set(original, this.#latest);
   }
 
-  /** Lists the rows in batches, none of them empty. The event loop runs meanwhile, but must add no events here. */
+  /**
+   * Yields the chosen rows in nonempty batches. The caller must not add WAL records until the iteration has finished.
+   */
   async *batches({ withChanged, sinceRound, onlyExclusive = false }: RowChoice): AsyncIterable<RowLock[]> {
     const batch: RowLock[] = [];
     let examined = 0;
@@ -219,7 +229,8 @@ function rowLock(
   { locked, changed, held, multixacts }: RowState,
   withChanged: boolean,
 ): RowLock | undefined {
-  // An older proxy replays a move as DELETE and INSERT, so a waiter would skip the row. It must fail instead.
+  // Do not list a row that moved to another partition. An older proxy replays the move as DELETE and INSERT, so a
+  // statement that waited for this lock would skip the row, although it must fail.
   if (changed === LEFT_PARTITION) return undefined;
   const mayExceedChange = locked > changed || (multixacts !== undefined && changed < 3);
   return withChanged || mayExceedChange ? { place: at, strength: held, multixacts } : undefined;

@@ -6,11 +6,11 @@ import type { SurveyPool } from './survey-pool.ts';
 import { TransactionLocks } from './transaction-locks.ts';
 
 /**
- * `written` and `whole` describe the transaction so far. They name the root of a table's partition or inheritance tree,
- * without its schema, and omit the tables that the transaction has created.
+ * The locks of an open transaction. `written` and `whole` are cumulative. They name the root of each table's partition
+ * or inheritance tree, without its schema, and omit the tables that the transaction has created.
  */
 export interface ListedLocks {
-  /** Includes all locks taken since the previous list. Undefined if there are no such locks. */
+  /** Lock records with at least the locks taken since the previous list. Undefined if there is nothing to send. */
   readonly records: Uint8Array | undefined;
   /** The tables in which the transaction may have inserted or updated a row. */
   readonly written: readonly string[];
@@ -18,17 +18,20 @@ export interface ListedLocks {
   readonly whole: readonly string[];
 }
 
-/** A list omits the shared locks of a table with more locked rows. If the rest are still more, it locks the table. */
+/**
+ * The maximum number of row locks to list for a table. Above it, shared row locks are omitted. If the exclusive row
+ * locks alone exceed it, a table lock is listed instead.
+ */
 const MOST_ROWS = 50_000;
-/** How many rows of earlier lists a list repeats at most, on average. */
+/** Limits the cost of complete lists: on average, a list repeats at most this many rows of earlier lists. */
 const REPEATED_ROWS = 1000;
 
 const ALL_ROWS: RowChoice = { withChanged: true, sinceRound: 0 };
 const EXCLUSIVE_ROWS: RowChoice = { ...ALL_ROWS, onlyExclusive: true };
 
 /**
- * Lists the locks of a transaction that is still running, again and again. Each time it reads only the new WAL, and
- * names the new rows. A node may have missed a list, so all rows are repeated as often as `REPEATED_ROWS` allows.
+ * Lists the locks of an open transaction incrementally, for its stand-ins. Each call reads only the new WAL and lists
+ * the newly locked rows. A node may have missed a list, so all rows are repeated as often as `REPEATED_ROWS` allows.
  */
 export class OpenTransactionLocks {
   readonly #surveys: () => SurveyPool | undefined;
@@ -37,7 +40,7 @@ export class OpenTransactionLocks {
   #found: TransactionLocks | undefined;
   #newRows = ALL_ROWS;
   #listedTables = '[]';
-  /** The files of which the previous list has omitted rows. */
+  /** The files that had too many locked rows for the previous list to include them all. */
   #crowded: ReadonlySet<LockedFile> = new Set();
   #partialLists = 0;
   #listing: Promise<unknown> = Promise.resolve();
@@ -56,7 +59,7 @@ export class OpenTransactionLocks {
       if (surveys === undefined) throw new Error('the database is not connected');
       return await surveys.use((survey) => this.#list(survey, isComplete));
     };
-    // The lease does not wait for a slow list, and may ask for the next one meanwhile.
+    // Serialize the calls. The write lease does not wait for a slow list, and may request the next list meanwhile.
     return (this.#listing = this.#listing.then(next, next));
   }
 
@@ -78,7 +81,7 @@ export class OpenTransactionLocks {
       whole.push(relation);
       if (await hasTooMany(file, EXCLUSIVE_ROWS)) tables.push(tableLock({ ...relation, mode: 'EXCLUSIVE' }));
     }
-    // After ROLLBACK TO, the rows that were omitted may be few enough.
+    // After ROLLBACK TO, a table may be under the limit again, and its omitted rows must then be listed.
     const hasShrunk = [...this.#crowded].some((file) => !crowded.has(file));
     const records = await this.#encode(survey, tables, crowded, isComplete || hasShrunk);
     this.#crowded = crowded;
@@ -86,7 +89,7 @@ export class OpenTransactionLocks {
     return { records, written: rootsOf(written), whole: rootsOf(whole) };
   }
 
-  /** Returns false if it has left some of the WAL unread. */
+  /** Scans the WAL that was written since the previous list. Returns false if the scan stopped early. */
   async #read(survey: LockSurvey, to: Lsn, relations: readonly HeldRelation[]): Promise<boolean> {
     const found = this.#found;
     if (found === undefined) return true;
@@ -133,7 +136,7 @@ const tableLock = ({ schema, table, mode }: TableLock): TableLock => ({ schema, 
 
 const rootsOf = (relations: readonly HeldRelation[]): string[] => [...new Set(relations.flatMap(({ roots }) => roots))];
 
-/** TRUNCATE and ALTER TABLE can give a table a new file, which no other session can relate to it. */
+/** TRUNCATE and ALTER TABLE can give a table a new relfilenode, which other sessions cannot see before the commit. */
 const mayHaveNewFile = ({ mode }: HeldRelation): boolean => mode === 'ACCESS EXCLUSIVE';
 
 const mayBeWritten = (relation: HeldRelation): boolean => relation.mode === 'ROW EXCLUSIVE' || mayHaveNewFile(relation);

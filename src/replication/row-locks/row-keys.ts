@@ -11,12 +11,15 @@ import type { TransactionLocks } from './transaction-locks.ts';
 
 export type LockedTable = Omit<RowLocks, 'mode' | 'rows'>;
 
-/** Bytes of rows without a key that one record names: the other nodes read their whole table for each. */
+/**
+ * The target size in bytes of a lock record for a keyless table. It is large because each record costs peers a table
+ * scan.
+ */
 const KEYLESS_SIZE = 4 * 1024 * 1024;
 const MULTIXACTS_AT_ONCE = 1000;
 
 const MODES: readonly LockMode[] = ['KEY SHARE', 'SHARE', 'NO KEY UPDATE', 'UPDATE'];
-/** As pg_get_multixact_members() calls them: locks, then updates. */
+/** The lock strength of each mode that pg_get_multixact_members() returns. */
 const MEMBER_MODES: ReadonlyMap<string, LockStrength> = new Map([
   ['keysh', 0],
   ['sh', 1],
@@ -30,14 +33,14 @@ const MEMBER_MODES: ReadonlyMap<string, LockStrength> = new Map([
 const LOCK_TIMEOUTS: ReadonlySet<string> = new Set(['55P03', '57014']);
 
 /**
- * Finds the keys of one table's locked rows, which no other transaction can have changed. A row that the transaction
- * has inserted is not visible from here, and no other node knows it either.
+ * Translates the ctids of one table's locked rows into keys, which the locks protect from other transactions. Rows that
+ * the locking transaction has inserted are invisible here. They need no lock, because no other node has them yet.
  */
 export class RowKeys {
   readonly #connection: ServerConnection;
   readonly #table: LockedTable;
   readonly #transaction: TransactionLocks;
-  /** True once a lock of the table, or of one of its indexes, was not available. */
+  /** True once a lock on the table or one of its indexes has timed out. Later reads then go through an alias. */
   #needsAlias = false;
 
   constructor(connection: ServerConnection, table: LockedTable, transaction: TransactionLocks) {
@@ -93,7 +96,11 @@ export class RowKeys {
     return strengths;
   }
 
-  /** A request for a lock may queue behind one that waits for the transaction, whose commit waits for these keys. */
+  /**
+   * Reads the keys of the rows at these ctids. Waiting for the table's lock could deadlock: the request may queue
+   * behind a session that waits for the transaction, whose commit needs these keys. So if the lock is not free, the
+   * rows are read through an alias (catalog/sql/locked-rows.ts).
+   */
   async #keys(places: readonly Place[]): Promise<ByteRow[]> {
     const { schema, table, columns } = this.#table;
     const rows = `${literal(tableName({ schema, name: table }))}, ARRAY[${columns.map(literal).join(', ')}]::name[],

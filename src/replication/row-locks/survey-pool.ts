@@ -6,8 +6,8 @@ const MOST_CONNECTIONS = 3;
 const IDLE = 3000;
 
 /**
- * The transaction may lock a system catalog, which the survey would wait for until the transaction ends. A survey
- * writes nothing that a standby needs.
+ * The lock timeout is needed because the surveyed transaction may hold a lock on a system catalog until it ends.
+ * Commits are local because a survey writes nothing that a standby needs.
  */
 const SETTINGS = { lock_timeout: '200ms', synchronous_commit: 'local' };
 
@@ -19,8 +19,8 @@ interface Shared {
 }
 
 /**
- * The connections that list the locks of one database's open transactions. Each request of a survey is a transaction of
- * its own, so several lists can share a connection, and a long one does not hold up the others.
+ * The connections that list the locks of one database's open transactions. Each query of a survey runs in its own
+ * transaction. Several lists can therefore share a connection, and a long list does not block the others.
  */
 export class SurveyPool {
   readonly #options: ConnectionOptions;

@@ -2,7 +2,7 @@ import { LEFT_PARTITION, LockedFile, place, type LockStrength } from './locked-f
 import type { Block, WalRecord } from './wal-record.ts';
 import { readWalRecord, readXid } from './wal-record.ts';
 
-/** access/rmgrlist.h, heapam_xlog.h, xact.h. */
+/** Constants from PostgreSQL's access/rmgrlist.h, heapam_xlog.h and xact.h. */
 const XACT = 1;
 const HEAP2 = 9;
 const HEAP = 10;
@@ -28,16 +28,16 @@ const DELETE_IS_SUPER = 0x08;
 const IS_PARTITION_MOVE = 0x10;
 
 /**
- * Which rows a transaction has locked, beyond those that it changed: from the WAL, where PostgreSQL notes every row
- * lock (heap_lock_tuple in heapam.c), whether a statement, a function or a trigger took it. What a savepoint took back
- * is left out. Adding records a second time changes nothing.
+ * Collects a transaction's row locks from WAL records. PostgreSQL logs every row lock (heap_lock_tuple in heapam.c),
+ * whether a statement, a function or a trigger took it. Locks of rolled-back subtransactions are omitted. Adding
+ * records is idempotent.
  */
 export class TransactionLocks {
   readonly xid: number;
   readonly #xids: Set<number>;
   readonly #state: { readonly xid: number; readonly aborted: Set<number>; round: number };
   readonly #files = new Map<string, LockedFile>();
-  /** The file of the previous record, which is usually that of the next. */
+  /** Caches the file of the previous record, because the next record usually has the same file. */
   #latest: LockedFile | undefined;
 
   constructor(xid: number) {
@@ -55,7 +55,9 @@ export class TransactionLocks {
     return [...this.#files.values()];
   }
 
-  /** Returns a number by which `RowChoice` selects the locks that are added from now on. */
+  /**
+   * Starts a new round. Pass the result as `RowChoice.sinceRound` to select only the locks that are added from now on.
+   */
   beginRound(): number {
     return ++this.#state.round;
   }
@@ -78,7 +80,7 @@ export class TransactionLocks {
       case HEAP_LOCK:
         return this.#onLock(record);
       case HEAP_INSERT:
-        // xl_heap_insert: offset, flags.
+        // The layout of xl_heap_insert is: offset, flags.
         return this.#onInsert(record, (record.data[2] & INSERT_IS_SPECULATIVE) !== 0);
       case HEAP_CONFIRM:
         return this.#onInsert(record, false);
@@ -91,7 +93,7 @@ export class TransactionLocks {
     }
   }
 
-  /** xl_heap_lock, xl_heap_lock_updated: xmax, offset, bits. */
+  /** The layout of xl_heap_lock and xl_heap_lock_updated is: xmax, offset, infobits. */
   #onLock({ xid, data, blocks }: WalRecord): void {
     const block = blocks.get(0);
     if (block === undefined) return;
@@ -106,7 +108,7 @@ export class TransactionLocks {
     if (block !== undefined) this.#of(block).insert(xid, isSpeculative);
   }
 
-  /** xl_heap_delete: xmax, offset, bits, flags. */
+  /** The layout of xl_heap_delete is: xmax, offset, infobits, flags. */
   #onDelete({ xid, data, blocks }: WalRecord): void {
     const block = blocks.get(0);
     if (block === undefined) return;
@@ -117,18 +119,18 @@ export class TransactionLocks {
 
   /** xl_heap_update: the fields of xl_heap_delete for the old row, then xmax and offset of the new row. */
   #onUpdate({ xid, data, blocks }: WalRecord): void {
-    // Block 1 is the old row's where the new one went to another page.
+    // Block 0 has the new row version. Block 1 has the old version, and is present only if that is on another page.
     const [to, from] = [blocks.get(0), blocks.get(1) ?? blocks.get(0)];
     if (to === undefined || from === undefined) return;
-    // That the key changed can't be told: the bits say FOR UPDATE after a lock of that kind as well.
+    // KEYS_UPDATED does not prove that the UPDATE changed a key, because an earlier FOR UPDATE lock sets it too.
     const old = place(from.number, data.readUInt16LE(4));
     this.#of(from).change(xid, old, 2, (data[6] & KEYS_UPDATED) === 0 ? 2 : 3);
     this.#of(to).move(xid, old, place(to.number, data.readUInt16LE(12)));
   }
 
   /**
-   * A savepoint was rolled back, with those inside it. If only those have written, no record says to which transaction
-   * the savepoint belongs, so the rollbacks of all transactions come here.
+   * Marks a rolled-back subtransaction and its children as aborted. This sees the abort records of all transactions: if
+   * only the children have written WAL, no record links the subtransaction itself to its top-level transaction.
    */
   #onAbort({ xid, info, data }: WalRecord): void {
     const abort = (one: number): void => {
@@ -142,7 +144,7 @@ export class TransactionLocks {
     for (let left = data.readInt32LE(at); left > 0; left--) abort(data.readUInt32LE((at += 4)));
   }
 
-  /** A transaction writes to one database. */
+  /** Returns the block's LockedFile. The key omits the database, because a transaction writes to only one. */
   #of({ file }: Block): LockedFile {
     if (this.#latest?.file.node === file.node && this.#latest.file.tablespace === file.tablespace) return this.#latest;
     const key = `${file.tablespace}/${file.node}`;
@@ -152,7 +154,7 @@ export class TransactionLocks {
   }
 }
 
-/** compute_infobits (heapam.c) and the lock bits of htup_details.h. */
+/** Converts a WAL record's infobits to a lock strength; see compute_infobits in heapam.c, and htup_details.h. */
 function strength(bits: number): LockStrength {
   if ((bits & KEYS_UPDATED) !== 0) return 3;
   if ((bits & EXCLUSIVE) === 0) return 0;

@@ -1,5 +1,6 @@
 /**
- * Of access/xlog_internal.h and access/xlogrecord.h, unchanged from PostgreSQL 9.5 to 18; in the server's byte order.
+ * Constants from access/xlog_internal.h and access/xlogrecord.h, unchanged from PostgreSQL 9.5 to 18. The WAL uses the
+ * server's byte order.
  */
 export const WAL_PAGE = 8192;
 export const SHORT_HEADER = 24;
@@ -13,26 +14,29 @@ const XLOG_SWITCH = 0x40;
 const aligned = (length: number): number => (length + 7) & ~7;
 
 /**
- * Cuts pages of WAL into records. Records are given whole, with their 24-byte headers, as views into what was pushed or
- * into a joined copy.
+ * Splits WAL pages into complete records, each with its 24-byte header. A record is a view into the pushed page, or
+ * into a copy if records span pages.
  */
 export class WalReader {
-  /** Address of the page that must come next. */
+  /** The LSN of the page that must be pushed next. */
   #page: bigint;
-  /** What is left of a record that began before the first page. */
+  /** The bytes still to skip of a record that began before the first page. */
   #skip: number | undefined;
   #held: Buffer[] = [];
   #heldLength = 0;
   #needed = RECORD_HEADER;
-  /** The rest of the segment is empty. */
+  /** True after an XLOG_SWITCH record, which leaves the rest of the segment empty. */
   #switched = false;
 
-  /** `start`: address of the first page, a multiple of its size. */
+  /** `start` is the LSN of the first page, and must be a multiple of the page size. */
   constructor(start: bigint) {
     this.#page = start;
   }
 
-  /** One page, the last one possibly cut off where its WAL ends. Throws on what is no page of this address. */
+  /**
+   * Yields the records that end in this page. Only the last page may be partial. Throws if the page has the wrong
+   * address.
+   */
   *push(page: Buffer): Iterable<Buffer> {
     const flags = page.length < SHORT_HEADER ? 0 : page.readUInt16LE(2);
     const long = (flags & HAS_LONG_HEADER) !== 0;
@@ -84,7 +88,7 @@ export class WalReader {
         at = bytes.length;
       }
     }
-    // Pages end on the alignment of records, so only where the last one is cut off may this go beyond.
+    // Alignment can move `at` past the end only in a partial last page, because full pages end on an aligned offset.
     this.#held = at < bytes.length ? [bytes.subarray(at)] : [];
     this.#heldLength = Math.max(bytes.length - at, 0);
   }

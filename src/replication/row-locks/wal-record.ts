@@ -15,9 +15,9 @@ export interface WalRecord {
   readonly xid: number;
   readonly resourceManager: number;
   readonly info: number;
-  /** With the first record of a subtransaction: the transaction it belongs to. */
+  /** The top-level transaction's ID. Only the first record of a subtransaction has it. */
   readonly topXid: number | undefined;
-  /** By block id. */
+  /** The blocks that the record references, by block ID. */
   readonly blocks: ReadonlyMap<number, Block>;
   readonly data: Buffer;
 }
@@ -30,7 +30,7 @@ const TOP_XID = 252;
 const HAS_IMAGE = 0x10;
 const SAME_RELATION = 0x80;
 const IMAGE_HAS_HOLE = 0x01;
-/** Any of pglz, lz4 and zstd (15 and later). */
+/** The flags of a full-page image that is compressed with pglz, lz4 or zstd (PostgreSQL 15 and later). */
 const IMAGE_COMPRESSED = 0x1c;
 
 /** The transaction that a record belongs to; 0 for none. */
@@ -38,12 +38,12 @@ export function readXid(record: Buffer): number {
   return record.readUInt32LE(4);
 }
 
-/** Throws on what is no such record. */
+/** Parses a WAL record. Throws if it is malformed. */
 export function readWalRecord(record: Buffer): WalRecord {
   try {
     return readParts(record);
   } catch (error) {
-    // Its headers promise more than there is.
+    // A RangeError means that the record is shorter than its headers declare.
     if (error instanceof RangeError) throw new Error('a WAL record is damaged', { cause: error });
     throw error;
   }
@@ -54,7 +54,7 @@ function readParts(record: Buffer): WalRecord {
   let topXid: number | undefined;
   let dataLength = 0;
   let file: RelationFile | undefined;
-  // Headers come first; what they announce follows, the main data last.
+  // All headers come first, then the block data whose sizes they declare, and the main data last.
   let announced = 0;
   let at = HEADER;
   while (record.length - at > announced) {
