@@ -68,7 +68,7 @@ export class SentRows {
   read(bytes: Buffer): Relation {
     const relation = readRelation(bytes);
     if (!bytes.toString('latin1', 5, 5 + SENT_ROWS.length).startsWith(SENT_ROWS)) return relation;
-    if (this.#relation === undefined) throw new Error(`the owner of the rows in ${relation.name} is unknown`);
+    if (this.#relation === undefined) throw new Error(`transfer table ${relation.name} has no target relation`);
     return { ...relation, ...this.#relation };
   }
 }

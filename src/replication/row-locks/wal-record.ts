@@ -80,7 +80,7 @@ function readParts(record: Buffer): WalRecord {
         file = readFile(record, at);
         at += 12;
       }
-      if (file === undefined) throw new Error('a WAL record names a block of no relation');
+      if (file === undefined) throw new Error('a block reference in a WAL record has no relation');
       blocks.set(id, { file, number: record.readUInt32LE(at) });
       at += 4;
     }
