@@ -1,12 +1,15 @@
 /**
- * The check that a node replays exactly what a decoder has received (docs/internals/checksums.md). The changes of a
- * transaction are records, `[u32 length][type][body]`, and the last of them is its checksum record.
+ * Verifies that a node replays exactly the changes that the sender's decoder received (docs/internals/checksums.md).
+ * The changes of a transaction are a sequence of records, `[u32 length][type][body]`, that ends with a checksum record.
  */
 import { crc32 } from 'node:zlib';
 import { PgError } from '../runtime/errors.ts';
 import type { ErrorReport } from './core/types.ts';
 
-/** No message of pgoutput has this type, so a client cannot forge the record. Older proxies skip it. */
+/**
+ * The type byte of the checksum record. No pgoutput message has this type, so a client cannot forge the record. Older
+ * proxies skip the record.
+ */
 export const CHECKSUM_RECORD = 0x5a; // Z
 
 /** The offsets of the fields of a checksum record, and its size. */
@@ -14,7 +17,7 @@ const AT = { type: 4, records: 5, bytes: 11, crc: 17, gid: 21 };
 const SIZE = 25;
 const COUNT_BYTES = 6;
 
-/** Describes the records of a transaction up to some point. A rollback to a savepoint returns to an earlier value. */
+/** The running checksum of a transaction's records. A rollback to a savepoint restores an earlier value. */
 export interface Checksum {
   readonly records: number;
   readonly bytes: number;
@@ -23,9 +26,9 @@ export interface Checksum {
 
 export const EMPTY_CHECKSUM: Checksum = { records: 0, bytes: 0, crc: 0 };
 
-/** Adds bytes in which so many records begin. */
+/** Returns the checksum extended by `bytes`. `records` is the number of records that begin within those bytes. */
 export function extendChecksum(before: Checksum, bytes: Uint8Array, records: number): Checksum {
-  // zlib restarts the CRC if an empty buffer has no memory.
+  // An empty buffer may have a null data pointer, which would make zlib reset the CRC.
   if (bytes.length === 0) return before;
   return { records: before.records + records, bytes: before.bytes + bytes.length, crc: crc32(bytes, before.crc) };
 }
@@ -48,23 +51,29 @@ export const isChecksumFailure = (error: ErrorReport): boolean =>
 
 export interface ExpectedChanges {
   readonly gid: string;
-  /** The transactions of a group. Each has its own checksum, unless the donor has replayed them as one. */
+  /**
+   * The gids of the member transactions, if this is a group. Each member has its own checksum record, unless the
+   * changes come from a donor that replayed the group as one transaction.
+   */
   readonly members: readonly string[] | undefined;
-  /** False while the sender may be an older proxy. A checksum that is present is verified in any case. */
+  /**
+   * Whether a missing checksum is an error. False while the sender may be an older proxy. A checksum that is present is
+   * always verified.
+   */
   readonly isRequired: boolean;
 }
 
 /** Verifies one pass over the changes of a transaction or a group. Its methods throw XX001 on a mismatch. */
 export class ChecksumVerifier {
   readonly #expected: ExpectedChanges;
-  /** Covers what follows the last checksum record. */
+  /** The checksum of the bytes after the last checksum record. */
   #checksum = EMPTY_CHECKSUM;
   /** The CRCs of the gids whose records are verified. */
   readonly #verified: number[] = [];
   #verifiedRecords = 0;
-  /** Bytes of the current record that are in later pieces. */
+  /** The number of bytes of the current record that have not arrived yet. */
   #remaining = 0;
-  /** The end of the last piece, if it may be the first part of a checksum record. */
+  /** The tail of the previous piece, kept because it may be the beginning of a checksum record. */
   #carried: Buffer | undefined;
   #received = 0;
 
@@ -77,7 +86,7 @@ export class ChecksumVerifier {
     return this.#received;
   }
 
-  /** Takes the next piece, which may end anywhere. */
+  /** Verifies the next piece of the changes. A piece may end in the middle of a record. */
   push(piece: Buffer): void {
     this.#received += piece.length;
     const bytes = this.#carried === undefined ? piece : Buffer.concat([this.#carried, piece]);
@@ -112,7 +121,7 @@ export class ChecksumVerifier {
     this.#checksum = EMPTY_CHECKSUM;
   }
 
-  /** To be called after the last piece. */
+  /** Verifies, after the last piece, that the changes are complete and belong to the expected transactions. */
   finish(): void {
     if (this.#isExempt) return;
     if (this.#verified.length === 0 || this.#checksum.bytes > 0 || this.#carried !== undefined)
@@ -122,7 +131,7 @@ export class ChecksumVerifier {
       this.#fail('arrived with the changes of other transactions than were announced');
   }
 
-  /** To be called before PREPARE TRANSACTION, with the number of records that the replay has taken. */
+  /** Verifies that the replay processed as many records as were checksummed. Call this before PREPARE TRANSACTION. */
   confirmReplayed(records: number): void {
     if (!this.#isExempt && records !== this.#verifiedRecords)
       this.#fail(`has ${this.#verifiedRecords} verified records, but ${records} were replayed`);
@@ -132,7 +141,10 @@ export class ChecksumVerifier {
     return !this.#expected.isRequired && this.#verified.length === 0;
   }
 
-  /** The order does not matter: a history delivers the last member of a group first. */
+  /**
+   * Whether the verified checksum records belong to exactly these gids. The order is ignored, because a donor's history
+   * delivers the last member of a group first.
+   */
   #hasVerified(gids: readonly string[]): boolean {
     if (gids.length !== this.#verified.length) return false;
     const verified = this.#verified.sort(ascending);

@@ -5,9 +5,8 @@ import type { DueCommit } from './core/commit-queue.ts';
 /** A connection to one database that commits in order; see replication/commit/commit-connection.ts. */
 export interface CommitConnection {
   /**
-   * Commits these one after the other and stops at the first failure. `done` is called with each index as it is
-   * committed. Rejects with the first error; nothing after the failed one was tried. `memberDone`: of a group, with
-   * each that is committed before the last.
+   * Commits the entries in order, and calls `done` with the index of each. Rejects with the first error, without
+   * attempting the later entries. Within a group, `memberDone` is called as each member except the last is committed.
    */
   commit(entries: readonly DueCommit[], done: (index: LogIndex) => void, memberDone: (gid: Gid) => void): Promise<void>;
 }
@@ -15,28 +14,28 @@ export interface CommitConnection {
 export interface CommitterOptions {
   readonly connection: (database: string, lane: number) => CommitConnection | undefined;
   /**
-   * Everything up to this index that was handed over is committed. Called in log order, whatever the order of the
-   * commits.
+   * Reports that all submitted entries up to this index are committed. The calls are in log order, even if the commits
+   * were not.
    */
   readonly committed: (index: LogIndex) => void;
-  /** One of a group is committed, and the group as a whole not yet. */
+  /** Reports that one member of a group is committed, while the rest of the group is still in progress. */
   readonly memberCommitted: (gid: Gid) => void;
-  /** Called once, after which nothing is committed until `reset`. */
+  /** Reports the first failure. The committer then starts no commit until `reset` is called. */
   readonly failed: (error: Error) => void;
 }
 
-/** A moment in which nothing is committed. */
+/** A pause during which the committer starts no new commits. */
 export interface CommitHold {
-  /** Resolves when everything that was begun has come to its end, be it that nothing is committed any more at all. */
+  /** Resolves when no commit is in progress any more, which includes the case that the committer failed or stopped. */
   readonly quiet: Promise<void>;
   /**
-   * Lets commits go on. False when they were given up meanwhile, so that what was seen of PostgreSQL in between proves
-   * nothing.
+   * Resumes commits. Returns false if the committer was stopped or reset during the pause. The caller must then discard
+   * anything that it read from PostgreSQL during the pause.
    */
   release(): boolean;
 }
 
-/** As many COMMIT PREPARED travel in one write at the most; more would delay the first one's answer for nothing. */
+/** The maximum number of log entries to commit in one write. A larger batch would only delay the first reply. */
 const MAX_BATCH = 32;
 
 interface Lane {
@@ -45,15 +44,18 @@ interface Lane {
 }
 
 /**
- * Runs COMMIT PREPARED over however many databases: strictly in log order (I3) by one lane, or in the order of each of
- * several lanes, which lets PostgreSQL share its fsyncs among them. One batch a lane is under way at a time; what is
- * decided meanwhile goes with the next, so round trips are shared under load while the order never depends on timing.
+ * Runs COMMIT PREPARED for decided transactions, in all databases. A *lane* is a queue of commits that run in log
+ * order. With one lane, all commits are in log order (I3). Several lanes run concurrently, so that PostgreSQL can share
+ * WAL flushes among them.
+ *
+ * Each lane has one batch in progress at a time, and entries that are decided meanwhile form its next batch. Commits
+ * therefore share round trips under load, and their order within a lane never depends on timing.
  */
 export class Committer {
   readonly #options: CommitterOptions;
   #order = new CommitLanes(1);
   #lanes: Lane[] = [];
-  /** Until it is told how many lanes there are. */
+  /** The committer is initially stopped, until `reset` sets the number of lanes. */
   #stopped = true;
   #idle: (() => void)[] = [];
 
@@ -61,7 +63,7 @@ export class Committer {
     this.#options = options;
   }
 
-  /** One without names was found to be committed: it only takes its turn in being reported. */
+  /** Queues an entry for commit. An entry with empty `names` is already committed, and is only reported in order. */
   commit(entry: DueCommit): void {
     if (!this.#stopped) this.#begin(this.#order.add(entry));
   }
@@ -72,7 +74,7 @@ export class Committer {
       lane.queue.push(entry);
       if (lane.running) continue;
       lane.running = true;
-      // Entries that one message of the log brought are handed over in one turn: let them gather.
+      // One Raft message can deliver several entries at once. Starting in a microtask puts them in one batch.
       queueMicrotask(() => void this.#run(lane, number));
     }
   }
@@ -109,7 +111,7 @@ export class Committer {
     return this.#lanes.some(({ running }) => running);
   }
 
-  /** What was not begun is given up. */
+  /** Discards the entries whose commit has not started. */
   #forget(): void {
     this.#order.stop();
     for (const lane of this.#lanes) lane.queue = [];
@@ -119,7 +121,7 @@ export class Committer {
     if (this.#isRunning) await new Promise<void>((resolve) => this.#idle.push(resolve));
   }
 
-  /** Gives up what was not begun and waits until nothing is under way. */
+  /** Discards the entries whose commit has not started, and waits for the commits in progress. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#forget();
@@ -127,8 +129,8 @@ export class Committer {
   }
 
   /**
-   * Begins nothing more until it is released: what is decided meanwhile waits, and goes on from there. One hold at a
-   * time.
+   * Pauses commits until the returned object is released. Entries that are decided meanwhile stay queued. Pauses must
+   * not overlap.
    */
   hold(): CommitHold {
     const order = this.#order;
@@ -144,8 +146,8 @@ export class Committer {
   }
 
   /**
-   * Takes entries, from wherever PostgreSQL stands. With one lane every commit waits for the one before it
-   * (`commit.order: strict`); with more, entry i goes through lane i mod `lanes`.
+   * Starts or restarts the committer with empty queues. With one lane, every commit waits for the previous commit
+   * (`commit.order: strict`). With several, entry i goes through lane i mod `lanes`.
    */
   reset(lanes: number): void {
     if (this.#isRunning) throw new Error('the committer is still running');
@@ -155,7 +157,7 @@ export class Committer {
   }
 }
 
-/** The longest run of one database from the head of the queue. */
+/** Removes and returns the leading entries of the queue that belong to one database, at most MAX_BATCH. */
 function takeBatch(queue: DueCommit[]): DueCommit[] {
   const { database } = queue[0];
   let length = 1;

@@ -2,22 +2,25 @@ import { STEPS } from '../runtime/hybrid-clock.ts';
 import type { Epoch, Gid, NodeId } from '../runtime/ids.ts';
 
 /**
- * What the name of a coordinated prepared transaction says. (node, epoch, sequence) never repeats: an epoch belongs to
- * one run of one proxy, and the sequence counts within it. (clock, node) is the transaction's priority: older wins.
+ * The fields of a gid. The triple (node, epoch, sequence) is unique, because an epoch belongs to one run of one proxy
+ * and the sequence counts within it. The pair (clock, node) is the conflict priority: the older transaction wins.
  */
 export interface GidParts {
-  /** The cluster's name, so that a server's other prepared transactions are left alone. */
+  /** The cluster's name, which distinguishes its gids from other prepared transactions on the same server. */
   readonly cluster: string;
   readonly node: NodeId;
   readonly epoch: Epoch;
   readonly sequence: number;
-  /** Hybrid logical clock reading at the time of naming; see runtime/hybrid-clock.ts. */
+  /** The hybrid logical clock (runtime/hybrid-clock.ts) when the gid was assigned. `priorityOf` may backdate it. */
   readonly clock: number;
 }
 
 const PREFIX = 'pgmm';
 
-/** `pgmm:<cluster>:<node>:<epoch>:<sequence>:<clock>`, the last three in base 36; well below the 200 bytes allowed. */
+/**
+ * Returns `pgmm:<cluster>:<node>:<epoch>:<sequence>:<clock>`, with the last three fields in base 36. The result is well
+ * below PostgreSQL's limit of 200 bytes.
+ */
 export function formatGid(parts: GidParts): Gid {
   const { cluster, node, epoch, sequence, clock } = parts;
   const gid = [PREFIX, cluster, node, base36(epoch), base36(sequence), base36(clock)].join(':') as Gid;
@@ -26,7 +29,8 @@ export function formatGid(parts: GidParts): Gid {
 }
 
 /**
- * Five digits, which V8 holds as a small integer. It takes any larger number for a fraction, and several times as long.
+ * Numbers are formatted in chunks of five base-36 digits, which fit V8's small integers. V8 formats larger numbers as
+ * floating point, which takes several times as long.
  */
 const SMALL = 36 ** 5;
 
@@ -35,10 +39,10 @@ function base36(whole: number): string {
   return base36(Math.floor(whole / SMALL)) + ((whole % SMALL) | 0).toString(36).padStart(5, '0');
 }
 
-/** Transactions are numbered from 1, groups from here on. */
+/** The sequence numbers of groups start here, far above those of transactions, which start at 1. */
 const FIRST_GROUP = 2 ** 40;
 
-/** The name of this run's `number`-th group: it has the priority of its oldest member. */
+/** Returns the gid for the `number`-th group of this process. A group has the priority of its oldest member. */
 export function groupGid(members: readonly Gid[], number: number): Gid {
   let oldest: GidParts | undefined;
   for (const gid of members) {
@@ -49,7 +53,7 @@ export function groupGid(members: readonly Gid[], number: number): Gid {
   return formatGid({ ...oldest, sequence: FIRST_GROUP + number });
 }
 
-/** How a transaction names itself in the WAL of a node that replays it: a group with its members. */
+/** Returns the text that identifies a replayed transaction in the WAL: its gid, followed by any group members. */
 export const namesText = (gid: Gid, members: readonly Gid[] | undefined): string => [gid, ...(members ?? [])].join(' ');
 
 export function readNames(text: string): { readonly gid: string; readonly members: readonly string[] | undefined } {
@@ -58,13 +62,13 @@ export function readNames(text: string): { readonly gid: string; readonly member
 }
 
 /**
- * Names that were made or taken apart lately: each is asked for at several steps of its commit. Begun anew when it is
- * full.
+ * A cache of recently formatted or parsed gids, because several steps of a commit parse the same gid. The cache is
+ * cleared when it is full.
  */
 const parsed = new Map<string, GidParts>();
 const MAX_PARSED = 4096;
 
-/** Undefined for the name of a prepared transaction that is not this program's. */
+/** Parses a gid. Returns undefined if the text does not have the format of `formatGid`. */
 export function parseGid(text: string): GidParts | undefined {
   const known = parsed.get(text);
   if (known !== undefined) return known;
@@ -88,9 +92,11 @@ function takeApart(text: string): GidParts | undefined {
 }
 
 /**
- * Negative when `a` is the older and so wins against `b`. Total: no two transactions compare equal. Those that waited
- * for one row on several nodes go on in the same millisecond, when it is committed everywhere; so that it isn't always
- * the same node that wins then, the order of nodes is drawn by lot for each millisecond.
+ * Compares conflict priorities. The result is negative if `a` is older and therefore wins. No two transactions compare
+ * equal.
+ *
+ * Transactions that wait for the same row on different nodes tend to resume in the same millisecond. The order of the
+ * nodes is therefore shuffled for each millisecond, so that the same node does not always win.
  */
 export function comparePriority(a: GidParts, b: GidParts): number {
   const [x, y] = [Math.floor(a.clock / STEPS), Math.floor(b.clock / STEPS)];
@@ -104,7 +110,7 @@ export function comparePriority(a: GidParts, b: GidParts): number {
   );
 }
 
-/** A number of 32 bits that follows from both (the finalizer of MurmurHash3). */
+/** Returns a deterministic 32-bit hash of both arguments, using the finalizer of MurmurHash3. */
 function drawLot(millisecond: number, node: NodeId): number {
   let hash = Math.imul((millisecond % 2 ** 32) ^ Math.imul(node, 0x9e3779b1), 0x85ebca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);

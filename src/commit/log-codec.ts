@@ -4,8 +4,9 @@ import type { LogSnapshot } from './core/log-state.ts';
 import type { LogCommand } from './core/types.ts';
 
 /**
- * How commands and snapshots stand in the decision log: msgpack arrays, the first element a kind number. What is on
- * disk outlives this version of the program, so kinds are never renumbered and fields only added at the end.
+ * Commands and snapshots are stored in the decision log as msgpack. A command is an array whose first element is a kind
+ * number. Other versions of the program read the same log, so kinds are never renumbered and fields are only added at
+ * the end.
  */
 const packr = new Packr({ useRecords: false });
 
@@ -22,7 +23,7 @@ const SERIALIZABLE_HOME = 10;
 const PARK = 11;
 const COMMIT_PARKED = 12;
 const ROLLBACK = 13;
-/** COMMIT of a group: a kind of its own, so that a program that knows no groups stops at it. */
+/** The COMMIT of a group has its own kind, so that a version without groups fails instead of misreading it. */
 const COMMIT_GROUP = 20;
 
 export function encodeCommand(command: LogCommand): Uint8Array {
@@ -71,7 +72,10 @@ function toArray(command: LogCommand): unknown[] {
   }
 }
 
-/** An empty payload is a leader's no-op: undefined. Throws on an unknown kind, which a newer version wrote. */
+/**
+ * Decodes a log entry's command. Returns undefined for an empty payload, which is a leader's no-op. Throws on an
+ * unknown kind, which only a newer version can have written.
+ */
 export function decodeCommand(payload: Uint8Array): LogCommand | undefined {
   if (payload.length === 0) return undefined;
   const fields = readFields(payload);

@@ -2,22 +2,25 @@ import { STEPS } from '../runtime/hybrid-clock.ts';
 import type { Gid } from '../runtime/ids.ts';
 import { parseGid } from './gid.ts';
 
-/** Steps of the clock for which a transaction that lost a conflict lends its priority to those that follow it. */
+/** How long a client keeps the priority of a transaction that lost a conflict, in steps of the hybrid clock. */
 const SENIORITY = 30_000 * STEPS;
 
-/** The clock reading that a lost transaction lends to its client's next one; undefined when that is too long ago. */
+/**
+ * Returns the clock value that a client's next transaction inherits from `senior`, its transaction that lost a
+ * conflict. Returns undefined if there is no such transaction, or if it is too old.
+ */
 export function seniority(senior: Gid | undefined, now: number): number | undefined {
   const clock = senior === undefined ? undefined : parseGid(senior)?.clock;
   return clock !== undefined && now - clock < SENIORITY ? clock : undefined;
 }
 
-/** Ten years. A transaction under the write lease gets so early a clock reading that it wins against all others. */
+/** A transaction under the write lease is backdated by ten years, so that it wins against all without the lease. */
 const HEAD_START = 10 * 365 * 86_400_000 * STEPS;
 
-/** The clock reading for the name of a transaction that begins now. */
+/** Returns the clock value, and thus the conflict priority, for the gid of a new transaction. */
 export const priorityOf = (now: number, senior: Gid | undefined, isLeased: boolean): number =>
   isLeased ? Math.max(0, now - HEAD_START) : (seniority(senior, now) ?? now);
 
-/** `wall` is the time in milliseconds. */
+/** Whether the gid is backdated, which marks a transaction under the write lease. `wall` is now, in milliseconds. */
 export const isLeased = (gid: Gid, wall: number): boolean =>
   wall * STEPS - (parseGid(gid)?.clock ?? Infinity) > HEAD_START / 2;

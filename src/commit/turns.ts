@@ -2,34 +2,37 @@ import type { Gid } from '../runtime/ids.ts';
 import { parseGid } from './gid.ts';
 
 /**
- * How a transaction that had its turn ended. `other`: it did not come to a conflict, or took too long to be waited for.
+ * The result of a retry. `lost` means another lost conflict. `other` means that the transaction ended in some other
+ * way, or that its slot expired.
  */
 export type TurnEnd = 'committed' | 'lost' | 'other';
 
+/** A client's place in the retry queue and, once granted, its permission to retry. */
 export interface Turn {
-  /** The transaction may begin. */
+  /** Whether the client may begin its retry. */
   readonly granted: boolean;
-  /** Idempotent. */
+  /** Releases the slot, or leaves the queue if the slot is not granted yet. Idempotent. */
   end(how: TurnEnd): void;
 }
 
-/** Milliseconds after which a turn is not waited for any more: its client may be idle in its transaction. */
+/** Milliseconds after which a granted slot expires, so that a client that is idle in transaction blocks no others. */
 const LONGEST = 1000;
 const FIRST_LIMIT = 4;
 const HIGHEST_LIMIT = 1000;
 
 /**
- * Clients of this node that lost a conflict and try again take turns, the one that lost first before the others.
- * Otherwise all of them would stand in line for the same rows, and each transaction that another node commits would
- * overrule the whole line, over and over: the more clients, the fewer commits. How many may try at once follows what
- * comes of it, like the window of a TCP connection (additive increase, multiplicative decrease: Chiu and Jain, 1989).
- * Who has not lost yet never waits, and nobody waits for longer than `patience`.
+ * Limits how many clients of this node retry at the same time after losing a conflict. The client that lost first
+ * retries first. Without the limit, all of them would wait for the same rows, and each commit of another node would
+ * abort them all again, so that more clients would mean fewer commits.
+ *
+ * The limit adapts to the results like a TCP congestion window (additive increase, multiplicative decrease: Chiu and
+ * Jain, 1989). A client that has not lost a conflict never waits, and no client waits longer than `maxWait`.
  */
 export class Turns {
-  /** Milliseconds for which a client waits for its turn; 0 lets everyone through. */
+  /** The longest time that a client waits in the queue, in milliseconds. 0 disables the queue. */
   patience: number;
   readonly #active = new Set<Ticket>();
-  /** By seniority. */
+  /** The waiting clients, ordered by the age of the first transaction that each lost, oldest first. */
   readonly #waiting: Ticket[] = [];
   #limit = FIRST_LIMIT;
 
@@ -41,7 +44,10 @@ export class Turns {
     return this.#waiting.length;
   }
 
-  /** `senior`: the first transaction that the client lost. `wake` is called when the turn is granted later. */
+  /**
+   * Requests a slot for a retry. `senior` is the first transaction that the client lost. `wake` is called when the slot
+   * is granted, which can be before this method returns.
+   */
   enter(senior: Gid, wake: () => void): Turn {
     const ticket = new Ticket(parseGid(senior)?.clock ?? 0, wake, (how) => this.#ended(ticket, how));
     if (this.patience === 0 || (this.#waiting.length === 0 && this.#active.size < this.#limit)) {

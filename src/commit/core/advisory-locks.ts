@@ -4,30 +4,30 @@ import type { LogCommand } from './types.ts';
 export type LockCommand = Extract<LogCommand, { type: 'lock' | 'unlock' }>;
 export type LockWaits = Extract<LogCommand, { type: 'lock-waits' }>;
 
-/** One lock, for operators. */
+/** The state of one advisory lock, as shown to operators. */
 export interface LockStatus {
-  /** Database and key. */
+  /** The lock's name, which consists of the database and the key. */
   readonly lock: string;
   readonly holders: readonly LockParty[];
-  /** In the order in which they get it. */
+  /** The waiting sessions, in queue order. */
   readonly waiters: readonly LockParty[];
 }
 
 interface LockParty {
   readonly node: NodeId;
-  /** The node's own number of the session. */
+  /** The session's number, which is unique only within its node. */
   readonly session: number;
   readonly mode: 'ExclusiveLock' | 'ShareLock';
 }
 
-/** What became of a LOCK, by this entry or by a later one. */
+/** The result of a LOCK request. If the request had to wait, a later log entry produces the result. */
 export interface LockOutcome {
   readonly node: NodeId;
   readonly epoch: Epoch;
   readonly session: number;
   readonly request: number;
   readonly result: 'granted' | 'denied' | 'deadlock';
-  /** Of a deadlock: who waits for whom, for the client. */
+  /** After a deadlock, the description of the wait cycle for the client's error message. */
   readonly detail?: string;
 }
 
@@ -51,14 +51,14 @@ interface Session {
   readonly node: NodeId;
   readonly epoch: Epoch;
   readonly session: number;
-  /** The newest request that the log has: a copy of it, or an older one, changes nothing. */
+  /** The number of the session's newest request in the log. Duplicates and older requests are ignored. */
   last: number;
-  /** By the lock's name. */
+  /** The modes that the session holds, by lock name. */
   readonly held: Map<string, Held>;
   waiter: Waiter | undefined;
   /**
-   * Sessions of the same node whose transactions it waits for in PostgreSQL, and by which requests they wait here
-   * themselves: what was said of a request that is over does not count.
+   * The sessions of the same node that block this session inside PostgreSQL. The value is the number of the advisory
+   * lock request on which the blocker itself was waiting. An item is ignored once that request has ended.
    */
   readonly blockers: Map<Session, number>;
 }
@@ -70,7 +70,10 @@ interface Waiter {
   readonly shared: boolean;
 }
 
-/** One session waits for another: for an advisory lock if it has a waiter, else in PostgreSQL. */
+/**
+ * An edge of the wait-for graph. `session` waits for an advisory lock if its `waiter` is set, and otherwise waits
+ * inside PostgreSQL.
+ */
 interface Step {
   readonly session: Session;
   readonly blocker: Session;
@@ -84,42 +87,41 @@ interface Lock {
 const NONE: readonly LockOutcome[] = [];
 
 /**
- * Advisory locks of the whole cluster, as a prefix of the decision log has them: who holds what, and who waits in which
- * order. The same on every node, so nobody has to be asked who is next. Rules of PostgreSQL (lock.c): a request
- * conflicts with holders of other sessions and with those who wait before it; a session that holds the lock already
- * goes before those who wait for it to let go. How often a session took a lock is not kept here but by the PostgreSQL
- * that it is connected to.
+ * The cluster-wide advisory lock table: the holders and the wait queue of each lock. The table is derived from the
+ * decision log, so every node computes the same grants without further messages.
  *
- * A session is one of an epoch of a node. When the epoch ends its waiters go at once; what it holds stays until
- * FREE-LOCKS, when nobody there can believe any more to hold it, or until an ADMIT of the node, which asks for that
- * only without such sessions.
+ * The rules are those of PostgreSQL's lock.c. A request waits for conflicting holders in other sessions, and for
+ * conflicting requests ahead of it in the queue. A session that already holds the lock is queued ahead of the waiters
+ * that it blocks. Repeated acquisitions are counted by the session's PostgreSQL backend, not here.
  *
- * A circle of waiting may go through PostgreSQL: a session that holds a lock waits there for a row, say, of one that
- * waits for the lock. Nodes tell of such waits (LOCK-WAITS) while they last; they are believed until one of the two
- * asks for something else.
+ * A session belongs to one epoch of its node. When the epoch ends, the session's waiting request is removed at once.
+ * Its locks stay until one of two entries: FREE-LOCKS, which is appended when no session of that epoch can still rely
+ * on a lock, or ADMIT, which a node requests only when it has no such sessions.
+ *
+ * A deadlock cycle can pass through PostgreSQL. For example, the holder of an advisory lock may wait for a row that a
+ * waiter for that advisory lock has updated. Nodes report such waits in LOCK-WAITS entries while they last. A report is
+ * valid until either session makes another request.
  */
 export class AdvisoryLocks {
   readonly #sessions = new Map<string, Session>();
   readonly #locks = new Map<string, Lock>();
 
-  /** Nothing is held or waited for. */
+  /** Whether no lock has a holder or a waiter. */
   get isEmpty(): boolean {
     return this.#locks.size === 0;
   }
 
-  /** Sessions that hold nothing count as well: their last requests are remembered. */
+  /** Whether any session is tracked. A session without locks is still tracked, for the number of its last request. */
   get hasSessions(): boolean {
     return this.#sessions.size > 0;
   }
 
-  /**
-   * Whether a request of this session, or a later one, is in the log. Not known any more of a session that has ended.
-   */
+  /** Whether the log has this request, or a later request of the same session. False once the session has ended. */
   has({ node, epoch, session, request }: LockCommand): boolean {
     return (this.#sessions.get(keyOf(node, epoch, session))?.last ?? -1) >= request;
   }
 
-  /** Epochs in which something is held, each once. */
+  /** Returns the distinct epochs whose sessions hold locks. */
   epochs(): { node: NodeId; epoch: Epoch }[] {
     const found = new Map<string, { node: NodeId; epoch: Epoch }>();
     for (const { node, epoch, held } of this.#sessions.values())
@@ -127,7 +129,7 @@ export class AdvisoryLocks {
     return [...found.values()];
   }
 
-  /** The answers that follow from the entry; none while a request has to wait. */
+  /** Applies a LOCK or UNLOCK entry. Returns the outcomes of all requests that the entry resolves. */
   apply(command: LockCommand): readonly LockOutcome[] {
     if (this.has(command)) return NONE;
     const outcomes: LockOutcome[] = [];
@@ -142,7 +144,7 @@ export class AdvisoryLocks {
     return outcomes;
   }
 
-  /** Whether an entry would change nothing. */
+  /** Whether applying this LOCK-WAITS entry would change nothing. */
   knows({ node, epoch, session, request, blocks }: LockWaits): boolean {
     const blocker = this.#sessions.get(keyOf(node, epoch, session));
     if (blocker?.waiter?.request !== request) return true;
@@ -151,16 +153,14 @@ export class AdvisoryLocks {
     );
   }
 
-  /**
-   * Whether this LOCK waits for a session of another node: for one that holds the lock, or that is to have it before.
-   */
+  /** Whether this LOCK request is blocked by another node's session, either a holder or an earlier waiter. */
   waitsForOthers({ node, epoch, session, request }: Extract<LogCommand, { type: 'lock' }>): boolean {
     const waiting = this.#sessions.get(keyOf(node, epoch, session));
     if (waiting?.waiter?.request !== request) return false;
     return [...this.#blockers(waiting)].some((one) => one.node !== node);
   }
 
-  /** What sessions of other nodes hold, by the lock's name: whether anybody there has it for himself alone. */
+  /** Returns the locks that sessions of other nodes hold, by lock name, and whether each is held exclusively. */
   heldElsewhere(node: NodeId): ReadonlyMap<string, { readonly exclusive: boolean }> {
     const found = new Map<string, { exclusive: boolean }>();
     for (const session of this.#sessions.values()) {
@@ -171,7 +171,10 @@ export class AdvisoryLocks {
     return found;
   }
 
-  /** Others are found to wait for a session that waits: if that closes a circle, its request fails. */
+  /**
+   * Applies a LOCK-WAITS entry, which lists the sessions that a waiting session blocks inside PostgreSQL. If these
+   * waits complete a cycle, the waiting session's request fails with a deadlock.
+   */
   blocked({ node, epoch, session, request, blocks }: LockWaits): readonly LockOutcome[] {
     const blocker = this.#sessions.get(keyOf(node, epoch, session));
     const waiter = blocker?.waiter;
@@ -188,14 +191,14 @@ export class AdvisoryLocks {
     return outcomes;
   }
 
-  /** The other sessions of its node. */
+  /** Returns the other sessions of the same node and epoch. */
   #neighbours({ node, epoch, session }: Session): Session[] {
     return [...this.#sessions.values()].filter(
       (one) => one.node === node && one.epoch === epoch && one.session !== session,
     );
   }
 
-  /** The node's epoch has ended: its sessions wait no more. */
+  /** Withdraws the waiting requests of an epoch that has ended. The locks of its sessions stay held until `free`. */
   epochEnded(node: NodeId, epoch: Epoch): readonly LockOutcome[] {
     const outcomes: LockOutcome[] = [];
     for (const session of [...this.#sessions.values()]) {
@@ -206,7 +209,7 @@ export class AdvisoryLocks {
     return outcomes;
   }
 
-  /** Nobody believes any more to hold what sessions of the node held, of this epoch or an earlier one. */
+  /** Releases the locks of the node's sessions, in this and earlier epochs. No session may still rely on them. */
   free(node: NodeId, epoch: Epoch): readonly LockOutcome[] {
     const outcomes: LockOutcome[] = [];
     for (const session of [...this.#sessions.values()]) {
@@ -229,8 +232,8 @@ export class AdvisoryLocks {
   }
 
   /**
-   * Until then its last request is remembered, even if it holds nothing: a copy of a LOCK that was denied, or let go
-   * of, would be granted to nobody.
+   * Releases all locks of a session and forgets it. Until this call, even a session without locks is tracked. Otherwise
+   * a late duplicate of a denied or released LOCK would acquire a lock that the session no longer wants.
    */
   #end(session: Session, outcomes: LockOutcome[]): void {
     for (const name of [...session.held.keys()]) {
@@ -316,7 +319,7 @@ export class AdvisoryLocks {
     return fresh;
   }
 
-  /** Lets through who waits for nobody any more, in the order of the queue. */
+  /** Grants the lock, in queue order, to every waiter that is no longer blocked. */
   #wake(name: string, lock: Lock, outcomes: LockOutcome[]): void {
     const staying: Waiter[] = [];
     for (const waiter of lock.queue.splice(0)) {
@@ -333,7 +336,7 @@ export class AdvisoryLocks {
 
   // ---- deadlocks
 
-  /** The waits of a circle that this session stands in. Only a new waiter, or LOCK-WAITS, can close one. */
+  /** Returns a wait cycle through `start`, if any. Only a new waiter or a LOCK-WAITS entry can complete a cycle. */
   #circle(start: Session): Step[] | undefined {
     const seen = new Set<Session>();
     const path: Step[] = [];
@@ -364,7 +367,7 @@ export class AdvisoryLocks {
     }
   }
 
-  /** At most so many. */
+  /** Returns the state of at most `limit` locks. */
   list(limit: number): LockStatus[] {
     return [...this.#locks].slice(0, limit).map(([lock, { holders, queue }]) => ({
       lock,

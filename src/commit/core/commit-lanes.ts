@@ -2,20 +2,20 @@ import type { LogIndex } from '../../runtime/ids.ts';
 import { COMMIT_WINDOW } from './commit-progress.ts';
 import type { DueCommit } from './commit-queue.ts';
 
-/** An entry, and which of the committers has to commit it, after all that it was given before. */
+/** An entry and the lane that must commit it. A lane commits its entries in the order of assignment. */
 export interface Assigned {
   readonly lane: number;
   readonly entry: DueCommit;
 }
 
 /**
- * Deals the commits out to one or several lanes, entry i to lane i mod their number, none too far ahead of the oldest
- * that is under way; and tells in log order how far all of them have come.
+ * Distributes commits over *lanes*, each of which commits in log order. Entry i goes to lane i mod the number of lanes.
+ * An entry waits if it is too far ahead of the oldest unfinished commit. Finished commits are reported in log order.
  */
 export class CommitLanes {
   readonly #lanes: number;
   #waiting: DueCommit[] = [];
-  /** Dealt out and not reported, in log order; and which of them are committed. */
+  /** The indexes that are assigned but not yet reported, in log order. `#done` has the subset that is committed. */
   #underWay: LogIndex[] = [];
   readonly #done = new Set<LogIndex>();
   #held = false;
@@ -24,13 +24,16 @@ export class CommitLanes {
     this.#lanes = lanes;
   }
 
-  /** In log order. */
+  /** Queues an entry, and returns the entries that can start. Entries must be added in log order. */
   add(entry: DueCommit): Assigned[] {
     this.#waiting.push(entry);
     return this.#deal();
   }
 
-  /** A lane has committed this. What is now committed up to where all is, oldest first, and what may begin. */
+  /**
+   * Records that a lane has committed `index`. `reported` lists, oldest first, the newly finished entries that have no
+   * unfinished predecessor. `assigned` lists the entries that can start as a result.
+   */
   done(index: LogIndex): { readonly reported: readonly LogIndex[]; readonly assigned: readonly Assigned[] } {
     this.#done.add(index);
     let count = 0;
@@ -39,18 +42,18 @@ export class CommitLanes {
     return { reported, assigned: this.#deal() };
   }
 
-  /** Nothing more is dealt out until `resume`. */
+  /** Stops assigning entries until `resume` is called. */
   hold(): void {
     this.#held = true;
   }
 
-  /** What may begin now. */
+  /** Ends the pause, and returns the entries that can start. */
   resume(): Assigned[] {
     this.#held = false;
     return this.#deal();
   }
 
-  /** What has not been dealt out is given up. */
+  /** Discards the entries that are not assigned yet. */
   stop(): void {
     this.#waiting = [];
   }
@@ -67,7 +70,10 @@ export class CommitLanes {
     return assigned;
   }
 
-  /** Who reads the WAL must know when nothing older comes any more. */
+  /**
+   * Whether an entry must wait because it is outside COMMIT_WINDOW. The limit lets a reader of the WAL know when no
+   * older commit can follow.
+   */
   #isFarAhead(index: LogIndex): boolean {
     return this.#lanes > 1 && this.#underWay.length > 0 && index - this.#underWay[0] >= COMMIT_WINDOW;
   }

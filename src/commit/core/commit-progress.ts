@@ -1,28 +1,30 @@
 import type { LogIndex } from '../../runtime/ids.ts';
 
 /**
- * How far one commit may overtake another in the order "relaxed", in log entries: what is read behind it in the WAL has
- * an index above its own less this.
+ * The limit, in log entries, on how far a commit may overtake others with `commit.order: relaxed`. In the WAL, every
+ * commit that follows the commit of entry i has an index above i - COMMIT_WINDOW.
  */
 export const COMMIT_WINDOW = 64;
 
 /**
- * Positions of the origins of one set of committers: that of lane i is the last index ≡ i (mod their number) that it
- * committed.
+ * The replication origin positions of one set of commit lanes. Element i is the last log index that lane i committed.
+ * Lane i handles the indexes that equal i modulo the number of lanes.
  */
 export type LanePositions = readonly LogIndex[];
 
 /**
- * What the positions of the committers' origins prove. Each lane commits in log order, so all its entries up to its
- * position are committed, whichever set of committers they were left to: `commit.order` and the number of committers
- * may change from one run to the next, and an entry that another set has committed is passed over. In the order
- * "strict" there is one lane, whose position says it all; in the order "relaxed" it is moved on from time to time.
+ * Derives which log entries PostgreSQL has committed from the positions of the commit lanes' replication origins. Each
+ * lane commits in log order, so all of its entries up to its position are committed.
+ *
+ * There can be several sets of lanes, because `commit.order` and `commit.committers` may change between runs. A lane
+ * skips an entry only if another set has committed it, so the rule holds for every set. Strict order uses a single
+ * lane, whose position covers all entries. In relaxed order, that single position is still advanced periodically.
  */
 export class CommitProgress {
   readonly #sets: readonly LanePositions[];
   /**
-   * Every COMMIT up to here is committed. Nothing speaks against the next one: the entries between two commits bear
-   * none.
+   * The index up to which every COMMIT entry is proven to be committed. This is a lower bound, because the entries that
+   * follow it need not be COMMIT entries.
    */
   readonly contiguous: LogIndex;
   /** The highest index that is committed. */
@@ -36,15 +38,17 @@ export class CommitProgress {
     this.highest = Math.max(0, ...sets.flat()) as LogIndex;
   }
 
-  /** Whether the COMMIT that stands at this index, if one does, is committed. */
+  /** Whether the entry at this index is committed, assuming that it is a COMMIT entry. */
   has(index: LogIndex): boolean {
     return this.#sets.some((positions) => positions[index % positions.length] >= index);
   }
 
   /**
-   * Up to where a single committer that has come to `index` since then leaves no doubt, however PostgreSQL is found
-   * next. It says so of everything when it has passed what several committers left behind: of an entry between two of
-   * theirs their positions do not tell whether it bore a commit.
+   * Returns the index up to which commits can be proven after a restart, given that a single lane has committed up to
+   * `index` since these positions were read. Infinity means that all commits can be proven.
+   *
+   * The result is finite until the single lane passes the highest position of an earlier run with several lanes. The
+   * positions of such a run leave gaps, and do not show whether an entry in a gap was a COMMIT.
    */
   provenBy(index: LogIndex): LogIndex {
     const { contiguous, highest } = this;
@@ -53,7 +57,7 @@ export class CommitProgress {
   }
 }
 
-/** The index before the first that some lane has not reached. */
+/** Returns the highest index up to which this set of lanes has left no gap. */
 function reach(positions: LanePositions): number {
   const { length } = positions;
   const next = (position: number, lane: number): number =>

@@ -1,69 +1,71 @@
 import type { Gid, LogIndex } from '../../runtime/ids.ts';
 import { CommitProgress } from './commit-progress.ts';
 
-/** A COMMIT entry of the log on its way into this node's PostgreSQL. */
+/** A COMMIT entry of the log that this node's PostgreSQL has yet to commit. */
 export interface DecidedCommit {
   readonly index: LogIndex;
   readonly gid: Gid;
   /**
-   * Of a group: the transactions that its origin has prepared, each under its own name. The last of them is committed
-   * when all others are.
+   * The gids of a group's members, which the origin has prepared individually. The last member is committed only after
+   * all the others.
    */
   readonly members?: readonly Gid[] | undefined;
   readonly database: string;
-  /** Wall-clock milliseconds of the decision: the commit's origin timestamp. */
+  /** The wall-clock time of the decision in milliseconds, used as the commit's replication origin timestamp. */
   readonly time: number;
   readonly dependsOn: LogIndex;
-  /** Tell the origin at once when it is done here. */
+  /** Whether to report to the origin as soon as this node has committed the entry. */
   readonly notify: boolean;
 }
 
 /**
- * An entry whose turn has come: under which names it is to be committed here, of several the last one when all others
- * are.
+ * An entry that is ready to be committed. `names` has the gids for which this node must run COMMIT PREPARED. If there
+ * are several, the last is committed only after all the others.
  */
 export interface DueCommit extends DecidedCommit {
   readonly names: readonly Gid[];
 }
 
-/** Field by field, as V8 adds to a copy in its slowest way. */
+/** Copies the entry field by field, because adding a property to a spread copy takes a slow path in V8. */
 export function dueCommit(entry: DecidedCommit, names: readonly Gid[]): DueCommit {
   const { index, gid, members, database, time, dependsOn, notify } = entry;
   return { index, gid, members, database, time, dependsOn, notify, names };
 }
 
-/** Under which a COMMIT entry may be asked for: a group's own name, and those of its members. */
+/** Returns all gids that a COMMIT entry decides: its own gid and, for a group, the gids of the members. */
 export const namesIn = ({ gid, members }: { gid: Gid; members?: readonly Gid[] | undefined }): readonly Gid[] =>
   members === undefined ? [gid] : [gid, ...members];
 
 /**
- * The log's COMMIT entries that this node's PostgreSQL has not committed yet, in log order. They are handed out
- * strictly in that order (I3), each as soon as it is prepared here; one that is not holds up all behind it.
+ * The COMMIT entries of the log that this node's PostgreSQL has not committed yet. The queue dispatches them strictly
+ * in log order (I3), each as soon as its transaction is prepared here. An entry that is not prepared blocks all later
+ * entries.
  *
- * A snapshot stands for entries that were never read here. The queue knows which ones (`isComplete`), and does not
- * claim anything about them until they are committed in PostgreSQL or have been filled in.
+ * A Raft snapshot can replace entries that this node never read, which leaves a gap (see `isComplete`). The queue then
+ * does not advance until PostgreSQL is found to have committed the gap, or `fill` supplies the missing entries.
  */
 export class CommitQueue {
   #entries: DecidedCommit[] = [];
   #head = 0;
-  /** The names of the entries from `#head` on. */
+  /** The gids of the entries from `#head` on. */
   readonly #names = new Set<Gid>();
   #committed = 0 as LogIndex;
   #handedOut = 0 as LogIndex;
-  /** What PostgreSQL had when it came back: in the order "relaxed" that may be more than all up to `#committed`. */
+  /** The commits found in PostgreSQL at the last recovery. In relaxed order, some may be beyond `#committed`. */
   #found = new CommitProgress([]);
   #applied: LogIndex;
-  /** Every COMMIT after this index and up to `#applied` was added. */
+  /** Every COMMIT entry after this index, up to `#applied`, has been passed to `add`. */
   #from: LogIndex;
 
-  /** A queue whose log begins after a snapshot: its last COMMIT, and its index. */
+  /** Starts after a snapshot. `applied` is the snapshot's index, and `lastCommit` is its last COMMIT entry. */
   constructor(lastCommit: LogIndex, applied: LogIndex) {
     this.#from = lastCommit;
     this.#applied = applied;
   }
 
   /**
-   * Everything up to here is committed in PostgreSQL; entries that commit nothing count as soon as they are reached.
+   * The index up to which PostgreSQL has committed every entry. Entries other than COMMIT count as soon as they are
+   * applied and all earlier entries are committed.
    */
   get committed(): LogIndex {
     if (!this.isComplete) return this.#committed;
@@ -71,12 +73,12 @@ export class CommitQueue {
     return Math.max(this.#committed, this.#applied) as LogIndex;
   }
 
-  /** Whether no COMMIT can stand in the log that PostgreSQL lacks and this queue does not know of. */
+  /** Whether the queue has no gap: it contains every applied COMMIT entry that PostgreSQL has not committed. */
   get isComplete(): boolean {
     return this.#committed >= this.#from;
   }
 
-  /** The last COMMIT that the queue does not know of. */
+  /** The index of the last COMMIT entry that the queue has not seen. If there is a gap, it ends here. */
   get from(): LogIndex {
     return this.#from;
   }
@@ -104,7 +106,7 @@ export class CommitQueue {
     for (let i = this.#head; i < this.#entries.length; i++) yield this.#entries[i];
   }
 
-  /** False if PostgreSQL has committed it already. */
+  /** Queues an entry. Returns false, without queuing it, if PostgreSQL has already committed it. */
   add(entry: DecidedCommit): boolean {
     if (this.#found.has(entry.index)) return false;
     this.#entries.push(entry);
@@ -112,12 +114,12 @@ export class CommitQueue {
     return true;
   }
 
-  /** The log has been read up to here. */
+  /** Records that the log has been applied up to `index`. */
   applied(index: LogIndex): void {
     this.#applied = index;
   }
 
-  /** The next entry to commit, if `isPrepared` says yes to it. Each is handed out once. */
+  /** Returns the next entry to commit, provided that its transaction is prepared. Each entry is returned once. */
   next(isPrepared: (entry: DecidedCommit) => boolean): DecidedCommit | undefined {
     if (!this.isComplete) return undefined;
     for (let i = this.#head; i < this.#entries.length; i++) {
@@ -130,7 +132,7 @@ export class CommitQueue {
     return undefined;
   }
 
-  /** PostgreSQL has committed everything up to `index`. */
+  /** Records that PostgreSQL has committed every entry up to `index`. */
   done(index: LogIndex): void {
     if (index < this.#committed) {
       throw new Error(`I7 violated: committed index went back from ${this.#committed} to ${index}`);
@@ -147,8 +149,8 @@ export class CommitQueue {
   }
 
   /**
-   * PostgreSQL came back: everything up to `committed` is committed, and of what comes later what `found` says. Nothing
-   * else is under way any more.
+   * Resets the queue after a reconnection to PostgreSQL, when no commit is in progress. All entries up to `committed`
+   * are committed, and `found` shows which later entries are committed too.
    */
   recovered(committed: LogIndex, found: CommitProgress): void {
     this.done(committed);
@@ -157,7 +159,7 @@ export class CommitQueue {
     this.#replace([...this.pending()]);
   }
 
-  /** All that is to be committed, but for what PostgreSQL has committed. */
+  /** Replaces the contents of the queue, omitting the entries that PostgreSQL has already committed. */
   #replace(entries: readonly DecidedCommit[]): void {
     this.#entries = entries.filter(({ index }) => !this.#found.has(index));
     this.#head = 0;
@@ -166,7 +168,8 @@ export class CommitQueue {
   }
 
   /**
-   * A snapshot took the place of the log's entries up to `applied`. What is to be committed has to be filled in anew.
+   * Empties the queue, because a snapshot has replaced the log up to `applied`. Entries up to `lastCommit` that
+   * PostgreSQL lacks must then be supplied through `fill`.
    */
   skip(lastCommit: LogIndex, applied: LogIndex): void {
     this.#entries = [];
@@ -177,8 +180,8 @@ export class CommitQueue {
   }
 
   /**
-   * The COMMIT entries between what PostgreSQL has committed and `from`, oldest first, out of a donor's history. Those
-   * of databases that were dropped since are in nobody's.
+   * Closes the gap between PostgreSQL's last commit and `gapEnd` with entries from a donor's history, oldest first.
+   * Entries of databases that were dropped since are absent, because no node has their history.
    */
   fill(entries: readonly DecidedCommit[]): void {
     let last = this.#committed;

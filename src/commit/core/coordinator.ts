@@ -5,61 +5,65 @@ import type { ClientName, ErrorReport, Members, Rejection } from './types.ts';
 import * as reports from './reports.ts';
 
 /**
- * The coordinator of a node's own transactions: from the moment PREPARE TRANSACTION is sent until the client is
- * answered.
+ * The coordinator manages this node's own transactions, from sending PREPARE TRANSACTION until answering the client.
  *
- *   preparing ──prepared──▶ collecting ──all votes──▶ proposing ──decided──▶ decided ──▶ (gone)
- *        └────────┴── a no vote, a conflict ──▶ aborting ──rolled back──▶ (gone)
+ *   preparing ──prepared──▶ collecting ──all votes──▶ proposing ──decided──▶ decided ──▶ (removed)
+ *        └────────┴── a no vote, a conflict ──▶ aborting ──rolled back──▶ (removed)
  *
- * A transaction that is not proposed may be rolled back at will. Once proposed, only the log decides: it is proposed
- * again to every new leader until COMMIT(gid) or the end of its epoch stands in the log (I6).
+ * Before the proposal, the coordinator may roll a transaction back at any time. After the proposal, only the log can
+ * decide the outcome. The proposal is repeated to every new leader until the log has either COMMIT(gid) or the end of
+ * the transaction's epoch (I6).
  *
- * Several may go as one *group* (docs/internals/groups.md): a transaction with a name of its own that stands for all of
- * them from `collecting` on. Where a single one would be aborted the group is dissolved: nothing of it is left on any
- * node, and its members go on alone. So nobody fails for another.
+ * A *group* (docs/internals/groups.md) has its own gid, and represents several transactions from `collecting` on. Where
+ * a single transaction would be aborted, a group is dissolved: the peers roll it back, and its members continue
+ * individually. One member's failure therefore never aborts another member.
  *
- * One that PostgreSQL does not prepare is *held* open by its session (docs/internals/unprepared.md), and so are its
- * locks. If the session is lost, others may change the same rows before anybody knows. So nothing that was prepared
- * here later is proposed before its end, and a vote for it counts only if the session still has it afterwards: from
- * then on the voter's copy keeps off the transactions of other nodes.
+ * An *unprepared* transaction (docs/internals/unprepared.md) stays open in its session, because PostgreSQL cannot
+ * prepare it. If the session is lost, its locks are released before the proxy notices. Two rules make that safe:
  *
- * One that its client prepares is proposed to be *parked* (parked.ts). With that entry the participant takes it over.
+ * - A transaction that was prepared here later is not proposed until the unprepared transaction has ended.
+ * - A vote counts only if the session is confirmed to be alive after the vote. From then on, the voter's prepared copy
+ *   blocks conflicting transactions of other nodes.
+ *
+ * A *client-prepared* transaction (client-prepared.ts) is proposed as a PARK entry instead of a COMMIT. When that entry
+ * is applied, the local participant takes the transaction over.
  */
 export type CoordinatorEvent =
   | {
       readonly type: 'begin';
       readonly gid: Gid;
       readonly database: string;
-      /** `remote_apply`: the client waits for every member's commit. */
+      /** Whether the client waits until every member has committed (`remote_apply`). */
       readonly everywhere: boolean;
-      /** The term in which this node took it, if it is SERIALIZABLE (home.ts). */
+      /** The lease term in which the transaction ran, if it is SERIALIZABLE. */
       readonly serializable?: LogIndex | undefined;
       readonly dependsOn: LogIndex;
-      /** Its session holds it open, instead of preparing it. */
+      /** Whether this is an unprepared transaction, which stays open in its session until the decision. */
       readonly held?: boolean | undefined;
+      /** The client's identifier, if this is a client-prepared transaction. */
       readonly parkAs?: ClientName | undefined;
       /** Monotonic milliseconds, as in `tick`. */
       readonly now: number;
     }
   | { readonly type: 'prepared'; readonly gid: Gid; readonly now: number }
   /**
-   * From here on these go as one, under a new name. They are prepared here, or are known to have been as they came out
-   * of the WAL.
+   * Combines the member transactions into a group with a new gid. All members are prepared on this node, although for
+   * some only the decoder may have reported that so far.
    */
   | { readonly type: 'group'; readonly gid: Gid; readonly members: readonly Gid[]; readonly now: number }
-  /** The decoder gets on with what was prepared in this database: what it has not announced yet is late, not lost. */
+  /** The decoder of this database is making progress, so transactions that wait for it must not time out yet. */
   | { readonly type: 'decoding'; readonly database: string; readonly now: number }
   /** The transaction is decoded, and the other members, if any, are asked for their votes. */
   | { readonly type: 'announced'; readonly gid: Gid; readonly now: number }
-  /** A member is still replaying this transaction and gets on with it: its vote is late, not lost. */
+  /** A member is making progress with its replay of this transaction, so its vote must not time out yet. */
   | { readonly type: 'progress'; readonly gid: Gid; readonly now: number }
-  /** The server refused PREPARE: nothing is left of the transaction. */
+  /** PREPARE TRANSACTION failed, so PostgreSQL has already rolled the transaction back. */
   | { readonly type: 'prepare-failed'; readonly gid: Gid; readonly error: ErrorReport }
-  /** The connection broke: it may or may not be prepared, so it is rolled back if it's there. */
+  /** The connection broke during PREPARE TRANSACTION. The transaction is rolled back in case it was prepared. */
   | { readonly type: 'prepare-unknown'; readonly gid: Gid; readonly error: ErrorReport }
-  /** The answer to `confirm-held`. */
+  /** The reply to `confirm-held`: the unprepared transaction is still open in its session. */
   | { readonly type: 'still-held'; readonly gid: Gid; readonly node: NodeId; readonly epoch: Epoch }
-  /** The session that held it is gone, and it with that. */
+  /** The session of an unprepared transaction has ended, so PostgreSQL has rolled the transaction back. */
   | { readonly type: 'lost'; readonly gid: Gid; readonly error: ErrorReport }
   | {
       readonly type: 'vote';
@@ -68,31 +72,34 @@ export type CoordinatorEvent =
       readonly epoch: Epoch;
       readonly error?: ErrorReport | undefined;
     }
-  /** Ask for the transaction to give way; refused silently once it is proposed. */
+  /** Asks to abort the transaction. After the proposal, this takes effect only if the leader rejects the proposal. */
   | { readonly type: 'abort'; readonly gid: Gid; readonly error: ErrorReport }
-  /** A replay of `by` waits here, or elsewhere, for `gid`: the younger of them has to go. */
+  /** On some node, the replay of `by` waits for a lock of `gid`. Aborts `gid` if it is the younger transaction. */
   | { readonly type: 'contended'; readonly gid: Gid; readonly by: Gid; readonly table?: string | undefined }
   | { readonly type: 'rolled-back'; readonly gid: Gid }
-  /** The members after the applied entries; sent on every change. */
+  /** The cluster's members according to the applied log entries. Sent whenever the membership changes. */
   | { readonly type: 'members'; readonly members: Members }
-  /** A leader that accepts proposals; undefined while there is none. */
+  /** The leader has changed. `leader` is undefined while no leader accepts proposals. */
   | { readonly type: 'leader'; readonly leader: { readonly node: NodeId; readonly term: number } | undefined }
   | {
       readonly type: 'rejected';
       readonly gid: Gid;
       readonly term: number;
-      /** That of the refused proposal. */
+      /** The attempt number of the rejected proposal. */
       readonly attempt: number | undefined;
       readonly reason: Rejection;
     }
   | { readonly type: 'decided'; readonly gid: Gid; readonly index: LogIndex }
-  /** Its client is answered `committed`, which here says that PREPARE TRANSACTION has succeeded. */
+  /**
+   * The log has the PARK entry of a client-prepared transaction. The session gets the outcome `committed`, which in
+   * this case means that the client's PREPARE TRANSACTION has succeeded.
+   */
   | { readonly type: 'parked'; readonly gid: Gid; readonly index: LogIndex }
   /** Everything up to `index` is committed in that node's PostgreSQL. */
   | { readonly type: 'committed'; readonly node: NodeId; readonly index: LogIndex }
-  /** Of a group: this one is committed here, while others of it are not. */
+  /** One member of a group is committed on this node, while the rest of the group is still in progress. */
   | { readonly type: 'member-committed'; readonly gid: Gid }
-  /** PostgreSQL is back, or was looked at anew: these are prepared in it. */
+  /** The state of PostgreSQL was read again, for example after a reconnection. `prepared` has the gids found there. */
   | { readonly type: 'recovered'; readonly prepared: ReadonlySet<Gid> }
   | { readonly type: 'tick'; readonly now: number };
 
@@ -100,7 +107,7 @@ export type CoordinatorEffect =
   | {
       readonly type: 'propose';
       readonly gid: Gid;
-      /** Of a group: the names under which its transactions are prepared here. */
+      /** The gids of the member transactions, if this is a group. */
       readonly members: readonly Gid[] | undefined;
       readonly database: string;
       readonly to: NodeId;
@@ -112,22 +119,26 @@ export type CoordinatorEffect =
       readonly attempt: number;
       readonly parkAs: ClientName | undefined;
     }
-  /** Tell every peer that the transaction is over without a COMMIT entry. */
+  /** Notify every peer that the transaction has ended without a COMMIT entry. */
   | { readonly type: 'tell-aborted'; readonly gid: Gid }
   | { readonly type: 'rollback-prepared'; readonly gid: Gid; readonly database: string }
   | { readonly type: 'answer'; readonly gid: Gid; readonly outcome: CoordinatorOutcome }
-  /** Its group is no more: send it to every member under its own name. */
+  /** Announce the transaction to all peers under its own gid, because its group was dissolved. */
   | { readonly type: 'announce-alone'; readonly gid: Gid }
-  /** Send the transaction to this member (again): it was admitted after the changes were first sent. */
+  /** Announce the transaction to one member, which was newly admitted or has not voted yet. */
   | { readonly type: 'announce'; readonly gid: Gid; readonly to: NodeId }
-  /** This member's vote does not come: it should be excluded. */
+  /** Request the exclusion of this member, because its vote has timed out. */
   | { readonly type: 'suspect'; readonly node: NodeId; readonly epoch: Epoch; readonly gid: Gid }
-  /** Nothing will be asked about the transaction's changes any more. */
+  /** Free the transaction's spooled changes, which are no longer needed. */
   | { readonly type: 'release'; readonly gid: Gid }
-  /** This member has voted for it: ask its session now whether it is still open. Answer with `still-held` or `lost`. */
+  /**
+   * Check that an unprepared transaction is still open in its session, so that the vote just received from `node` can
+   * count. Reply with the event `still-held` or `lost`.
+   */
   | { readonly type: 'confirm-held'; readonly gid: Gid; readonly node: NodeId; readonly epoch: Epoch }
   /**
-   * This node may lack what the log commits: it has to be brought in from another one before anything is written here.
+   * The log has committed an unprepared transaction whose session was lost, so this node may lack its changes. The node
+   * must recover and catch up from a donor before it accepts writes again.
    */
   | { readonly type: 'lacking' };
 
@@ -140,15 +151,16 @@ export interface CoordinatorSettings {
   readonly self: NodeId;
   /** Milliseconds after which an announcement without a vote, or a proposal without an answer, is sent again. */
   readonly resendAfter: number;
-  /**
-   * Milliseconds after which a member that has not voted is suspected; at the latest when its transaction is given up.
-   */
+  /** Milliseconds to wait for a member's vote before requesting its exclusion. Capped at `decisionTimeout`. */
   readonly voteTimeout: number;
-  /** Milliseconds after which a client is told that the outcome is unknown, or refused if nothing was proposed. */
+  /**
+   * Milliseconds to wait for a decision. After that, a transaction that is not proposed yet is aborted, and the client
+   * of a proposed transaction gets the outcome `unknown`.
+   */
   readonly decisionTimeout: number;
 }
 
-/** Milliseconds that a group waits for its votes at most, before its members go on alone. */
+/** Milliseconds that a group may wait for its votes before it is dissolved. */
 const GROUP_PATIENCE = 1000;
 
 export class Coordinator {
@@ -157,13 +169,13 @@ export class Coordinator {
   readonly #committed = new Map<NodeId, LogIndex>();
   #members: Members = new Map();
   #leader: { readonly node: NodeId; readonly term: number } | undefined;
-  /** Rises with every proposal of this run: the leader drops one that was overtaken on the way. */
+  /** Numbers the proposals of this process, so that the leader can drop a proposal that arrives out of order. */
   #attempts = 0;
-  /** See OwnTransaction.order. */
+  /** The last value assigned to `OwnTransaction.order`. */
   #order = 0;
-  /** Those that are held, until they have come to their end on this node. */
+  /** The unprepared transactions that have not yet ended on this node. */
   readonly #held = new Set<OwnTransaction>();
-  /** Nothing is proposed before this entry is committed here: see the rejection `origin-lacks`. */
+  /** The log index that this node must commit before it makes new proposals. Set by the rejection `origin-lacks`. */
   #lacked = 0;
   #now = 0;
   #effects: CoordinatorEffect[] = [];
@@ -172,7 +184,7 @@ export class Coordinator {
     this.#settings = settings;
   }
 
-  /** For operators: what is under way, and what each transaction waits for. */
+  /** Lists the transactions in progress for operators, with what each waits for. */
   list(): readonly { gid: Gid; database: string; phase: Phase; begun: number; waitsFor: string }[] {
     return [...this.#transactions.values()]
       .filter(({ members }) => members.length === 0)
@@ -189,35 +201,38 @@ export class Coordinator {
     return this.#transactions.has(gid);
   }
 
-  /** Whether the transaction may still be rolled back, or has been. */
+  /** Whether the transaction is in progress, and is neither decided nor being aborted. */
   isUndecided(gid: Gid): boolean {
     const transaction = this.#transactions.get(gid);
     return transaction !== undefined && transaction.phase !== 'decided' && transaction.phase !== 'aborting';
   }
 
-  /** Whether it is given up for good, and only its rollback here is waited for. */
+  /** Whether the transaction is irrevocably aborted, and only waits for its local rollback. */
   isAborting(gid: Gid): boolean {
     return this.#transactions.get(gid)?.phase === 'aborting';
   }
 
-  /** Whether a transaction may go with a group: nothing has been proposed of it. */
+  /** Whether a transaction may join a group: it is not yet proposed, and is neither unprepared nor client-prepared. */
   canJoin(gid: Gid): boolean {
     const t = this.#transactions.get(gid);
     if (t?.parkAs !== undefined) return false;
     return t?.held === false && (t.phase === 'preparing' || t.phase === 'collecting');
   }
 
-  /** Whether it was held by a session that is gone: what the log says of it concerns this node like any other. */
+  /**
+   * Whether this is an unprepared transaction whose session was lost. If the log commits it, this node must treat it
+   * like another node's transaction.
+   */
   isLost(gid: Gid): boolean {
     return this.#transactions.get(gid)?.lost === true;
   }
 
-  /** The group that a transaction goes with now; else itself. */
+  /** Returns the gid of the transaction's current group, or its own gid if it is not in a group. */
   unitOf(gid: Gid): Gid {
     return this.#transactions.get(gid)?.group?.gid ?? gid;
   }
 
-  /** Under which names a transaction or a group is still to be committed here. */
+  /** Returns the gids that this node still has to commit for a transaction or a group. */
   namesOf(gid: Gid): readonly Gid[] {
     return this.#transactions.get(gid)?.left ?? [gid];
   }
@@ -273,23 +288,24 @@ export class Coordinator {
         t.since = t.sent = event.now;
         if (t.phase === 'aborting') this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
         else t.phase = 'collecting';
-        // It was named under an epoch that has ended since: nobody may vote for it.
+        // If the epoch in the gid has ended meanwhile, no member may vote for the transaction.
         if (t.phase === 'collecting' && this.#members.get(this.#settings.self) !== t.parts.epoch)
           return this.#abort(t, reports.epochEnded(t.gid));
         return this.#advance(t, false);
       case 'announced':
-        // Decoded again after a loss, it is not new to those who have voted.
+        // A transaction can be decoded and announced a second time, which must not restart its timeouts.
         if (t.announced) return;
         t.since = t.sent = event.now;
         t.announced = true;
         return this.#advance(t, false);
       case 'progress':
-        // A member that waits for the decoder says so too, whether that gets on or not.
+        // Ignore reports before the announcement: a member that waits for this node's decoder reports progress even if
+        // the decoder is stuck.
         if (t.announced) t.since = event.now;
         return;
       case 'prepare-failed':
         if (t.group !== undefined) throw new Error(`${t.gid} came out of the WAL and was not prepared`);
-        // Peers can have heard of it only if the server prepared it, so there is nobody to tell.
+        // Peers learn of a transaction only after it is prepared, so they need no abort message.
         this.#answer(t, { type: 'aborted', error: t.error ?? event.error });
         return this.#forget(t);
       case 'prepare-unknown':
@@ -326,8 +342,8 @@ export class Coordinator {
         return this.#forget(t);
       case 'member-committed':
         if (t.phase !== 'decided') throw new Error(`${t.gid} was committed while ${t.phase}`);
-        // Its client need not wait for the others of its group, unless something before it is not committed here, as
-        // the order "relaxed" allows.
+        // The client need not wait for the rest of its group. It must wait for all earlier log entries, which may still
+        // be uncommitted here with `commit.order: relaxed`.
         if (!t.everywhere && this.#reached(this.#settings.self, t.index - 1))
           this.#answer(t, { type: 'committed', index: t.index });
         return;
@@ -366,8 +382,9 @@ export class Coordinator {
   }
 
   /**
-   * Proposes when nothing is missing; `again` when the former proposal's fate is unknown. That one is repeated even if
-   * a vote is missing by now: either it is in the log, or its refusal brings the transaction back to collecting votes.
+   * Proposes the transaction if it has all votes and nothing else blocks it. With `again`, also repeats a proposal
+   * whose result is unknown, even if a vote is missing by now. Either the earlier proposal is in the log, or the
+   * leader's rejection returns the transaction to `collecting`.
    */
   #advance(t: OwnTransaction, again: boolean): void {
     const leader = this.#leader;
@@ -375,9 +392,10 @@ export class Coordinator {
     const repeated = again && t.phase === 'proposing';
     if (!repeated && (t.phase !== 'collecting' || this.#missing(t).length > 0 || this.#isBehindHeld(t))) return;
     if (!repeated && !this.#reached(this.#settings.self, this.#lacked)) return;
-    // No crash of this server must be able to take away what the log commits.
+    // An unprepared transaction would not survive a crash of this server, so another node must have prepared it.
     if (!repeated && t.held && t.votes.size === 0) return this.#abort(t, reports.heldAlone());
-    // An absent node can catch up only on what PostgreSQL can decode. Another node's vote proves that too.
+    // An absent node can only catch up on changes that PostgreSQL can decode. Wait for proof of that: either the
+    // announcement or another node's vote.
     if (t.votes.size === 0 && !t.announced) return;
     t.phase = 'proposing';
     t.attempt = ++this.#attempts;
@@ -405,25 +423,28 @@ export class Coordinator {
     return [...this.#held].some((held) => held !== t && held.order < order);
   }
 
-  /** It has come to its end on this node, and those behind it may go on. */
+  /** If `t` is an unprepared transaction, records its end on this node and unblocks the transactions behind it. */
   #endHeld(t: OwnTransaction): void {
     if (this.#held.delete(t)) for (const one of [...this.#transactions.values()]) this.#advance(one, false);
   }
 
   /**
-   * Nothing is left of it here, and its locks are gone: whoever has taken them since may have changed what it has
-   * changed.
+   * Handles the loss of an unprepared transaction's session. PostgreSQL has rolled the transaction back and released
+   * its locks, so other transactions may have changed the same rows since.
    */
   #lose(t: OwnTransaction, error: ErrorReport): void {
     if (t.lost) return;
     t.lost = true;
     if (t.phase === 'decided') this.#leaveToOthers(t);
-    // What is proposed only the log decides.
+    // After the proposal, only the log can decide the outcome.
     else if (t.phase === 'proposing') t.error ??= error;
     else if (!t.prepared || t.phase !== 'aborting') this.#dispatchTo(t, { type: 'prepare-unknown', gid: t.gid, error });
   }
 
-  /** The log commits what is not here any more: it comes back as if another node had made it. */
+  /**
+   * Hands a lost unprepared transaction that the log has committed over to catch-up, which fetches it from a peer.
+   * Later local transactions are aborted, because they may have changed the same rows.
+   */
   #leaveToOthers(t: OwnTransaction): void {
     for (const one of [...this.#transactions.values()]) {
       const isUndecided = one.phase === 'preparing' || one.phase === 'collecting';
@@ -434,7 +455,7 @@ export class Coordinator {
     this.#endHeld(t);
   }
 
-  /** The members whose vote under their present epoch is not here. The origin's own PREPARE is its vote. */
+  /** Returns the members that have not voted in their current epoch. The origin's own PREPARE counts as its vote. */
   #missing(t: OwnTransaction): NodeId[] {
     const missing: NodeId[] = [];
     for (const [node, epoch] of this.#members) {
@@ -445,15 +466,16 @@ export class Coordinator {
   }
 
   #onRejected(t: OwnTransaction, term: number, attempt: number | undefined, reason: Rejection): void {
-    // Of several copies under way only the last one's refusal counts: one before it may yet be followed by a success.
+    // Only the rejection of the latest attempt is final. After an earlier attempt is rejected, a later attempt can
+    // still succeed.
     if (t.phase !== 'proposing' || this.#leader?.term !== term || attempt !== t.attempt) return;
     switch (reason.type) {
       case 'already-committed':
       case 'behind':
-        return; // the log tells, or the proposal is made again once more of it has been read
+        return; // Wait for the log entry, or repeat the proposal after reading more of the log.
       case 'origin-lacks':
       case 'votes-missing':
-        // The leader knew the whole log and did not append: this proposal can never be found in it any more.
+        // The leader rejected the proposal with the whole log in view, so it can never appear in the log.
         t.phase = 'collecting';
         if (t.error !== undefined) this.#abort(t, t.error);
         else if (t.members.some(({ error }) => error !== undefined)) this.#dissolve(t);
@@ -524,14 +546,14 @@ export class Coordinator {
       if (t.phase === 'decided') {
         this.#settle(t);
       } else if (t.phase !== 'aborting' && members.get(this.#settings.self) !== t.parts.epoch) {
-        // The log ended this epoch and has no COMMIT before: final, whatever was proposed.
+        // The epoch ended in the log without a COMMIT of this transaction, so even a proposed one is aborted.
         if (t.phase === 'proposing') t.phase = 'collecting';
         this.#abortAll(t, reports.epochEnded);
       } else if (t.phase !== 'aborting') {
         for (const [node, epoch] of members) {
           if (node === this.#settings.self || before.get(node) === epoch) continue;
           this.#emit({ type: 'announce', gid: t.gid, to: node });
-          if (t.phase === 'collecting') t.since = this.#now; // a vote asked for only now is not late yet
+          if (t.phase === 'collecting') t.since = this.#now; // Give the new member the full vote timeout.
         }
         t.suspected = false;
         this.#advance(t, false);
@@ -540,8 +562,8 @@ export class Coordinator {
   }
 
   /**
-   * A ROLLBACK PREPARED that was under way when PostgreSQL went down is repeated, or had been done. Of a group some may
-   * be committed.
+   * Reconciles a transaction with the gids found prepared after a recovery. Members of a decided group that are no
+   * longer prepared have been committed. An interrupted ROLLBACK PREPARED is repeated if it had no effect.
    */
   #onRecovered(t: OwnTransaction, prepared: ReadonlySet<Gid>): void {
     if (t.phase === 'decided' && t.left !== undefined) t.left = t.left.filter((gid) => prepared.has(gid));
@@ -551,14 +573,15 @@ export class Coordinator {
   }
 
   /**
-   * A group has the priority of its oldest member, on this node too: the same two must not be judged differently
-   * elsewhere.
+   * Aborts `t` unless `by` is younger. A member of a group competes with the group's priority, because peers see only
+   * the group and every node must choose the same winner.
    */
   #onContended(t: OwnTransaction, by: Gid, table: string | undefined): void {
     const winner = parseGid(by);
     const unit = t.group ?? t;
     if (winner === undefined || comparePriority(winner, unit.parts) > 0) return;
-    // A node that has the group's members from elsewhere, by their own names, can't have the group as well.
+    // The group is blocked by its own member, on a node that already has the members prepared individually. That node
+    // cannot prepare the group too, so dissolve it.
     if (by === unit.gid) this.#abort(unit, reports.aborted(by));
     else this.#abort(t, reports.overruled(by, winner, table));
   }
@@ -566,7 +589,7 @@ export class Coordinator {
   #abort(t: OwnTransaction, error: ErrorReport): void {
     if (t.phase === 'decided' || t.phase === 'aborting') return;
     t.error ??= error;
-    // Only the log decides now; a definitive rejection comes back to this error.
+    // After the proposal, only the log can decide. `t.error` is used if the leader finally rejects the proposal.
     if ((t.group ?? t).phase === 'proposing') return;
     if (t.group !== undefined || t.members.length > 0) return this.#dissolve(t.group ?? t);
     t.phase = 'aborting';
@@ -576,15 +599,15 @@ export class Coordinator {
     if (t.prepared) this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
   }
 
-  /** For a reason that holds for each member of a group as well. */
+  /** Aborts a transaction, or every member of a group. (`#abort` would only dissolve the group.) */
   #abortAll(t: OwnTransaction, report: (gid: Gid) => ErrorReport): void {
     for (const one of clientsOf(t)) one.error ??= report(one.gid);
     this.#abort(t, t.error ?? report(t.gid));
   }
 
   /**
-   * The peers are told first, so that nothing of the group is in the way of its members. Those with an error of their
-   * own end by it.
+   * Dissolves a group. Members that have an error are aborted, and the others are announced individually. The peers get
+   * the group's abort first, so that its locks do not block the replay of its members.
    */
   #dissolve(group: OwnTransaction): void {
     this.#transactions.delete(group.gid);
@@ -608,10 +631,11 @@ export class Coordinator {
       else if (t.phase === 'collecting') this.#announceToMissing(t);
     }
     const { voteTimeout, decisionTimeout } = this.#settings;
-    // One that is held up must not hold up the others: alone, each gets its votes as soon as it can.
+    // Dissolve a group whose votes are late, so that one blocked transaction does not delay the others.
     if (t.members.length > 0 && t.phase === 'collecting' && waited >= Math.min(voteTimeout / 2, GROUP_PATIENCE))
       return this.#dissolve(t);
-    // Were it given up before, a member that never votes would stay, and every transaction would end that way.
+    // Request exclusion no later than the decision timeout. If the transaction were aborted first, a member that never
+    // votes would stay in the cluster, and every transaction would time out.
     if (t.phase === 'collecting' && t.announced && waited >= Math.min(voteTimeout, decisionTimeout) && !t.suspected) {
       t.suspected = true;
       for (const node of this.#missing(t)) {
@@ -620,12 +644,12 @@ export class Coordinator {
           this.#emit({ type: 'suspect', node, epoch, gid: t.gid });
       }
     }
-    // Usually its locks are gone when the client hears of it. PostgreSQL may be down, though, and the outcome is
-    // certain.
+    // The client normally gets its error after the rollback has released the locks. PostgreSQL may be down, though, and
+    // the outcome is already certain, so the wait is limited.
     if (t.phase === 'aborting' && waited >= this.#settings.resendAfter)
       this.#answer(t, { type: 'aborted', error: t.error ?? reports.aborted(t.gid) });
     if (waited < decisionTimeout) return;
-    // In the log, and not committed here: so it must not be taken to be visible here.
+    // A decided transaction is not reported as committed here, because the client would expect to see its changes.
     if (t.phase === 'decided') this.#answer(t, { type: 'unknown', error: reports.notHere(t.gid) });
     if (t.phase === 'collecting') this.#abort(t, t.announced ? reports.noMajority(t.gid) : reports.notDecoded(t.gid));
     else if (t.phase === 'proposing')

@@ -1,4 +1,4 @@
-/** A priority queue: the item with the lowest key first, and of those with one key the one that came first. */
+/** A priority queue that returns the lowest key first. Items with equal keys are returned in insertion order. */
 export class Heap<T> {
   readonly #items: { readonly key: number; readonly order: number; readonly value: T }[] = [];
   #order = 0;
@@ -20,7 +20,7 @@ export class Heap<T> {
     items[at] = item;
   }
 
-  /** Removes and gives the first, if its key is at most this; undefined otherwise. */
+  /** Removes and returns the first item if its key is at most `key`. Otherwise returns undefined. */
   popUpTo(key: number): T | undefined {
     const items = this.#items;
     const first = items.at(0);

@@ -10,10 +10,10 @@ import type { LogCommand, Members, Rejection } from './types.ts';
 type Commit = Extract<LogCommand, { type: 'commit' }>;
 type Park = Extract<LogCommand, { type: 'park' }>;
 
-/** The votes that a proposal carries: who prepared the transaction, under which epoch. */
+/** The votes in a proposal: each node that prepared the transaction, with the epoch in which it voted. */
 export type Votes = ReadonlyMap<NodeId, Epoch>;
 
-/** How many of the newest COMMIT entries are remembered by name, to find proposals that come twice. */
+/** The number of recent COMMIT and ROLLBACK entries whose gids are kept to detect duplicate proposals. */
 const RECENT_COMMITS = 16384;
 
 export interface LogSnapshot {
@@ -22,16 +22,20 @@ export interface LogSnapshot {
   readonly lastEpochs: readonly (readonly [NodeId, Epoch])[];
   /** The last COMMIT entry up to `index`. */
   readonly lastCommit: LogIndex;
-  /** The memories of voters that were let in; a log of before these were known has none. */
+  /** The log name in each voter's latest VOTER entry. Absent in snapshots of older versions. */
   readonly voters?: readonly (readonly [NodeId, string])[];
-  /** Not in snapshots of versions that had none. */
+  /** The advisory lock table. Absent if it tracks no session, and in snapshots of older versions. */
   readonly locks?: AdvisoryLocksSnapshot;
-  /** Of the protocol, where it is not the first. */
+  /** The protocol version. Absent if it is FIRST_VERSION. */
   readonly version?: number;
-  /** Who takes SERIALIZABLE transactions, and in which term, where any node has taken them over. */
+  /** The lease holder, its epoch and the lease term. Absent if they can be derived from `members`. */
   readonly home?: readonly [NodeId, Epoch, LogIndex];
+  /** The client-prepared transactions. */
   readonly parked?: ParkedSnapshot;
-  /** See cluster/compacted-commits.ts. Proxies before protocol version 13 ignore it, and do not write it. */
+  /**
+   * The highest clock values in the gids of compacted commits (cluster/compacted-commits.ts). Proxies before protocol
+   * version 13 neither read nor write this field.
+   */
   readonly commitClocks?: readonly (readonly [node: NodeId, epoch: number, highest: readonly number[]])[];
 }
 
@@ -40,17 +44,18 @@ const NO_OUTCOMES: readonly LockOutcome[] = [];
 const CHANGES_LOCKS: ReadonlySet<LogCommand['type']> = new Set(['lock', 'unlock', 'free-locks', 'admit', 'exclude']);
 
 /**
- * The replicated state machine: what a prefix of the decision log says about membership, commits and advisory locks.
- * Every node keeps one for the entries it has applied; a leader keeps a second one that also covers entries it has
- * appended and not yet committed, and appends a proposal only if that one finds nothing against it. So I5 holds by
- * construction, and I2 rests on `votes-missing`.
+ * The replicated state machine: the membership, commits and advisory locks that result from a prefix of the decision
+ * log. Every node has an instance for the entries that it has applied.
+ *
+ * The leader has a second instance that also covers its uncommitted entries, and appends a proposal only if `check` on
+ * that instance accepts it. The rejection `epoch-ended` enforces invariant I5, and `votes-missing` enforces I2.
  */
 export class LogState {
   #index = 0 as LogIndex;
   readonly #members = new Map<NodeId, Epoch>();
   /** The newest epoch of every node that was ever admitted, ended or not. */
   readonly #lastEpochs = new Map<NodeId, Epoch>();
-  /** Of voters that were let in with a new memory: its name. */
+  /** The log name in each voter's latest VOTER entry. */
   readonly #voters = new Map<NodeId, string>();
   #lastCommit = 0 as LogIndex;
   #locks = new AdvisoryLocks();
@@ -61,11 +66,12 @@ export class LogState {
   #parked = new ParkedTransactions();
   /** COMMIT and ROLLBACK entries after `#recentFrom`, oldest first. */
   readonly #recent = new Map<Gid, LogIndex>();
-  /** How many entries these are. */
+  /** The number of log entries in `#recent`. It differs from the map's size, because a group has several gids. */
   #remembered = 0;
   #recentFrom = 0 as LogIndex;
   /**
-   * Where forgetting has come to. A new iterator would step over all that was deleted, thousands of places each time.
+   * The eviction cursor of `#recent`. It is kept between calls, because a new Map iterator would have to skip thousands
+   * of deleted slots each time.
    */
   #oldestFirst: Iterator<[Gid, LogIndex]> | undefined;
   #oldest: IteratorResult<[Gid, LogIndex]> | undefined;
@@ -79,7 +85,7 @@ export class LogState {
     return this.#index;
   }
 
-  /** Of the protocol: what every node can read. */
+  /** The cluster's protocol version, which every node supports. */
   get version(): number {
     return this.#version;
   }
@@ -88,7 +94,7 @@ export class LogState {
     return this.#members;
   }
 
-  /** Who takes SERIALIZABLE transactions; undefined while there are no members. */
+  /** The lease holder, which runs all SERIALIZABLE transactions that write. Undefined while there are no members. */
   get home(): Home | undefined {
     return this.#home;
   }
@@ -105,7 +111,7 @@ export class LogState {
     return this.#locksChanged;
   }
 
-  /** Epochs that have ended, and whose sessions the log still lets have locks. */
+  /** Returns the ended epochs whose sessions still hold advisory locks. */
   orphans(): { node: NodeId; epoch: Epoch }[] {
     if (this.#locks.isEmpty) return [];
     return this.#locks.epochs().filter(({ node, epoch }) => this.#members.get(node) !== epoch);
@@ -115,14 +121,12 @@ export class LogState {
     return this.#lastCommit;
   }
 
-  /**
-   * Whether its COMMIT or ROLLBACK stands among the newest ones. No says nothing: it may be too old to be remembered.
-   */
+  /** Whether a recent COMMIT or ROLLBACK entry has this gid. False is inconclusive, since old entries are evicted. */
   hasDecided(gid: Gid): boolean {
     return this.#recent.has(gid);
   }
 
-  /** The memory with which a voter was last let in, if it ever was. */
+  /** Returns the log name in the node's latest VOTER entry, if there is such an entry. */
   memoryOf(node: NodeId): string | undefined {
     return this.#voters.get(node);
   }
@@ -131,15 +135,15 @@ export class LogState {
     return this.#lastEpochs.get(node) ?? (0 as Epoch);
   }
 
-  /** Whether no COMMIT of a transaction of this epoch can come any more, unless it is parked. */
+  /** Whether the epoch has ended. After that, only its client-prepared transactions can still be committed. */
   hasEnded(node: NodeId, epoch: Epoch): boolean {
     const last = this.lastEpoch(node);
     return epoch < last || (epoch === last && this.#members.get(node) !== epoch);
   }
 
   /**
-   * What stands against appending this command after the entries seen so far; undefined when nothing does. `asOf` is
-   * the index up to which the proposer has read the log: no COMMIT of its transaction stands up to there.
+   * Returns the reason why the command cannot be the next log entry, or undefined if it can. `asOf` is the index up to
+   * which the proposer has read the log without finding its transaction's COMMIT.
    */
   check(command: LogCommand, votes: Votes, asOf: LogIndex, minimumMembers: number): Rejection | undefined {
     if (neededVersion(command) > this.#version) return { type: 'too-early' };
@@ -155,7 +159,8 @@ export class LogState {
         if (this.#members.get(command.node) !== command.epoch) return { type: 'no-change' };
         return this.#members.size - 1 < minimumMembers ? { type: 'too-few-members' } : undefined;
       case 'admit':
-        // The node has not looked whether it still has a transaction that it knew nothing of.
+        // The node must first read the PARK entries of all client-prepared transactions that it holds. Otherwise it
+        // cannot have checked whether its PostgreSQL still has them.
         if (this.#parked.heldBy(command.node).some(({ index }) => index > asOf)) return { type: 'behind' };
         return this.lastEpoch(command.node) === command.previous ? undefined : { type: 'no-change' };
       case 'voter':
@@ -213,8 +218,8 @@ export class LogState {
   }
 
   /**
-   * Takes in the entry that follows `index`; commands that `check` would refuse must not stand in a log. Answers what
-   * becomes of requests for advisory locks.
+   * Applies the next log entry, whose command must have passed `check` on the leader. Returns the outcomes of the
+   * advisory lock requests that the entry resolves.
    */
   apply(index: LogIndex, command: LogCommand | undefined): readonly LockOutcome[] {
     if (index !== this.#index + 1) throw new Error(`log entry ${index} does not follow ${this.#index}`);
@@ -231,7 +236,7 @@ export class LogState {
         return NO_OUTCOMES;
       case 'rollback':
         this.#parked.remove(command.gid);
-        // A late copy of its PARK must be known as one.
+        // Keep the gid, so that a late duplicate of the PARK proposal is rejected.
         this.#remember(index, [command.gid]);
         return NO_OUTCOMES;
       case 'admit':
@@ -264,12 +269,13 @@ export class LogState {
     }
   }
 
-  /** The members have changed. */
+  /** After a membership change, passes the lease to the longest-serving member if the holder's epoch has ended. */
   #settleHome(): void {
     const home = this.#home;
     if (home !== undefined && this.#members.get(home.node) === home.epoch) return;
     const next = eldest(this.#members);
-    // Who comes next may have had them before, in the same epoch.
+    // Once the lease has moved by request, the successor may have held it before in the same epoch. Its epoch is then
+    // not a unique lease term, so this entry's index is used.
     const wasTaken = home !== undefined && home.term !== (home.epoch as number);
     this.#home = next !== undefined && wasTaken ? { ...next, term: this.#index } : next;
   }
@@ -283,7 +289,8 @@ export class LogState {
 
   #commitParked(index: LogIndex, gid: Gid): void {
     const home = this.#home;
-    // SERIALIZABLE transactions that are under way there were not judged against this one: a new term refuses them.
+    // If the lease holder's PostgreSQL lacks the reads of a client-prepared SERIALIZABLE transaction, it has not
+    // checked its running SERIALIZABLE transactions against them. A new lease term makes their commits fail.
     if (home !== undefined && !this.#parked.areJudgedBy(home.node)) this.#home = { ...home, term: index };
     this.#parked.commit(index, gid, this.#members);
   }
@@ -304,7 +311,7 @@ export class LogState {
     if (this.#remembered > this.#recentLimit) this.#forgetOldest();
   }
 
-  /** A group has several names. */
+  /** Evicts the oldest log entry from `#recent`, with all of its gids if it is a group. */
   #forgetOldest(): void {
     this.#remembered -= 1;
     const names = (this.#oldestFirst ??= this.#recent.entries());
@@ -312,7 +319,7 @@ export class LogState {
     if (next.done !== true) this.#recentFrom = next.value[1];
     for (; next.done !== true && next.value[1] === this.#recentFrom; next = names.next())
       this.#recent.delete(next.value[0]);
-    // An iterator that has come to the end stays there, whatever is added.
+    // An exhausted iterator does not see later insertions, so discard it.
     if (next.done === true) this.#oldest = this.#oldestFirst = undefined;
     else this.#oldest = next;
   }
@@ -326,7 +333,8 @@ export class LogState {
   }
 
   /**
-   * What a log can be continued from. The recent commits are left out: a restored log state says `behind` for a while.
+   * Returns the state from which the log can be continued. Recent commits are omitted, so a restored instance rejects a
+   * commit as `behind` until its proposer has read the log up to the snapshot.
    */
   snapshot(): LogSnapshot {
     const home = this.#home;

@@ -3,12 +3,12 @@ import type { GidParts } from '../gid.ts';
 import type { ClientName, ErrorReport } from './types.ts';
 
 /**
- * See the diagram in coordinator.ts. `grouped`: its group goes through the phases in its place, until that is decided
- * or dissolved.
+ * The phases of the diagram in coordinator.ts. A member of a group stays in `grouped` until the group is decided or
+ * dissolved.
  */
 export type Phase = 'preparing' | 'collecting' | 'grouped' | 'proposing' | 'decided' | 'aborting';
 
-/** What the coordinator knows of one transaction of this node's, or of a group of them. */
+/** The coordinator's state for one local transaction, or for a group of them. */
 export interface OwnTransaction {
   readonly gid: Gid;
   readonly parts: GidParts;
@@ -17,38 +17,44 @@ export interface OwnTransaction {
   readonly serializable: LogIndex | undefined;
   readonly dependsOn: LogIndex;
   /**
-   * It is not prepared: its session holds it open until the outcome is known, and then ends it
+   * Whether PostgreSQL cannot prepare the transaction, so that it stays open in its session until the outcome is known
    * (docs/internals/unprepared.md).
    */
   readonly held: boolean;
-  /** Its client has prepared it: the log is to park it under this name, not to commit it. */
+  /** The client's identifier for a client-prepared transaction. If set, the proposal is PARK instead of COMMIT. */
   readonly parkAs: ClientName | undefined;
   readonly votes: Map<NodeId, Epoch>;
-  /** Of a group: its transactions. */
+  /** The member transactions if this is a group, and otherwise empty. */
   readonly members: readonly OwnTransaction[];
-  /** The group that it goes with. */
+  /** The group to which this transaction belongs. */
   group: OwnTransaction | undefined;
   /**
-   * Of a group: under which names it is still to be committed here, the last of them at the end
-   * (docs/internals/groups.md).
+   * If this is a group, the gids of the members that this node still has to commit. The last member must be committed
+   * after all the others (docs/internals/groups.md).
    */
   left: readonly Gid[] | undefined;
   phase: Phase;
   prepared: boolean;
-  /** When it was prepared, in the order of this node; of one that is held, when it was about to be. */
+  /**
+   * The transaction's position in the order in which this node prepared transactions. An unprepared transaction gets
+   * its position when its commit begins.
+   */
   order: number;
-  /** Of one that is held: it went with its session. */
+  /** Whether this is an unprepared transaction whose session was lost. */
   lost: boolean;
-  /** Of one that is held: members whose votes wait for its session, so that they are not the slow ones. */
+  /**
+   * The members that have voted for an unprepared transaction, but whose votes await confirmation that its session is
+   * alive. These members must not be excluded as slow.
+   */
   unconfirmed?: Set<NodeId>;
-  /** Whether the members can have heard of it. Until then nobody but this node's own decoder is waited for. */
+  /** Whether the transaction was announced to the members. Until then it waits only for this node's decoder. */
   announced: boolean;
-  /** When it was last heard to get on, for the timeouts. */
+  /** The time of the transaction's last progress, from which timeouts are measured. */
   since: number;
-  /** When something was last sent that may have been lost with a link. */
+  /** The time from which the next resend of the announcement or proposal is measured. A broken link can lose either. */
   sent: number;
   readonly begun: number;
-  /** The number of the last proposal. A refusal of that one is final, as none can still be on its way behind it. */
+  /** The attempt number of the latest proposal. Its rejection is final, because no later attempt is in flight. */
   attempt: number;
   suspected: boolean;
   answered: boolean;
@@ -98,11 +104,12 @@ export function newTransaction(begun: Begun, parts: GidParts): OwnTransaction {
   };
 }
 
-/** It can have seen what any of its members can have seen. */
+/** Creates a group and moves its members to `grouped`. The group inherits the dependencies of all members. */
 export function newGroup(gid: Gid, parts: GidParts, members: readonly OwnTransaction[], now: number): OwnTransaction {
   const dependsOn = Math.max(...members.map((t) => t.dependsOn)) as LogIndex;
   const everywhere = members.some((t) => t.everywhere);
-  // If it is of several terms it is refused, and each is judged alone.
+  // Use the oldest lease term. If the terms differ, the leader rejects the group, and the members are then validated
+  // individually.
   const terms = members.flatMap((t) => t.serializable ?? []);
   const serializable = terms.length === 0 ? undefined : (Math.min(...terms) as LogIndex);
   const { database } = members[0];
@@ -120,8 +127,8 @@ export function newGroup(gid: Gid, parts: GidParts, members: readonly OwnTransac
   return group;
 }
 
-/** Of a group: that of its last one. */
+/** Returns the transaction's position in this node's PREPARE order. A group has the position of its latest member. */
 export const orderOf = (t: OwnTransaction): number => Math.max(t.order, ...t.members.map(({ order }) => order));
 
-/** Those with a client that waits. */
+/** Returns the transactions for which clients are waiting: the members of a group, or else `t` itself. */
 export const clientsOf = (t: OwnTransaction): readonly OwnTransaction[] => (t.members.length > 0 ? t.members : [t]);

@@ -2,15 +2,18 @@ import type { Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 import { parseGid } from '../gid.ts';
 import type { ClientName, LogCommand, Members, Rejection } from './types.ts';
 
-/** A transaction between its client's own PREPARE TRANSACTION and COMMIT PREPARED or ROLLBACK PREPARED. */
+/** A client-prepared transaction: a client has run PREPARE TRANSACTION, but not yet COMMIT or ROLLBACK PREPARED. */
 export interface Parked extends ClientName {
   readonly gid: Gid;
   readonly database: string;
-  /** Of the PARK entry. */
+  /** The index of the PARK entry. */
   readonly index: LogIndex;
   readonly time: number;
   readonly isSerializable: boolean;
-  /** The nodes that have it prepared: the members at the PARK entry, less those whose data were replaced since. */
+  /**
+   * The nodes on which the transaction is prepared: the members at the time of the PARK entry, except those whose data
+   * were replaced since.
+   */
   readonly holders: readonly NodeId[];
 }
 
@@ -23,16 +26,18 @@ export const hasHolderAmong = ({ holders }: Parked, members: Members): boolean =
   holders.some((node) => members.has(node));
 
 /**
- * What the log says of parked transactions (docs/reference/two-phase.md). They outlive their epochs, so a node can
- * become a member without having one, and nothing in its PostgreSQL keeps writers off those rows. Two rules do that
- * instead:
+ * The client-prepared transactions according to the log (docs/reference/two-phase.md). They outlive epochs, so a node
+ * can become a member without having such a transaction prepared. That node's PostgreSQL then has no locks on the
+ * transaction's rows. Two rules protect the rows instead:
  *
- * - While the transaction is parked, every commit needs the vote of a holder, which a conflicting one does not get.
- * - After its COMMIT, a member that lacked it commits nothing of its own before it has brought the transaction in.
+ * - While the transaction is prepared, every commit needs the vote of a *holder*, a node that has it prepared. A holder
+ *   votes against conflicting transactions.
+ * - After the COMMIT entry, a member that was not a holder must fetch and commit the transaction before it commits
+ *   transactions of its own.
  */
 export class ParkedTransactions {
   readonly #transactions: Map<Gid, Parked>;
-  /** For each member, the last COMMIT in its epoch of a parked transaction that it did not hold. */
+  /** The index of the last COMMIT of a client-prepared transaction that each member lacked in its current epoch. */
   readonly #lacked: Map<NodeId, LogIndex>;
 
   constructor(snapshot?: ParkedSnapshot) {
@@ -40,13 +45,13 @@ export class ParkedTransactions {
     this.#lacked = new Map(snapshot?.lacked);
   }
 
-  /** Undefined when there is nothing to remember. */
+  /** Returns the state for a log snapshot, or undefined if the state is empty. */
   snapshot(): ParkedSnapshot | undefined {
     if (this.#transactions.size + this.#lacked.size === 0) return undefined;
     return { transactions: this.list(), lacked: [...this.#lacked] };
   }
 
-  /** Oldest first. */
+  /** Returns the client-prepared transactions, oldest first. */
   list(): readonly Parked[] {
     return [...this.#transactions.values()];
   }
@@ -71,18 +76,25 @@ export class ParkedTransactions {
     return this.#lacked.get(node);
   }
 
-  /** The two rules, for a transaction that all members voted for. `committed`: how far its origin had committed. */
+  /**
+   * Returns a rejection if a commit by `origin` could overwrite the rows of a client-prepared transaction, even with
+   * the votes of all members. `committed` is the index up to which the origin had committed. The class comment explains
+   * both rules.
+   */
   checkWriter(origin: NodeId, committed: number, members: Members): Rejection | undefined {
     const index = this.#lacked.get(origin);
     if (index !== undefined && committed < index) return { type: 'origin-lacks', index };
     for (const one of this.#transactions.values()) {
-      // Without any holder it can never commit, so it needs no protection.
+      // A transaction without any holder can never commit, so its rows need no protection.
       if (one.holders.length > 0 && !hasHolderAmong(one, members)) return holdersAway(one);
     }
     return undefined;
   }
 
-  /** Whether a node's PostgreSQL knows the reads of all parked SERIALIZABLE transactions, and so can judge others. */
+  /**
+   * Whether the node's PostgreSQL knows the reads of all client-prepared SERIALIZABLE transactions. Only then can it
+   * detect their serialization conflicts with other transactions.
+   */
   areJudgedBy(node: NodeId): boolean {
     return this.list().every(
       ({ isSerializable, gid, holders }) => !isSerializable || (parseGid(gid)?.node === node && holders.includes(node)),
@@ -107,7 +119,10 @@ export class ParkedTransactions {
     return parked;
   }
 
-  /** A new member writes nothing before it has all earlier commits, so what it lacked until now is settled. */
+  /**
+   * Applies an ADMIT entry. The node stops being a holder of the `lost` transactions. Its item in `#lacked` is removed,
+   * because a new member accepts no writes until it has all earlier commits.
+   */
   admit(node: NodeId, lost: readonly Gid[] = []): void {
     this.#lacked.delete(node);
     for (const one of this.heldBy(node).filter(({ gid }) => lost.includes(gid)))

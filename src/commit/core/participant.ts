@@ -5,18 +5,20 @@ import type { ErrorReport } from './types.ts';
 import * as reports from './reports.ts';
 
 /**
- * The participant: other nodes' transactions on this node, from their announcement until they are committed or gone.
+ * The participant manages other nodes' transactions on this node, from the announcement to the commit or rollback.
  *
- *   waiting ──depends_on committed──▶ applying ──PREPAREd──▶ prepared (voted yes) ──COMMIT in the log──▶ decided ──▶
- *   (gone)
- *                                        └──▶ failed (voted no) ──▶ (gone)          └──aborted──▶ rolling-back ──▶ (gone)
+ *   waiting ──dependsOn committed──▶ applying ──▶ prepared (voted yes) ──COMMIT in the log──▶ decided
+ *                                       │            └──aborted──▶ rolling-back
+ *                                       └──▶ failed (voted no)
  *
- *   missing (COMMIT in the log, not prepared here as this node was no member) ──depends_on committed, caught up──▶
- *   decided
+ *   missing ──dependsOn committed, then replayed from a donor──▶ decided
  *
- * A yes is given only after PREPARE is durable (I4). What was voted for is rolled back only when the origin says that
- * it is not under way any more and the log, read up to that moment, has no COMMIT; or when the origin's epoch has
- * ended. What the log has parked stays `prepared`, on its origin too, until the log ends it (parked.ts).
+ * A transaction is `missing` if the log has its COMMIT, but this node was not a member and has not prepared it.
+ *
+ * The participant votes yes only after PREPARE is durable (I4). After a yes vote, it rolls back in only two cases: the
+ * origin's epoch has ended, or the origin reports that the transaction is no longer in progress and the log up to that
+ * report has no COMMIT. A client-prepared transaction stays `prepared`, also on its origin, until a log entry ends it
+ * (client-prepared.ts).
  */
 export type ParticipantEvent =
   | {
@@ -25,64 +27,69 @@ export type ParticipantEvent =
       readonly members?: readonly Gid[] | undefined;
       readonly database: string;
       /**
-       * Highest log index whose COMMIT PREPARED the origin had sent when it sent PREPARE: all that it can have seen.
+       * The highest log index whose COMMIT PREPARED the origin had sent when it sent PREPARE. The transaction cannot
+       * have seen any later commit.
        */
       readonly dependsOn: LogIndex;
     }
-  /** This node is a member under a new epoch: the votes given before do not count. */
+  /** This node was admitted with a new epoch. Its earlier votes no longer count, and must be sent again. */
   | { readonly type: 'admitted' }
   /**
-   * PostgreSQL was looked at when the proxy started, or when it came back: all of the cluster's that is prepared in it.
+   * The state of PostgreSQL was read, at startup or after a reconnection. `prepared` maps the gid of each of the
+   * cluster's prepared transactions to its database.
    */
   | { readonly type: 'recovered'; readonly prepared: ReadonlyMap<Gid, string> }
   | { readonly type: 'applied'; readonly gid: Gid; readonly error?: ErrorReport | undefined }
-  /** A replay is waiting for a lock. `holder` says whose it is; see `Holder`. */
+  /** The replay of `gid` is waiting for a lock of `holder`. */
   | { readonly type: 'blocked'; readonly gid: Gid; readonly holder: Holder; readonly table?: string | undefined }
-  /** The origin does not have the transaction under way any more, as of its log index `asOf`. */
+  /** The origin reports that the transaction was no longer in progress when it had read the log up to `asOf`. */
   | { readonly type: 'not-active'; readonly gid: Gid; readonly asOf: LogIndex }
   | { readonly type: 'rolled-back'; readonly gid: Gid }
   | {
       readonly type: 'decided';
       readonly gid: Gid;
-      /** Of a group: its transactions, as its origin has them prepared. */
+      /** The gids of the member transactions, if this is a group. The origin has prepared them individually. */
       readonly members?: readonly Gid[] | undefined;
       readonly index: LogIndex;
       readonly database: string;
       readonly dependsOn: LogIndex;
-      /** Whether this node was a member at that entry, so that it must be prepared here (I2). */
+      /** Whether this node was a member at that entry. If so, the transaction must be prepared here (I2). */
       readonly member: boolean;
     }
-  /** The log has parked a transaction of this node's coordinator. */
+  /** A local client-prepared transaction has got its PARK entry, and passes from the coordinator to the participant. */
   | { readonly type: 'taken-over'; readonly gid: Gid; readonly database: string }
-  /** What was `missing` has been replayed from a donor's history, and is prepared. */
+  /** A `missing` transaction has been replayed from a donor's history, and is prepared. */
   | { readonly type: 'caught-up'; readonly gid: Gid; readonly index: LogIndex; readonly database: string }
-  /** This node is no member any more: what it has not prepared comes by catch-up. */
+  /** This node is no longer a member. Catch-up will supply the transactions that it has not prepared. */
   | { readonly type: 'left' }
-  /** The log has been applied up to here. */
+  /** The log has been applied up to `index`. */
   | { readonly type: 'log-applied'; readonly index: LogIndex }
   /** This epoch and all before it have ended in the log. */
   | { readonly type: 'epoch-ended'; readonly node: NodeId; readonly epoch: Epoch }
   /** Everything up to `index` is committed in this node's PostgreSQL. */
   | { readonly type: 'committed'; readonly index: LogIndex };
 
-/** Who holds the lock that a replay waits for. */
+/** The holder of the lock that a replay waits for. */
 export type Holder =
   /**
-   * A backend: a client's, or a stranger's. Not prepared. `precedence`: its transaction has the write lease or locks
-   * whole tables, and gives way to older ones only.
+   * A backend with an open transaction, which may or may not be a client of the proxy. `precedence` is set if that
+   * transaction has the write lease or locks whole tables. It then loses conflicts only to older transactions.
    */
   | {
       readonly type: 'backend';
       readonly pid: number;
       readonly precedence?: Gid | undefined;
-      /** The replay held the write lease, and wants a table that a client is using. */
+      /**
+       * Whether an undecided replay waits for the backend instead of aborting it. This applies when a transaction under
+       * the write lease needs a table that a client is using, and to PostgreSQL's own processes.
+       */
       readonly isAwaited?: boolean;
     }
   /** A transaction of this cluster that is prepared here, or is being replayed here. */
   | {
       readonly type: 'transaction';
       readonly gid: Gid;
-      /** Backends through which the replay waits for it. */
+      /** The process IDs of the backends in the wait chain between the replay and this transaction. */
       readonly between?: readonly number[];
     };
 
@@ -91,13 +98,13 @@ export type ParticipantEffect =
   | { readonly type: 'cancel-apply'; readonly gid: Gid }
   | { readonly type: 'vote'; readonly to: NodeId; readonly gid: Gid; readonly error?: ErrorReport | undefined }
   | { readonly type: 'rollback-prepared'; readonly gid: Gid; readonly database: string }
-  /** This backend's transaction has to give way to `gid`. */
+  /** Abort this backend's transaction with `error`, because it has lost a conflict with a replay. */
   | { readonly type: 'overrule-backend'; readonly pid: number; readonly database: string; readonly error: ErrorReport }
-  /** The replay waits for a table lock, which its origin has to know. */
+  /** Report to the origin that the replay is waiting for a backend's lock, typically a table lock. */
   | { readonly type: 'awaits'; readonly to: NodeId; readonly gid: Gid }
-  /** This node's own transaction is in the way of one that the log commits. */
+  /** Abort a local transaction, because it blocks a transaction that the log has committed. */
   | { readonly type: 'abort'; readonly gid: Gid; readonly error: ErrorReport }
-  /** Ask the coordinator of `loser` to give way to `winner`. */
+  /** Ask the coordinator of `loser` to abort it, because it blocks the older transaction `winner`. */
   | {
       readonly type: 'contend';
       readonly to: NodeId;
@@ -106,9 +113,9 @@ export type ParticipantEffect =
       readonly table?: string | undefined;
     }
   /**
-   * The log says COMMIT and this node has nothing prepared under that name. Fatal for a member (I2). Else it is to be
-   * replayed from a donor's history now, all that it can have seen being committed: until it succeeds (`caught-up`), or
-   * `cancel-apply`. Whatever it waits for gives way to it.
+   * The log has a COMMIT for a gid that is not prepared on this node. If the node was a member, this violates I2 and is
+   * fatal. Otherwise the transaction's dependencies are committed, and it must be replayed from a donor's history. That
+   * replay wins every conflict, and is retried until it succeeds (`caught-up`) or gets `cancel-apply`.
    */
   | {
       readonly type: 'missing';
@@ -118,54 +125,58 @@ export type ParticipantEffect =
       readonly database: string;
       readonly member: boolean;
     }
-  /** The changes are not needed here any more. */
+  /** Free the transaction's spooled changes, which this node no longer needs. */
   | { readonly type: 'release'; readonly gid: Gid };
 
 type State = 'waiting' | 'applying' | 'prepared' | 'failed' | 'missing' | 'decided' | 'rolling-back';
 
 type Doom =
-  /** It lost a conflict: no, unless it is prepared after all. */
+  /** The replay lost a conflict. Vote no, unless PREPARE succeeded before the cancel took effect. */
   | { readonly type: 'vote'; readonly error: ErrorReport }
-  /** It is over: roll back. */
+  /** The transaction was aborted. Roll it back if PREPARE succeeded. */
   | { readonly type: 'over' }
-  /** This node left: nobody waits for its vote, but what is prepared may yet be committed. */
+  /** This node left the cluster, so no vote is needed. If PREPARE succeeded, keep the transaction: it may commit. */
   | { readonly type: 'left' };
 
+/** The participant's state for one transaction or group. */
 interface Foreign {
   readonly gid: Gid;
   readonly name: GidParts;
   readonly database: string;
   dependsOn: LogIndex;
   state: State;
-  /** Its origin has asked this run for a vote under this name. What was only found prepared may be part of a copy. */
+  /**
+   * Whether the origin has asked this process to vote on this gid. A transaction that was only found prepared during
+   * recovery may instead have come with a physical copy of another node.
+   */
   isAnnounced: boolean;
-  /** In `missing`: the catch-up was asked for. */
+  /** In state `missing`, whether the replay from a donor has been requested. */
   asked: boolean;
-  /** Set when the replay in progress is to be given up. What to do if PREPARE got through before that is in it. */
+  /** The reason why the running replay is being cancelled. It determines what happens if PREPARE succeeds anyway. */
   doomed: Doom | undefined;
   notActiveAsOf: LogIndex | undefined;
-  /** Of its COMMIT entry; 0 while there is none. */
+  /** The index of the transaction's COMMIT entry, or 0 while it is undecided. */
   index: LogIndex;
   members: readonly Gid[] | undefined;
-  /** Of a group that is prepared here in parts, as on its origin: which of them are still to be committed. */
+  /** The members that remain to be committed, if this is a group whose members are prepared here individually. */
   parts: readonly Gid[] | undefined;
   error: ErrorReport | undefined;
 }
 
-/** What the participant must know of the parts beside it. */
+/** The participant's read-only view of the log state, the commit queue and the local coordinator. */
 export interface ParticipantView {
-  /** The log state's, at the log entries applied so far. */
+  /** Whether the epoch has ended, according to the log entries applied so far. */
   hasEnded(node: NodeId, epoch: Epoch): boolean;
-  /** Whether the coordinator beside this participant has it under way. */
+  /** Whether the local coordinator is managing this transaction. */
   isOwn(gid: Gid): boolean;
-  /** Whether the log entries applied so far have its COMMIT, not yet carried out here. */
+  /** Whether the transaction's COMMIT entry is in the commit queue: decided, but not yet committed in PostgreSQL. */
   isCommitted(gid: Gid): boolean;
   isParked(gid: Gid): boolean;
-  /** Whether its COMMIT or ROLLBACK is known to be in the log, carried out or not. */
+  /** Whether the log is known to have the transaction's COMMIT or ROLLBACK, whether or not PostgreSQL has run it. */
   isInLog(gid: Gid): boolean;
-  /** Whether this node's own transaction is past its decision, or gone: then its locks are about to be released. */
+  /** Whether a local transaction is decided, aborting or finished, so that its locks will soon be released. */
   isSettled(gid: Gid): boolean;
-  /** The group that this node's own transaction goes with; else itself. */
+  /** Returns the gid of a local transaction's group, or the given gid if it is not in a group. */
   unitOf(gid: Gid): Gid;
 }
 
@@ -174,13 +185,14 @@ export class Participant {
   readonly #transactions = new Map<Gid, Foreign>();
   readonly #view: ParticipantView;
   /**
-   * Who may go on when this node has committed an entry, by that entry: `waiting` and `missing` by what they depend on,
-   * `decided` by their own. A node that was away has far too many to look at all of them at each commit. What is not in
-   * that state any more is passed over.
+   * The transactions that wait for this node to commit a log index, keyed by that index. `#dependent` has the `waiting`
+   * and `missing` transactions by `dependsOn`, and `#decided` has the `decided` transactions by their own index. Heaps
+   * are used because a node in catch-up has too many transactions to scan at each commit. An item whose state has
+   * changed is skipped when it is popped.
    */
   readonly #dependent = new Heap<Foreign>();
   readonly #decided = new Heap<Foreign>();
-  /** Those with `notActiveAsOf`. */
+  /** The transactions that will be dropped when the log has been applied up to their `notActiveAsOf`. */
   readonly #leaving = new Set<Foreign>();
   #committed = 0 as LogIndex;
   #logApplied = 0 as LogIndex;
@@ -208,12 +220,12 @@ export class Participant {
     return this.#transactions.get(gid)?.state;
   }
 
-  /** Under which names a transaction or a group is still to be committed here. */
+  /** Returns the gids that this node still has to commit for a transaction or a group. */
   namesOf(gid: Gid): readonly Gid[] {
     return this.#transactions.get(gid)?.parts ?? [gid];
   }
 
-  /** Undecided transactions that are prepared here: their origin has to be asked when its link comes back. */
+  /** Returns the undecided transactions of `origin`, about which this node must ask when their link is restored. */
   undecided(origin: NodeId): Gid[] {
     const gids: Gid[] = [];
     for (const t of this.#transactions.values()) {
@@ -274,7 +286,7 @@ export class Participant {
         if (t.doomed === undefined) this.#onBlocked(t, event.holder, event.table);
         return;
       case 'caught-up':
-        // Given up meanwhile: PostgreSQL is looked at anew, and tells that it is prepared.
+        // Ignore a replay that was cancelled meanwhile. The next recovery finds its prepared transaction.
         if (t.state === 'missing' && t.index === event.index) this.#decide(t, event.index);
         return;
       case 'not-active':
@@ -291,14 +303,14 @@ export class Participant {
   #onAnnounced({ gid, database, dependsOn, members }: Extract<ParticipantEvent, { type: 'announced' }>): void {
     const known = this.#transactions.get(gid);
     if (known !== undefined) {
-      // The origin asks again after a broken link or a new admission; a vote may have been lost on the way.
+      // The origin repeats an announcement after a broken link or an admission. The first vote may have been lost.
       known.isAnnounced = true;
       return this.#voteAgain(known);
     }
     const parts = parseGid(gid);
     const isOver = parts === undefined || this.#view.hasEnded(parts.node, parts.epoch) || this.#view.isInLog(gid);
-    // Members go alone only when their group is dissolved: its announcement was overtaken, and they may have been voted
-    // for.
+    // Members are announced individually only after their group is dissolved. The group's announcement is then stale,
+    // and must not replace members for which this node may have voted.
     const isDissolved = members?.some((name) => this.#transactions.get(name)?.isAnnounced) === true;
     if (isOver || isDissolved || parts.node === this.#self || this.#view.isParked(gid)) {
       this.#emit({ type: 'release', gid });
@@ -317,8 +329,9 @@ export class Participant {
   }
 
   /**
-   * This node's data are a copy of the origin's, made while it had that prepared. It was not voted for under this name,
-   * and what is announced now was not decided when the copy was made.
+   * Rolls back a member of a newly announced group, if the member came prepared with a physical copy of the origin.
+   * This is safe, because this node has not voted on the member's gid, and the group was undecided when the copy was
+   * taken.
    */
   #dropCopy(gid: Gid): void {
     const t = this.#transactions.get(gid);
@@ -328,13 +341,14 @@ export class Participant {
   #onRecovered(prepared: ReadonlyMap<Gid, string>): void {
     for (const t of this.#transactions.values()) {
       const isPrepared = prepared.has(t.gid);
-      // Some of them may be committed. Those that are not are found below, and the log tells again what they belong to.
+      // A group whose members are prepared individually may be partly committed, so forget it. The next loop adds the
+      // remaining members, and the group's COMMIT entry is then delivered again.
       if (t.parts !== undefined) this.#transactions.delete(t.gid);
       else if (t.state === 'rolling-back') {
         if (isPrepared) this.#emit({ type: 'rollback-prepared', gid: t.gid, database: t.database });
         else this.#transactions.delete(t.gid);
       } else if (t.state !== 'decided' && !isPrepared) {
-        // A vote that did not survive is found out when the log commits it: I2 is checked there.
+        // If a transaction with a yes vote has vanished, the check of I2 detects that when the log commits it.
         this.#forget(t);
       } else if (t.state !== 'decided') {
         t.state = 'prepared';
@@ -346,7 +360,7 @@ export class Participant {
       if (this.#transactions.has(gid) || parseGid(gid) === undefined || this.#view.isOwn(gid)) continue;
       this.#add(gid, database, 0 as LogIndex, 'prepared');
     }
-    // Entries may have been skipped by a snapshot, so this is asked of all of them, not only of those just found.
+    // A snapshot may have hidden the end of an epoch, so check all transactions, not only those just added.
     for (const t of this.#transactions.values()) {
       if (t.state === 'prepared' && this.#view.hasEnded(t.name.node, t.name.epoch)) this.#drop(t);
     }
@@ -384,7 +398,7 @@ export class Participant {
     const doomed = t.doomed;
     t.doomed = undefined;
     if (t.index !== 0) {
-      // Decided without this node, meanwhile.
+      // The log committed the transaction during the replay, without this node's vote.
       if (error === undefined) this.#decide(t, t.index);
       else if (doomed?.type === 'left') this.#forget(t);
       else this.#miss(t);
@@ -395,7 +409,7 @@ export class Participant {
       t.state = 'prepared';
       return this.#emit({ type: 'vote', to: t.name.node, gid: t.gid });
     }
-    // A local deadlock says nothing about the transaction: whoever else was in it goes on, and the replay starts again.
+    // A local deadlock is no reason to vote no. The other transactions in the cycle can continue, so retry the replay.
     if (error.sqlstate === '40P01') return this.#emit({ type: 'apply', gid: t.gid, database: t.database });
     this.#fail(t, error);
   }
@@ -421,11 +435,13 @@ export class Participant {
   }
 
   /**
-   * Conflict rule (design, "Conflicts"): a transaction that is not prepared gives way; between two prepared ones the
-   * older wins, on every node alike. One that locks whole tables stands against younger ones before it is prepared as
-   * well: among steady writes something always waits for it, so it would never come to be. One that is decided, either
-   * way, is only waited for. What is missing here was decided while whoever holds its locks prepared without having
-   * seen it: that can't commit any more, and its origin is asked.
+   * Resolves the conflict when the replay of `t` waits for a lock (docs/architecture.md, "Conflicts"):
+   *
+   * - A holder that is not yet prepared is aborted, unless it has `precedence` and is older. Without this exception, a
+   *   transaction that locks whole tables would never finish among steady writes.
+   * - Between two prepared transactions the older wins, so every node chooses the same winner.
+   * - If the holder is already decided or being rolled back, the replay just waits.
+   * - If the log has already committed `t`, then `t` wins. The holder has not seen its changes, and cannot commit.
    */
   #onBlocked(t: Foreign, holder: Holder, table: string | undefined): void {
     if (t.state !== 'applying' && t.state !== 'missing') return;
@@ -457,8 +473,10 @@ export class Participant {
   }
 
   /**
-   * All later commits wait for this replay. So a client in between must not keep it waiting for a parked transaction,
-   * and where it was itself parked without this node, what was prepared here on its rows meanwhile has to go.
+   * Aborts the blockers of a replay that the log has already committed, because all later commits wait for it.
+   *
+   * - A backend in the middle of the wait chain might wait indefinitely for a client-prepared transaction.
+   * - An undecided local transaction can hold locks on the same rows if `t` was client-prepared without this node.
    */
   #clearWay(t: Foreign, holder: Extract<Holder, { type: 'transaction' }>, table: string | undefined): void {
     for (const pid of holder.between ?? []) this.#abortBackend(t, pid, table);
@@ -470,7 +488,7 @@ export class Participant {
     this.#emit({ type: 'overrule-backend', pid, database, error: reports.overruled(gid, name, table) });
   }
 
-  /** Whether its locks go without anyone having to give way. */
+  /** Whether the transaction's outcome is already fixed, so that it will release its locks without intervention. */
   #isSettled(gid: Gid, parts: GidParts): boolean {
     if (parts.node === this.#self) return this.#view.isSettled(gid);
     const t = this.#transactions.get(gid);
@@ -489,7 +507,7 @@ export class Participant {
     }
   }
 
-  /** Not forgotten, nor another one of the same name. */
+  /** Whether `t` is still tracked, and has not been replaced by another object with the same gid. */
   #isThere(t: Foreign): boolean {
     return this.#transactions.get(t.gid) === t;
   }
@@ -521,9 +539,9 @@ export class Participant {
   }
 
   /**
-   * A group of this node's own, of an earlier run; or of the node that this one's data are a copy of. The last member
-   * is committed when all others are, so while it is prepared the others are either prepared as well or committed
-   * (docs/internals/groups.md).
+   * Decides a group whose members are prepared here individually. Such a group comes from an earlier run of this proxy,
+   * or from the node whose data were copied here. The last member always commits last. While it is prepared, every
+   * other member is therefore either prepared or committed (docs/internals/groups.md).
    */
   #decideParts(gid: Gid, index: LogIndex, database: string, members: readonly Gid[]): void {
     const parts = members.filter((name) => this.#transactions.has(name));
@@ -561,7 +579,7 @@ export class Participant {
     this.#emit({ type: 'missing', gid, index, database, member: false, ...(members !== undefined && { members }) });
   }
 
-  /** What is not prepared is given up: nobody waits for it here any more. */
+  /** Abandons a transaction that is not prepared yet, because this node has left and its vote is no longer needed. */
   #leave(t: Foreign): void {
     if (t.state === 'missing') {
       if (t.asked) this.#emit({ type: 'cancel-apply', gid: t.gid });
@@ -578,7 +596,7 @@ export class Participant {
     if (t.doomed?.type !== 'over') t.doomed = { type };
   }
 
-  /** Final abort, by the origin's word or by the log. */
+  /** Discards a transaction that its origin or the log has ended, unless it is committed or client-prepared. */
   #drop(t: Foreign): void {
     t.notActiveAsOf = undefined;
     this.#leaving.delete(t);

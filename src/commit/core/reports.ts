@@ -4,7 +4,10 @@ import type { ErrorReport } from './types.ts';
 
 /** The errors that the commit protocol itself gives to clients. Style: PostgreSQL's "Error Message Style Guide". */
 
-/** Another node's older transaction changed the same data: as a concurrent update on one server. */
+/**
+ * The error for a transaction that lost a conflict with another node's transaction. It corresponds to a concurrent
+ * update on a single server. `tableOf` and `winnerOf` parse the DETAIL, so its text must not change.
+ */
 export function overruled(winner: Gid, parts: GidParts, table?: string): ErrorReport {
   return {
     sqlstate: '40001',
@@ -14,28 +17,28 @@ export function overruled(winner: Gid, parts: GidParts, table?: string): ErrorRe
   };
 }
 
-/** Each transaction of the cycle waits for the next. */
+/** The error for a deadlock in which each transaction of `cycle` waits for the next. */
 export function deadlock(cycle: readonly Gid[]): ErrorReport {
   const waits = cycle.map((gid, i) => `Transaction "${gid}" waits for "${cycle[(i + 1) % cycle.length]}".`);
   return { sqlstate: '40P01', message: 'deadlock detected', detail: waits.join('\n') };
 }
 
-/** The table that `overruled` names. */
+/** Extracts the table name from a `lostConflict` error. */
 export const tableOf = ({ detail = '' }: ErrorReport): string | undefined =>
   / won on table "(.+)"\.$/.exec(detail)?.[1];
 
-/** The node that `overruled` names. */
+/** Extracts the winning node from a `lostConflict` error. */
 export function winnerOf({ detail = '' }: ErrorReport): NodeId | undefined {
   const node = /^Transaction "[^"]+" of node (\d+) won/.exec(detail)?.[1];
   return node === undefined ? undefined : (Number(node) as NodeId);
 }
 
-/** The coordinator gave the transaction up and nothing more is known. */
+/** The error for a transaction that the coordinator aborted, when no more specific reason is known. */
 export function aborted(gid: Gid): ErrorReport {
   return { sqlstate: '40000', message: 'transaction was rolled back', detail: `Transaction "${gid}".` };
 }
 
-/** This node was excluded from the cluster before the transaction was decided: rolled back everywhere. */
+/** The error for a transaction that was rolled back because this node was excluded before the decision. */
 export function epochEnded(gid: Gid): ErrorReport {
   return {
     sqlstate: '40001',
@@ -45,7 +48,10 @@ export function epochEnded(gid: Gid): ErrorReport {
   };
 }
 
-/** PostgreSQL has judged it among those of this server, and another one takes such transactions by now. */
+/**
+ * The error for a SERIALIZABLE transaction whose node has lost the write lease. PostgreSQL has checked it only against
+ * transactions on the same server, not against those of the new lease holder.
+ */
 export function notHome(): ErrorReport {
   return {
     sqlstate: '40001',
@@ -54,7 +60,7 @@ export function notHome(): ErrorReport {
   };
 }
 
-/** PostgreSQL can't prepare it, and there is no other node that has. */
+/** The error for an unprepared transaction when there is no other member to keep a durable, prepared copy of it. */
 export function heldAlone(): ErrorReport {
   return {
     sqlstate: '0A000',
@@ -66,7 +72,7 @@ export function heldAlone(): ErrorReport {
   };
 }
 
-/** Not every member voted within commit.decision_timeout, and nothing had been proposed: rolled back. */
+/** The error for a transaction that was rolled back because it could not be proposed within commit.decision_timeout. */
 export function noMajority(gid: Gid): ErrorReport {
   return {
     sqlstate: '57P03',
@@ -76,7 +82,7 @@ export function noMajority(gid: Gid): ErrorReport {
   };
 }
 
-/** Nobody but this node has heard of it: rolled back. */
+/** The error for a transaction that was rolled back because it timed out before it was decoded and announced. */
 export function notDecoded(gid: Gid): ErrorReport {
   return {
     sqlstate: '57P03',
@@ -86,7 +92,7 @@ export function notDecoded(gid: Gid): ErrorReport {
   };
 }
 
-/** The transaction was proposed and its decision cannot be learned now: it may yet commit, or not. */
+/** The error for a proposed transaction whose decision this node cannot learn. The transaction may still commit. */
 export function unknown(gid: Gid): ErrorReport {
   return {
     sqlstate: '08007',
@@ -96,7 +102,7 @@ export function unknown(gid: Gid): ErrorReport {
   };
 }
 
-/** The log commits it, and this node's PostgreSQL, which is not there, has yet to. */
+/** The error for a transaction that the log has committed, but that this node's PostgreSQL cannot commit at present. */
 export function notHere(gid: Gid): ErrorReport {
   return {
     sqlstate: '08007',
@@ -106,7 +112,7 @@ export function notHere(gid: Gid): ErrorReport {
   };
 }
 
-/** This node's data may be out of date, and the configuration says that it must not be shown then. */
+/** The error for a read on a node whose data may be stale, if reads.outside_cluster forbids such reads. */
 export function notReadable(reason: string, node: NodeId): ErrorReport {
   return {
     sqlstate: '57P03',
@@ -118,7 +124,7 @@ export function notReadable(reason: string, node: NodeId): ErrorReport {
 
 export const NO_LEADER = 'no quorum: this node cannot reach a leader of the decision log';
 
-/** This node takes no writes now. */
+/** The error for a write on a node that does not currently accept writes. */
 export function notWritable(reason: string, node: NodeId): ErrorReport {
   return {
     sqlstate: '57P03',
@@ -130,7 +136,7 @@ export function notWritable(reason: string, node: NodeId): ErrorReport {
   };
 }
 
-// ---- a client's own two-phase commit
+// ---- client-prepared transactions
 
 export function nameInUse(name: string): ErrorReport {
   return { sqlstate: '42710', message: `transaction identifier "${name}" is already in use` };
@@ -140,7 +146,7 @@ export function notPrepared(name: string): ErrorReport {
   return { sqlstate: '42704', message: `prepared transaction with identifier "${name}" does not exist` };
 }
 
-/** A parked transaction gives way to nobody, whatever their priorities. */
+/** The error for a conflict with a client-prepared transaction, which wins regardless of priority. */
 export function lostToParked(winner: Gid, table?: string): ErrorReport {
   return {
     sqlstate: '40001',
@@ -150,7 +156,7 @@ export function lostToParked(winner: Gid, table?: string): ErrorReport {
   };
 }
 
-/** No member has the changes and locks of a parked transaction. */
+/** The error for a commit while no member has the changes and locks of a client-prepared transaction. */
 export function holdersAway(name: string, holders: readonly NodeId[]): ErrorReport {
   const message = `could not commit: no member of the cluster has prepared transaction "${name}"`;
   if (holders.length === 0) {
@@ -165,7 +171,7 @@ export function holdersAway(name: string, holders: readonly NodeId[]): ErrorRepo
   };
 }
 
-/** COMMIT PREPARED or ROLLBACK PREPARED was proposed, and not seen to be carried out in time. */
+/** The error for a COMMIT PREPARED or ROLLBACK PREPARED that was proposed, but not applied on this node in time. */
 export function endUnknown(name: string, gid: Gid): ErrorReport {
   return {
     sqlstate: '08007',

@@ -3,15 +3,15 @@ import { namesIn } from './commit-queue.ts';
 import type { Parked } from './parked.ts';
 import type { LogEntry } from './types.ts';
 
-/** What a node has on disk when the majority of its cluster is lost. */
+/** The state on a surviving node's disk after its cluster has lost the majority. */
 export interface Survivor {
   /** The decision log after its snapshot, including entries that may not be decided. */
   readonly entries: readonly LogEntry[];
-  /** The client-prepared transactions of that snapshot. */
+  /** The client-prepared transactions in the log's snapshot. */
   readonly parked: readonly Pick<Parked, 'gid' | 'name'>[];
   /** The last entry that the node knew to be decided. */
   readonly decided: LogIndex;
-  /** Whether its PostgreSQL has committed the whole entry. */
+  /** Whether the node's PostgreSQL has committed all transactions of this entry. */
   readonly hasCommitted: (index: LogIndex) => boolean;
   readonly prepared: readonly Gid[];
 }
@@ -20,17 +20,17 @@ export interface Resolution {
   readonly gid: Gid;
   /** `lost`: the log commits the transaction, but its changes are not on this node. */
   readonly action: 'commit' | 'roll back' | 'lost';
-  /** True if the lost nodes may have decided otherwise, and have told a client so. */
+  /** Whether the lost nodes may have decided differently, and reported that outcome to a client. */
   readonly isInDoubt: boolean;
-  /** Of the entry that commits it. */
+  /** The index of the transaction's COMMIT entry. */
   readonly index?: LogIndex;
-  /** The name that a client has given it in PREPARE TRANSACTION. */
+  /** The client's identifier for a client-prepared transaction. */
   readonly name?: string | undefined;
 }
 
 /**
- * Decides every unfinished transaction of a survivor, in log order. A commit needs the vote of every member, so
- * whatever was acknowledged while this node was a member is committed here, or is in the result.
+ * Decides every unfinished transaction of a surviving node, in log order. A commit needs the vote of every member. Each
+ * commit that was acknowledged while this node was a member is therefore either committed here or in the result.
  */
 export function planSalvage({ entries, parked, decided, hasCommitted, prepared }: Survivor): Resolution[] {
   const open = new Set(prepared);
@@ -43,7 +43,7 @@ export function planSalvage({ entries, parked, decided, hasCommitted, prepared }
       plan.push({ gid: command.gid, action: 'roll back', isInDoubt });
     if (command?.type !== 'commit') continue;
     const here = namesIn(command).filter((gid) => open.delete(gid));
-    // A late announcement can leave a second copy of what is committed.
+    // A late announcement can leave a prepared duplicate of a transaction that is already committed.
     if (hasCommitted(index)) plan.push(...here.map((gid) => ({ gid, action: 'roll back' as const, isInDoubt: false })));
     else if (here.length === 0) plan.push({ gid: command.gid, action: 'lost', isInDoubt, index });
     else plan.push(...here.map((gid) => ({ gid, action: 'commit' as const, isInDoubt, index })));

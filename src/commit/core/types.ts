@@ -1,16 +1,15 @@
 import type { Epoch, Gid, LogIndex, NodeId } from '../../runtime/ids.ts';
 
 /**
- * Vocabulary of the commit protocol (docs/architecture.md, "The life of a write").
+ * Vocabulary of the commit protocol (docs/architecture.md, "The commit protocol").
  *
- * - A *member* is a node whose vote every commit needs, under the epoch at which the log admitted it.
- * - The *log state* is what the log's entries say so far: who is a member, which transactions committed.
- * - A transaction is *dead* when its origin's epoch has ended in the log and no COMMIT or PARK entry stands before that
- *   end.
+ * - A *member* is a node whose vote every commit needs. Its *epoch* is the index of the entry that admitted it.
+ * - The *log state* is the result of the entries applied so far, such as the members and the committed transactions.
+ * - A transaction is *dead* if its origin's epoch ended in the log before the transaction got a COMMIT or PARK entry.
  */
 export type Members = ReadonlyMap<NodeId, Epoch>;
 
-/** What travels of an error inside votes and outcomes; see runtime/errors.ts for the fields. */
+/** The serializable form of an error, as sent in votes and outcomes. runtime/errors.ts describes the fields. */
 export interface ErrorReport {
   readonly sqlstate: string;
   readonly message: string;
@@ -19,39 +18,45 @@ export interface ErrorReport {
   readonly fields?: Record<string, string> | undefined;
 }
 
-/** What a client's own PREPARE TRANSACTION calls a transaction, and the role that ran it. */
+/** The identifier that a client gave in PREPARE TRANSACTION, and the role that ran the statement. */
 export interface ClientName {
   readonly name: string;
   readonly owner: string;
 }
 
-/** What a coordinator's proposal tells the leader. Not logged. */
+/** The fields of a proposal that only the leader needs for validation. They are not written to the log. */
 interface Proposed {
-  /** It is SERIALIZABLE, or has such members: in which term its node took it (home.ts). */
+  /** The lease term in which the transaction ran, if it is SERIALIZABLE or is a group with SERIALIZABLE members. */
   readonly serializable?: LogIndex | undefined;
-  /** Counts the proposals of one run of a node, so that copies on their way to a leader can be told apart. */
+  /** The proposal's sequence number within one run of a proxy, which distinguishes repeated proposals. */
   readonly attempt?: number | undefined;
-  /** How far the origin has committed; said only by one that has lacked a parked transaction (parked.ts). */
+  /**
+   * The index up to which the origin has committed. Sent only by an origin that lacked a client-prepared transaction
+   * when the log committed it (client-prepared.ts).
+   */
   readonly committed?: LogIndex | undefined;
 }
 
-/** An entry of the decision log, as written by its leader. Times are wall-clock milliseconds and decide nothing. */
+/** The command in an entry of the decision log. Times are wall-clock milliseconds, and no decision depends on them. */
 export type LogCommand =
   | (Proposed & {
       readonly type: 'commit';
       readonly gid: Gid;
-      /** Of a group: the transactions that it stands for, by the names that their clients know. */
+      /** The gids of the member transactions, if this is a group. Clients know only these gids, not the group's. */
       readonly members?: readonly Gid[] | undefined;
       readonly database: string;
       readonly time: number;
-      /** What the transaction can have seen: replay on any node has to wait until this index is committed there. */
+      /** The last commit that the transaction can have seen. A node must commit this index before the replay. */
       readonly dependsOn: LogIndex;
       /** Set when the origin's client waits until every member has committed (`remote_apply`). */
       readonly notify: boolean;
-      /** Of a parked transaction: the node whose client said COMMIT PREPARED. */
+      /** The node on which a client ran COMMIT PREPARED. Set only for a client-prepared transaction. */
       readonly finishedBy?: NodeId | undefined;
     })
-  /** Every member has prepared it, and keeps it so until a COMMIT or ROLLBACK entry, whichever epochs end. */
+  /**
+   * Records a client-prepared transaction. Every member has prepared it, and keeps it prepared until a COMMIT or
+   * ROLLBACK entry, even if epochs end.
+   */
   | (Proposed &
       ClientName & {
         readonly type: 'park';
@@ -60,15 +65,15 @@ export type LogCommand =
         readonly time: number;
         readonly isSerializable: boolean;
       })
-  /** Ends a parked transaction. No other kind needs an entry to be rolled back. */
+  /** Rolls back a client-prepared transaction. Other transactions are rolled back without a log entry. */
   | { readonly type: 'rollback'; readonly gid: Gid; readonly finishedBy: NodeId }
-  /** Begins an epoch of `node`: its number is this entry's index. Ends the node's former epoch, if that is open. */
+  /** Begins a new epoch of `node`, numbered with this entry's index. Ends the node's previous epoch if still open. */
   | {
       readonly type: 'admit';
       readonly node: NodeId;
-      /** The node's newest epoch when it asked: a request that was overtaken by another one changes nothing. */
+      /** The node's latest epoch when it requested admission. The leader uses it to reject a stale request. */
       readonly previous: Epoch;
-      /** Parked transactions that the node held, and that its data have no longer. */
+      /** The client-prepared transactions that the node had prepared, but that its PostgreSQL no longer has. */
       readonly lost?: readonly Gid[] | undefined;
       readonly time: number;
     }
@@ -79,31 +84,34 @@ export type LogCommand =
       readonly epoch: Epoch;
       readonly reason: string;
       readonly time: number;
-      /** It answered, and its votes did not come. */
+      /** Whether the node was reachable, and was excluded because its votes timed out. */
       readonly slow?: boolean;
     }
   /**
-   * The voice of `node` in the decision log's elections counts from now on, under this memory; see
-   * consensus/core/standing.ts.
+   * Grants `node` its voting right in Raft. `memory` is the log name: the random name of the voter state to which the
+   * right applies (consensus/core/standing.ts).
    */
   | { readonly type: 'voter'; readonly node: NodeId; readonly memory: string; readonly time: number }
-  /** A session of `node` asks for an advisory lock (advisory-locks.ts). What comes of it follows from the log. */
+  /** A session of `node` requests an advisory lock. Every node derives the result from the log (advisory-locks.ts). */
   | {
       readonly type: 'lock';
       readonly node: NodeId;
       readonly epoch: Epoch;
-      /** Number of the session in this run of the node. */
+      /** The session's number, unique within this run of the node's proxy. */
       readonly session: number;
-      /** Rises with each request of the session. */
+      /** The request's number, which increases within a session. */
       readonly request: number;
-      /** Database and key: `postgres:5`, or `postgres:1,2` for a key of two. */
+      /** The database and the key: `postgres:5`, or `postgres:1,2` for a key of two integers. */
       readonly lock: string;
       readonly shared: boolean;
-      /** False: denied at once where it would have to wait. */
+      /** Whether to wait for the lock. If false, a request that cannot be granted at once is denied. */
       readonly wait: boolean;
       readonly attempt?: number | undefined;
     }
-  /** It waits no more, and lets go of these; undefined: it has ended. */
+  /**
+   * Withdraws a session's waiting request, and releases `locks`. If `locks` is undefined, the session has ended and all
+   * its locks are released.
+   */
   | {
       readonly type: 'unlock';
       readonly node: NodeId;
@@ -114,8 +122,8 @@ export type LogCommand =
       readonly attempt?: number | undefined;
     }
   /**
-   * Who waits in the PostgreSQL of `node` for the transaction of a session that itself waits for an advisory lock, by
-   * that request: for the search for deadlocks. Replaces what was said of the request before.
+   * Reports lock waits inside PostgreSQL, for deadlock detection. `session` is waiting on the advisory lock request
+   * `request`, while its transaction blocks other sessions. Replaces any earlier report for the same request.
    */
   | {
       readonly type: 'lock-waits';
@@ -123,48 +131,53 @@ export type LogCommand =
       readonly epoch: Epoch;
       readonly session: number;
       readonly request: number;
-      /** Sessions of the same node. */
+      /** The blocked sessions, all on the same node. */
       readonly blocks: readonly number[];
     }
-  /** From here on `node` holds the write lease, and so takes the SERIALIZABLE transactions that write. */
+  /** Makes `node` the lease holder, which also runs all SERIALIZABLE transactions that write. */
   | { readonly type: 'serializable-home'; readonly node: NodeId; readonly epoch: Epoch }
   /**
-   * Every voter and every node with data can read what this version of the protocol brought: from here on the log may
-   * hold it (protocol-version.ts).
+   * Raises the cluster's protocol version, once every voter and every data node supports it. Later entries may use the
+   * features of that version (protocol-version.ts).
    */
   | { readonly type: 'upgrade'; readonly version: number }
-  /** By the leader, so long after the end of an epoch that no session of it can believe any more to hold a lock. */
+  /**
+   * Releases the advisory locks of an ended epoch. The leader delays this entry until no session of that epoch can
+   * still assume that it holds a lock.
+   */
   | { readonly type: 'free-locks'; readonly node: NodeId; readonly epoch: Epoch };
 
 /**
- * Why a leader that knows the whole log did not append a command. Unless noted, final for that term and every later
- * one: no log will ever contain the proposal that was refused.
+ * The reason why the leader did not append a command. The leader knows the whole log, so a rejection is final unless
+ * noted: the rejected proposal will not enter the log in this term or any later term.
  */
 export type Rejection =
-  /** The origin's epoch has ended: the transaction is dead. */
+  /** The origin's epoch has ended, so the transaction can never commit. */
   | { readonly type: 'epoch-ended' }
-  /** Members whose vote under their current epoch the proposal lacks. */
+  /** The proposal lacks a vote that these members gave in their current epochs. */
   | { readonly type: 'votes-missing'; readonly nodes: readonly NodeId[] }
-  /** It is SERIALIZABLE, and another node takes those, or has taken them meanwhile. */
+  /** The transaction is SERIALIZABLE, and its origin is not the lease holder or has lost the lease since it began. */
   | { readonly type: 'not-home' }
-  /** The origin has to commit this entry first: a parked transaction that it did not hold. */
+  /** The origin must first commit entry `index`, a client-prepared transaction that it had not prepared. */
   | { readonly type: 'origin-lacks'; readonly index: LogIndex }
-  /** Only these nodes hold the parked transaction of that name, and none is a member. */
+  /** The client-prepared transaction `name` exists only on `nodes`, and none of them is a member. */
   | { readonly type: 'holders-away'; readonly name: string; readonly nodes: readonly NodeId[] }
-  /** Another transaction is parked under that name. */
+  /** Another client-prepared transaction has this identifier. */
   | { readonly type: 'name-in-use'; readonly name: string }
   /** The log has this COMMIT or PARK already. */
   | { readonly type: 'already-committed' }
-  /** The proposer has not read enough of the log for the leader to tell whether its COMMIT is in it. Not final. */
+  /**
+   * The proposer has read too little of the log for the leader to rule out a duplicate. This rejection is not final.
+   */
   | { readonly type: 'behind' }
-  /** An EXCLUDE of an epoch that is not open, or something that would change nothing. */
+  /** The command would have no effect, such as an EXCLUDE of an epoch that has already ended. */
   | { readonly type: 'no-change' }
-  /** Some node can't read such a command yet: an UPGRADE must come first. */
+  /** The command needs a higher protocol version than the cluster has, so an UPGRADE entry must come first. */
   | { readonly type: 'too-early' }
   /** An EXCLUDE that would leave fewer members than `minimumMembers`. */
   | { readonly type: 'too-few-members' };
 
-/** One entry of the log; without a command it is the no-op of a leader's term. */
+/** One entry of the log. An entry without a command is the no-op with which a leader begins its term. */
 export interface LogEntry {
   readonly index: LogIndex;
   readonly command: LogCommand | undefined;
