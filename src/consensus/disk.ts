@@ -1,6 +1,6 @@
 /**
- * The few file operations that durable storage rests on, behind an interface so that tests can put a disk there that
- * forgets what wasn't synced.
+ * The file operations that durable storage needs. They are behind an interface, so that tests can substitute a disk
+ * that loses unsynced writes.
  */
 import { closeSync, fdatasync, fdatasyncSync, ftruncate, open, writeSync } from 'node:fs';
 import { mkdir, open as openHandle, readdir, readFile, rename, unlink } from 'node:fs/promises';
@@ -13,29 +13,26 @@ const ftruncateAsync = promisify(ftruncate);
 const openAsync = promisify(open);
 
 export interface DiskFile {
-  /** Into the page cache, which takes microseconds; a round trip through the thread pool costs more. */
+  /** Writes synchronously. A write to the page cache takes microseconds, less than a trip through the thread pool. */
   write(data: Uint8Array, position: number): void;
   truncate(size: number): Promise<void>;
-  /** What was written so far is durable. A failure must be taken as fatal: the kernel may have dropped the pages. */
+  /** Flushes all earlier writes to disk. Treat a failure as fatal, because the kernel may have dropped the pages. */
   sync(): Promise<void>;
-  /**
-   * The same for a few kilobytes that others wait for: without the detour through another thread where the disk is
-   * quick.
-   */
+  /** Like `sync`, but for small writes where latency matters. On a fast disk it bypasses the thread pool. */
   syncSoon(): Promise<void>;
   close(): Promise<void>;
 }
 
-/** Paths of files are `directory/name`. */
+/** A file system. The paths of files have the form `directory/name`. */
 export interface Disk {
   makeDirectory(path: string): Promise<void>;
   list(directory: string): Promise<string[]>;
   read(path: string): Promise<Uint8Array>;
-  /** For reading and writing. With `create` the file is emptied if it exists. */
+  /** Opens a file for reading and writing. With `create`, the file is created, or truncated if it exists. */
   open(path: string, create: boolean): Promise<DiskFile>;
   rename(from: string, to: string): Promise<void>;
   remove(path: string): Promise<void>;
-  /** Makes names durable: files created, renamed and removed in this directory. */
+  /** Flushes the directory, so that the creation, renaming and removal of its files are durable. */
   syncDirectory(path: string): Promise<void>;
 }
 
@@ -61,7 +58,7 @@ class NodeFile implements DiskFile {
     return fdatasyncAsync(this.#fd);
   }
 
-  // Asynchronous, so that a failure rejects like any other.
+  // The method is async so that an error from the synchronous call becomes a rejection.
   async syncSoon(): Promise<void> {
     if (!this.#pace.inPlace()) return this.sync();
     const begun = performance.now();

@@ -1,11 +1,11 @@
 /**
- * The bytes of the log. A record is, little-endian and padded with zeros to 8 bytes:
+ * The on-disk format of the log. A record is little-endian, and padded with zeros to a multiple of 8 bytes:
  *
  *     u32 length of body · u32 crc32 of length and body · body: u8 kind · 3 zeros · u32 batch · fields
  *
- * `batch` is the offset in the file at which the batch began that the record was written with. A batch is written only
- * when the one before is durable, so a sound record whose batch begins after a broken one proves that the broken one
- * was durable once: the file is damaged. Without such a proof the broken record was never acknowledged, and is dropped.
+ * `batch` is the file offset at which the record's batch begins. A batch is written only after the previous batch is
+ * durable. If a valid record's batch begins after an invalid record, the invalid record was therefore once durable, and
+ * the file is damaged. Otherwise the invalid record is a torn write that was never acknowledged, and is dropped.
  */
 import { crc32 } from 'node:zlib';
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
@@ -13,7 +13,7 @@ import type { Entry } from './core/entries.ts';
 import type { HardState } from './core/types.ts';
 
 export type LogRecord =
-  /** The first of every segment. `previousIndex` is the log's end when the segment was begun. */
+  /** The first record of every segment. `previousIndex` is the log's last index when the segment was created. */
   | {
       readonly kind: 'header';
       readonly segment: number;
@@ -23,14 +23,14 @@ export type LogRecord =
   | { readonly kind: 'hardState'; readonly hardState: HardState }
   | { readonly kind: 'truncate'; readonly from: LogIndex }
   | { readonly kind: 'entry'; readonly entry: Entry }
-  /** The last of a segment that another follows. */
+  /** The last record of a full segment. The log continues in the next segment. */
   | { readonly kind: 'seal' };
 
 const VERSION = 1;
 const FRAME = 8;
 const BODY_HEAD = 8;
 const KINDS = ['header', 'hardState', 'truncate', 'entry', 'seal'] as const;
-/** A kind's byte is its place in KINDS plus one, so that zeros are no record. */
+/** A kind is stored as its index in KINDS plus one, so that zero-filled space is never a valid record. */
 const kindOf = (byte: number): LogRecord['kind'] | undefined => (byte === 0 ? undefined : KINDS.at(byte - 1));
 const FIELD_BYTES = { header: 4 + 4 + 8 + 12, hardState: 12, truncate: 8, entry: 16, seal: 0 } as const;
 
@@ -43,7 +43,7 @@ export function recordBytes(record: LogRecord): number {
 
 export const SEAL_BYTES = recordBytes({ kind: 'seal' });
 
-/** One batch, to be written at `offset` of a segment. */
+/** Encodes a batch of records that will be written at `offset` of a segment. */
 export function encodeBatch(records: readonly LogRecord[], offset: number): Buffer {
   const size = records.reduce((sum, record) => sum + recordBytes(record), 0);
   const bytes = Buffer.alloc(size);
@@ -92,7 +92,10 @@ export interface Decoded {
   readonly next: number;
 }
 
-/** Null if there is no sound record at `start`. Payloads are copied, so that they don't keep the whole file alive. */
+/**
+ * Decodes the record at `start`, or returns null if it is invalid. The payload is copied, so that it does not keep the
+ * buffer of the whole file in memory.
+ */
 export function decodeRecord(bytes: Buffer, start: number): Decoded | null {
   const length = frameLength(bytes, start);
   if (length === null || bytes.readUInt32LE(start + 4) !== checksum(bytes, start, length)) return null;
@@ -102,7 +105,10 @@ export function decodeRecord(bytes: Buffer, start: number): Decoded | null {
   return record && { record, batch: bytes.readUInt32LE(start + FRAME + 4), next: start + aligned(FRAME + length) };
 }
 
-/** A sound record after `broken` that proves that what is at `broken` was durable once: its offset, or null. */
+/**
+ * Returns the offset of a valid record from a later batch than the invalid record at `broken`, or null. Such a record
+ * proves that the invalid record was once durable, and is not a torn write.
+ */
 export function findProofOfDamage(bytes: Buffer, broken: number): number | null {
   for (let at = broken + 8; at + FRAME + BODY_HEAD <= bytes.length; at += 8) {
     if (frameLength(bytes, at) === null) continue;
@@ -112,7 +118,7 @@ export function findProofOfDamage(bytes: Buffer, broken: number): number | null 
   return null;
 }
 
-/** The length of the body, if what is at `start` could be a record at all: cheap, before any checksum. */
+/** Returns the body length of the record at `start`, or null if its frame is implausible. Skips the costly checksum. */
 function frameLength(bytes: Buffer, start: number): number | null {
   if (start + FRAME + BODY_HEAD > bytes.length) return null;
   const length = bytes.readUInt32LE(start);
@@ -158,7 +164,7 @@ function readHardState(bytes: Buffer, at: number): HardState {
   return { term: readInteger(bytes, at), votedFor: votedFor === 0 ? null : (votedFor as NodeId) };
 }
 
-/** 64 bits, of which JavaScript's integers use 53. */
+/** Writes a safe integer (53 bits) as a 64-bit field. */
 function writeInteger(bytes: Buffer, at: number, value: number): void {
   bytes.writeUInt32LE(value % 2 ** 32, at);
   bytes.writeUInt32LE(Math.floor(value / 2 ** 32), at + 4);

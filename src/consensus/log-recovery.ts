@@ -1,4 +1,4 @@
-/** Reads the log back: which bytes count, what they say, and whether anything that was durable is damaged. */
+/** Reads the log from disk at startup, and distinguishes a torn last write from damage to durable records. */
 import { join } from 'node:path';
 import type { LogIndex } from '../runtime/ids.ts';
 import type { Entry, Snapshot } from './core/entries.ts';
@@ -7,8 +7,8 @@ import type { Disk } from './disk.ts';
 import { decodeRecord, findProofOfDamage, type Decoded, type LogRecord } from './log-records.ts';
 
 /**
- * Bytes that were durable are not what they were. The node must not vote or acknowledge with what is left: it may have
- * promised more. It has to be cloned anew, or the disk restored.
+ * Data that were durable have been damaged. The node must not vote or acknowledge with the remaining log, because it
+ * may have acknowledged more. The node must be cloned again, or its disk restored.
  */
 export class LogCorruption extends Error {
   readonly file: string;
@@ -28,18 +28,21 @@ export const segmentName = (segment: number): string => `log-${String(segment).p
 
 export interface RecoveredSegment {
   readonly segment: number;
-  /** The highest index that any of its entries had: when a snapshot covers it, the file may go. */
+  /** The highest index ever written to this segment. The file can be removed once a snapshot covers that index. */
   readonly maxIndex: LogIndex;
 }
 
 export interface Recovered {
   readonly hardState: HardState;
   readonly entries: Entry[];
-  /** In order, without gaps; empty for a new log. */
+  /** The segments, in order and without gaps. Empty for a new log. */
   readonly segments: RecoveredSegment[];
   /** Segments that were being removed when the process ended. */
   readonly leftovers: string[];
-  /** Where the last segment's sound records end, whether anything follows that must be wiped, and if it is sealed. */
+  /**
+   * The offset at which the last segment's valid records end. `tornTail` is true if a partial write follows and must be
+   * removed. `sealed` is true if the segment ends with a seal record.
+   */
   readonly end: number;
   readonly tornTail: boolean;
   readonly sealed: boolean;
@@ -79,7 +82,7 @@ interface Tail {
   readonly sealed: boolean;
 }
 
-/** Feeds every sound record of one segment to `replay`. Only the last segment may end without a seal. */
+/** Passes every valid record of one segment to `replay`. Only the last segment may end without a seal record. */
 function scan(path: string, bytes: Buffer, last: boolean, replay: Replay): Tail {
   let at = 0;
   let sealed = false;
@@ -106,12 +109,15 @@ function read(path: string, bytes: Buffer, at: number): Decoded | null {
   }
 }
 
-/** Compares the bytes with themselves, shifted by one: native, where a loop over a whole segment takes 0.1 s. */
+/**
+ * Whether all bytes are zero. Comparing the buffer with itself, shifted by one byte, runs in native code. A JavaScript
+ * loop over a whole segment would take 0.1 s.
+ */
 function isZero(bytes: Buffer): boolean {
   return bytes.length === 0 || (bytes[0] === 0 && bytes.subarray(1).equals(bytes.subarray(0, -1)));
 }
 
-/** Carries out the records in order. Entries that the snapshot covers are passed over. */
+/** Rebuilds the log and the hard state by applying records in order. Skips entries that the snapshot covers. */
 class Replay {
   readonly entries: Entry[] = [];
   readonly #snapshotIndex: LogIndex;

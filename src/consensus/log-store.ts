@@ -1,17 +1,17 @@
 /**
- * The durable half of a voter: term, vote, log entries and snapshot in one directory.
+ * A voter's durable storage: its term, vote, log entries and snapshot, in one directory.
  *
- *     log-0000000001 …   segments of records (log-records.ts), of which the last is written to
+ *     log-0000000001 …   segments of records (log-records.ts); new records go to the last segment
  *     snapshot-<index>   the newest snapshot (snapshot-file.ts)
- *     spare.tmp          the next segment, already filled with zeros, so that a sync need not write the file's size
+ *     spare.tmp          the next segment, filled with zeros so that a sync need not update the file size
  *
- * Requests made while a sync runs are written together and share the next one. The log isn't kept in memory here: the
- * core has it. One process may use a directory at a time; the caller sees to that.
+ * Requests that arrive during a sync are written together, and share the next sync. The store keeps no entries in
+ * memory, because the core has them. The caller must ensure that only one process uses the directory.
  *
- * A failed write or sync is final. The kernel may have dropped the pages and reported that once, so a second sync that
- * succeeds would prove nothing: every later request fails with the same error, and the process must be restarted.
+ * A failed write or sync is fatal. The kernel may drop the dirty pages and report the error only once, so a successful
+ * retry would prove nothing. Every later request fails with the same error, and the process must be restarted.
  *
- * Not detected: damage within the last batch of the last segment. It looks like a write that a crash cut short.
+ * Damage within the last batch of the last segment is not detected, because it looks like a write torn by a crash.
  */
 import { join } from 'node:path';
 import type { LogIndex } from '../runtime/ids.ts';
@@ -24,20 +24,20 @@ import { readSnapshot, writeSnapshot } from './snapshot-file.ts';
 
 export type AppendRequest = Omit<PersistBatch, 'seq'>;
 
-/** What the driver needs of storage. Requests are carried out in the order they are made. */
+/** The storage interface that RaftNode uses. Requests are executed in the order of the calls. */
 export interface Storage {
   /** Resolves when all of the request is durable. */
   append(request: AppendRequest): Promise<void>;
-  /** The entries up to the snapshot's may be forgotten; those after it stay. */
+  /** Stores a snapshot, after which the entries up to its index may be removed. Later entries are kept. */
   compact(snapshot: Snapshot): Promise<void>;
   close(): Promise<void>;
 }
 
 export interface LogStoreOptions {
   readonly disk?: Disk;
-  /** Size of a segment file; a larger batch makes a larger file. */
+  /** The size of a segment file. A batch that exceeds this size extends the file. */
   readonly segmentBytes?: number;
-  /** Bytes written before one sync; a larger request goes alone. Bounds the batch's buffer. */
+  /** The maximum bytes to write before one sync, which limits the write buffer. A larger request is written alone. */
   readonly maxBatchBytes?: number;
 }
 
@@ -47,7 +47,7 @@ interface Job {
   readonly reject: (error: Error) => void;
 }
 
-/** Bytes that a quick disk makes durable in a fraction of a millisecond. */
+/** The largest write that uses `syncSoon`. A fast disk flushes this many bytes in a fraction of a millisecond. */
 const SMALL = 64 * 1024;
 const SPARE = 'spare.tmp';
 const ZEROS = new Uint8Array(1 << 20);
@@ -57,7 +57,7 @@ export class LogStore implements Storage {
   readonly #disk: Disk;
   readonly #segmentBytes: number;
   readonly #maxBatchBytes: number;
-  /** Oldest first; the last is the one written to. Their numbers have no gaps. */
+  /** The segments, oldest first and numbered consecutively. New records go to the last segment. */
   #segments: RecoveredSegment[] = [];
   #file: DiskFile | null = null;
   #offset = 0;
@@ -70,8 +70,8 @@ export class LogStore implements Storage {
   #failure: Error | null = null;
 
   /**
-   * Creates the directory if need be; `isNew` if there was no log in it. Throws LogCorruption if what is in it can't be
-   * trusted.
+   * Opens and recovers the log, creating the directory if necessary. `isNew` is true if the directory had no log.
+   * Throws LogCorruption if the log is damaged.
    */
   static async open(
     directory: string,
@@ -108,7 +108,7 @@ export class LogStore implements Storage {
     return this.#enqueue({ compact: snapshot });
   }
 
-  /** Finishes what was asked for, then lets go of the files. */
+  /** Completes the pending requests, and then closes the files. */
   async close(): Promise<void> {
     await this.#running;
     this.#failure ??= new Error('the log store is closed');
@@ -121,7 +121,7 @@ export class LogStore implements Storage {
     if (this.#failure !== null) return Promise.reject(this.#failure);
     return new Promise((resolve, reject) => {
       this.#queue.push({ work, resolve, reject });
-      // Begun in a microtask: requests made in the same turn share one sync.
+      // Start in a microtask, so that consecutive synchronous requests share one sync.
       this.#running ??= Promise.resolve().then(() => this.#run());
     });
   }
@@ -143,7 +143,7 @@ export class LogStore implements Storage {
     this.#running = null;
   }
 
-  /** As many plain appends as fit into one batch; anything else alone. */
+  /** Dequeues as many plain appends as fit into one batch. A request with a snapshot is dequeued alone. */
   #takeJobs(): Job[] {
     let bytes = 0;
     let count = 0;
@@ -162,8 +162,9 @@ export class LogStore implements Storage {
   }
 
   /**
-   * Durable truncation first: otherwise a crash between could leave entries after the snapshot that conflict with it.
-   * The other way round nothing is lost, as what the truncation forgets conflicts with what is committed.
+   * Replaces the log with the leader's snapshot. The truncation is flushed before the snapshot is written, because a
+   * crash could otherwise leave conflicting entries after the snapshot. A crash after the truncation loses nothing,
+   * since the removed entries conflict with the committed log.
    */
   async #install(request: AppendRequest, snapshot: Snapshot): Promise<void> {
     const from = (snapshot.index + 1) as LogIndex;
@@ -197,7 +198,7 @@ export class LogStore implements Storage {
     if (this.#offset > this.#segmentBytes / 2) this.#prepareSpare();
   }
 
-  /** Keeps in step with what the records say. */
+  /** Updates the hard state and the indexes in memory for a record that was just written. */
   #note(record: LogRecord): void {
     if (record.kind === 'hardState') this.#hardState = record.hardState;
     if (record.kind === 'truncate') this.#lastIndex = Math.min(this.#lastIndex, record.from - 1) as LogIndex;
@@ -216,10 +217,9 @@ export class LogStore implements Storage {
     const file = await this.#disk.open(join(this.#directory, segmentName(last.segment)), false);
     this.#file = file;
     this.#offset = recovered.end;
-    // Wiped, so that what is written next can't run into a record that was never acknowledged.
+    // Remove a torn write, so that its unacknowledged records cannot reappear after the records written next.
     if (recovered.tornTail) await file.truncate(recovered.end);
-    // Even if nothing is torn: what was read may be in the page cache only, left by a process that died before its
-    // sync.
+    // Always sync: if the previous process died before its sync, the recovered records may be in the page cache only.
     await file.sync();
     await this.#disk.syncDirectory(this.#directory);
     if (!recovered.sealed) return;
@@ -236,9 +236,9 @@ export class LogStore implements Storage {
     await this.#begin(this.#segments.at(-1)!.segment + 1);
   }
 
-  /** The file gets its name when its header is durable. */
+  /** Starts a new segment from the spare file. The file is renamed only after its header is durable. */
   async #begin(segment: number): Promise<void> {
-    // What failed while nobody needed it, on a disk that was full for a while, may be possible by now.
+    // Retry once: filling the spare file in the background may have failed on a disk that was temporarily full.
     await (this.#spare ?? this.#fillSpare()).catch(() => this.#fillSpare());
     this.#spare = null;
     const spare = join(this.#directory, SPARE);
@@ -256,11 +256,11 @@ export class LogStore implements Storage {
   #prepareSpare(): void {
     if (this.#spare !== null) return;
     this.#spare = this.#fillSpare();
-    // Whoever needs the spare awaits it, and tries again where it failed; until then that is nobody's.
+    // Avoid an unhandled rejection. `#beginSegment` awaits this promise later, and retries if it failed.
     this.#spare.catch(() => undefined);
   }
 
-  /** In pieces, each synced: one large flush would hold up the log's own syncs. */
+  /** Fills the spare file with zeros. Each piece is synced, because one large flush would delay the log's own syncs. */
   async #fillSpare(): Promise<void> {
     const file = await this.#disk.open(join(this.#directory, SPARE), true);
     try {
@@ -281,7 +281,9 @@ export class LogStore implements Storage {
 
 const NOTHING: AppendRequest = { hardState: null, truncateFrom: null, snapshot: null, entries: [] };
 
-/** In the order that a crash may cut short anywhere: a term before the entries of that term. */
+/**
+ * Returns a request's records in an order of which every prefix is valid after a crash: the term before its entries.
+ */
 function recordsOf({ hardState, truncateFrom, entries }: AppendRequest): LogRecord[] {
   const records: LogRecord[] = [];
   if (hardState !== null) records.push({ kind: 'hardState', hardState });

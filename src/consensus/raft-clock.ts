@@ -1,22 +1,24 @@
-/** What a clock drives. */
+/** A voter that receives its ticks from a RaftClock. */
 export interface Ticking {
   tick(): void;
-  /** Ticks that would only be counted. */
+  /** The number of upcoming ticks that will only advance counters, and can therefore be delivered late. */
   readonly uneventfulTicks: number;
 }
 
 export interface RaftClockOptions {
-  /** Milliseconds of one tick. */
+  /** The length of one tick in milliseconds. */
   readonly tick: number;
-  /** Told how many milliseconds a timer was late, each time that one fired. */
+  /** Called whenever the timer fires, with the number of milliseconds by which it was late. */
   readonly late?: (milliseconds: number) => void;
   readonly now?: () => number;
 }
 
 /**
- * Gives a voter its ticks without waking up for each: those that would only be counted are counted when something
- * happens, or when the next one that matters is due. What a stalled process has missed is not made up for beyond that,
- * so it reads its messages before it does anything about silence.
+ * Delivers ticks to a voter without waking up for each tick. Ticks that only advance counters are delivered in a batch,
+ * before the next event or when a timeout is due.
+ *
+ * After a stall of the process, only those uneventful ticks are delivered, and the rest are dropped. The voter
+ * therefore reads its pending messages before it concludes that a peer has timed out.
  */
 export class RaftClock {
   readonly #voter: Ticking;
@@ -24,7 +26,7 @@ export class RaftClock {
   readonly #late: (milliseconds: number) => void;
   readonly #now: () => number;
   #timer: NodeJS.Timeout | undefined;
-  /** When the timer fires, and up to when time is counted. */
+  /** The time at which the timer fires. `#counted` is the time up to which ticks have been delivered. */
   #due = Infinity;
   #counted = 0;
 
@@ -46,7 +48,10 @@ export class RaftClock {
     this.#due = Infinity;
   }
 
-  /** To be called before the voter is told anything: the time before it must not count as time after it. */
+  /**
+   * Delivers the elapsed ticks. Call this before each event, so that earlier time is not charged to a timeout that the
+   * event restarts.
+   */
   catchUp(): void {
     if (this.#timer === undefined) return;
     const passed = this.#passed;
@@ -55,12 +60,12 @@ export class RaftClock {
     if (uneventful < passed) this.#counted = this.#now();
   }
 
-  /** To be called after it was told something: there may be less time than before. */
+  /** Reschedules the timer if the next timeout has moved closer. Call this after each event. */
   adjust(): void {
     if (this.#timer !== undefined && this.#next < this.#due) this.#sleep();
   }
 
-  /** Whole ticks that are not counted yet. */
+  /** The number of whole ticks that have elapsed but are not delivered yet. */
   get #passed(): number {
     return Math.floor((this.#now() - this.#counted) / this.#length);
   }
@@ -86,7 +91,7 @@ export class RaftClock {
     const eventful = this.#voter.uneventfulTicks + 1;
     if (late < this.#length && this.#passed >= eventful) this.#count(eventful);
     else this.catchUp();
-    // The last tick may have been its end.
+    // A tick may have stopped the voter, and this clock with it.
     if (this.#timer !== undefined) this.#sleep();
   }
 }

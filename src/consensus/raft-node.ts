@@ -1,9 +1,9 @@
 /**
- * Runs a Raft core: hands it events one at a time and carries out what it asks. Thin on purpose: every decision is the
- * core's. Messages come from outside; storage and transport are interfaces, so that a simulator can drive this.
+ * The driver of a Raft core: passes events to the core one at a time, and executes the effects. The core makes every
+ * decision. Storage and transport are interfaces, so that a simulator can run this class too.
  *
- * Storage is never waited for. While a sync runs, further events are stepped, and what they ask storage to keep shares
- * the next sync. What must not be said before it is durable the core holds back itself.
+ * The driver never waits for storage. It processes further events during a sync, and their writes share the next sync.
+ * The core itself buffers the messages that must wait for durability.
  */
 import type { LogIndex, NodeId } from '../runtime/ids.ts';
 import type { Message } from './core/messages.ts';
@@ -24,14 +24,14 @@ import type {
 import type { Storage } from './log-store.ts';
 import { RaftClock, type RaftClockOptions } from './raft-clock.ts';
 
-/** What the layer above is told, in the order it happened. A handler may call the node again; none may throw. */
+/** The state machine's callbacks, which are called in event order. A handler may call the node, but must not throw. */
 interface RaftHandlers {
-  /** The state machine is to be replaced: at start, if there is a snapshot, and when the leader sent one. */
+  /** Replaces the state machine with a snapshot, which was either read at startup or sent by the leader. */
   install(snapshot: Snapshot): void;
-  /** Committed and durable here; in order, each entry once per run, no-ops included. */
+  /** Delivers entries that are committed and locally durable, including no-ops, in order and once per process. */
   committed(entries: readonly Entry[]): void;
   leadership(leadership: Leadership): void;
-  /** The node has stopped for good: storage failed or an invariant broke. The process must be restarted. */
+  /** Reports that the node has stopped after a storage error or a violated invariant. The process must be restarted. */
   failed(error: Error): void;
 }
 
@@ -39,10 +39,10 @@ export interface RaftNodeOptions {
   readonly config: RaftConfig;
   readonly restored: Restored;
   readonly storage: Storage;
-  /** May lose messages and must not wait. Messages hold references into the log and must not be changed. */
+  /** Sends a message without blocking; it may be lost. A message references log entries, so it must not be modified. */
   readonly send: (to: NodeId, message: Message) => void;
   readonly handlers: RaftHandlers;
-  /** Without it ticks come from outside. */
+  /** The options of the built-in clock. If they are omitted, the caller must call `tick`. */
   readonly clock?: RaftClockOptions;
 }
 
@@ -61,7 +61,7 @@ export interface RaftStatus {
   readonly snapshotIndex: LogIndex;
 }
 
-/** A read index could not be had here; nothing was changed, so it may be asked for again. */
+/** This node could not provide a read index. The request had no effect, so it can be retried. */
 export class ReadRefused extends Error {
   readonly reason: RejectReason;
   readonly leader: NodeId | null;
@@ -83,10 +83,10 @@ export class RaftNode {
   readonly #core: RaftCore;
   readonly #options: RaftNodeOptions;
   #state: 'new' | 'running' | 'ended' = 'new';
-  /** Effects not yet carried out. More than one only while a handler calls the node. */
+  /** The effects that await execution. They accumulate only when a handler calls back into the node. */
   #effects: Effects[] = [];
   #carryingOut = false;
-  /** The highest request that storage confirmed and the core hasn't been told of; 0 if there is none. */
+  /** The highest `seq` that storage has confirmed but that is not yet passed to the core, or 0 if there is none. */
   #confirmed = 0;
   #reads = new Map<number, PendingRead>();
   #nextRead = 1;
@@ -106,7 +106,7 @@ export class RaftNode {
     this.#clock?.start();
   }
 
-  /** Stops without handing over; see `transferLeadership`. Storage finishes what it was asked. */
+  /** Stops the node after storage has completed its requests. To hand over first, call `transferLeadership`. */
   async stop(): Promise<void> {
     if (this.#state === 'ended') return;
     this.#end();
@@ -114,27 +114,30 @@ export class RaftNode {
   }
 
   /**
-   * One unit of electionTicks and heartbeatTicks, where there is no clock. Ticks that a stalled process missed must not
-   * be made up for: a leader would count them as silence of its followers before it has read their messages.
+   * Advances time by one tick, the unit of electionTicks and heartbeatTicks. Do not deliver the ticks that a stalled
+   * process has missed: a leader would time out its followers before it has read their messages.
    */
   tick(): void {
     this.#step({ type: 'tick' });
   }
 
-  /** Ticks that would only be counted; see RaftCore. */
+  /** The number of upcoming ticks that will only advance counters; see RaftCore. */
   get uneventfulTicks(): number {
     return this.#core.uneventfulTicks;
   }
 
-  /** Keeps the payloads of its entries: they must not be views into a receive buffer that is large or used again. */
+  /**
+   * Handles a message from a peer. Entry payloads are retained without a copy, so they must not be views into a receive
+   * buffer that is large or reused.
+   */
   receive(from: NodeId, message: Message): void {
     this.#step({ type: 'message', from, message });
   }
 
   /**
-   * Answered at once. Accepted means appended, not committed: the entry is committed if `committed` brings one with
-   * this index and term, and lost if it brings another one with this index. `payload` must not be changed afterwards. A
-   * handler's `committed` never runs before this returns with the index of a proposal made in it.
+   * Proposes an entry, and returns at once. An accepted entry is appended but not yet committed. It is committed if the
+   * `committed` handler later delivers this index with the same term, and lost if the term differs. The handler never
+   * delivers the entry before this call returns. `payload` must not be modified afterwards.
    */
   propose(payload: Uint8Array, expectedTerm: number): ProposalAnswer {
     const answer = this.#step({ type: 'propose', payload, expectedTerm })?.proposal ?? null;
@@ -142,7 +145,10 @@ export class RaftNode {
     return { accepted: false, reason: 'not-leader', term: this.#core.term, leader: null, definitive: false };
   }
 
-  /** Rejects with ReadRefused if this node can't be sure that it leads. Pending as long as that is open. */
+  /**
+   * Resolves with a read index once a majority has confirmed this node's leadership. Rejects with ReadRefused if the
+   * node is not a ready leader, is overloaded, or steps down first.
+   */
   readIndex(): Promise<LogIndex> {
     return new Promise((resolve, reject) => {
       const context = this.#nextRead++;
@@ -153,7 +159,7 @@ export class RaftNode {
     });
   }
 
-  /** `state` is the state machine after the entry at `index`, which has been delivered. */
+  /** Compacts the log. `state` is the state machine after the entry at `index`, which must have been delivered. */
   compact(index: LogIndex, state: Uint8Array): void {
     this.#step({ type: 'compact', index, state });
   }
@@ -166,22 +172,22 @@ export class RaftNode {
     this.#step({ type: 'campaign' });
   }
 
-  /** The process of another voter has ended: if it was the leader, the election does not wait for a timeout. */
+  /** Reports that another voter's process has ended. If it was the leader, an election starts without the timeout. */
   stopped(voter: NodeId): void {
     this.#step({ type: 'stopped', voter });
   }
 
-  /** To be called when it is durable that this voter's memory counts. */
+  /** Turns this learner into a full voter. Call this only after the voting right has been persisted. */
   counts(): void {
     this.#step({ type: 'counts' });
   }
 
-  /** See the event of that name: at most one voter more or less than all nodes go by. */
+  /** Changes the voters. The list may differ from any node's by at most one voter; see the `voters` event. */
   changeVoters(voters: readonly NodeId[], observers: readonly NodeId[]): void {
     this.#step({ type: 'voters', voters, observers });
   }
 
-  /** Entries in memory, both ends included; appended ones too, which may still be replaced. */
+  /** Returns the entries `from` to `to` inclusive from memory. Uncommitted entries among them may still be replaced. */
   entries(from: LogIndex, to: LogIndex): readonly Entry[] {
     return this.#core.entries(from, to);
   }
@@ -251,7 +257,7 @@ export class RaftNode {
     );
   }
 
-  /** One sync confirms many requests in one turn; the core is told once, and says what follows from them once. */
+  /** Passes a storage confirmation to the core. One sync confirms many requests, so they are merged into one event. */
   #persisted(seq: number): void {
     const first = this.#confirmed === 0;
     this.#confirmed = seq;

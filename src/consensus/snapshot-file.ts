@@ -1,6 +1,9 @@
 /**
- * A snapshot is one file: magic, crc32 of the rest, version, index and term as decimal text in a fixed width, state. It
- * gets its name only when it is durable, so a file with that name that isn't sound is damaged.
+ * A snapshot is one file: an 8-byte magic that includes the format version, the crc32 of the contents, 4 zero bytes,
+ * and the contents. The contents are the index and the term, as 16 decimal digits each, followed by the state.
+ *
+ * The file gets its final name only when it is durable. An invalid file with that name is therefore damaged, and not a
+ * torn write.
  */
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
@@ -15,7 +18,7 @@ const HEAD = 48;
 
 const nameOf = (index: LogIndex): string => `snapshot-${String(index).padStart(16, '0')}`;
 
-/** Durable when the promise resolves; older snapshots are removed only then. */
+/** Writes a snapshot durably, and only then removes older snapshots. */
 export async function writeSnapshot(disk: Disk, directory: string, snapshot: Snapshot): Promise<void> {
   const path = join(directory, nameOf(snapshot.index));
   const file = await disk.open(`${path}.tmp`, true);

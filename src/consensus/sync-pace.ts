@@ -1,28 +1,28 @@
-/** Milliseconds that the event loop may stand still for one sync, on average and at once. */
+/** The limits, in milliseconds, on how long a sync may block the event loop: on average, and in a single call. */
 const MEAN_LIMIT = 0.5;
 const SINGLE_LIMIT = 5;
-/** Syncs that go through the thread pool before it is tried again in place. */
+/** The number of syncs that use the thread pool after a limit was exceeded, before the event loop is tried again. */
 const DETOUR = 1000;
-/** Weight of the newest sync in the mean. */
+/** The weight of the latest sync in the moving average. */
 const WEIGHT = 0.1;
 
 /**
- * Where to run the next fdatasync. On a disk with a cache that survives a power failure it takes about 0.1 ms, and the
- * way through the thread pool several times as long; on another disk it takes milliseconds, for which the event loop
- * must not stand still.
+ * Chooses whether the next fdatasync runs on the event loop or in the thread pool. On a disk with a non-volatile cache,
+ * a sync takes about 0.1 ms, and the trip through the thread pool takes several times as long. On other disks a sync
+ * takes milliseconds, which is too long to block the event loop.
  */
 export class SyncPace {
   #mean = 0;
   #detour = 0;
 
-  /** Whether to run the next one on the event loop; say then how long it `took`. */
+  /** Whether to run the next sync on the event loop. If so, the caller must pass its duration to `recordDuration`. */
   inPlace(): boolean {
     if (this.#detour === 0) return true;
     this.#detour -= 1;
     return false;
   }
 
-  /** Milliseconds of one sync in place. */
+  /** Records the duration of a sync that ran on the event loop. */
   took(milliseconds: number): void {
     this.#mean += (milliseconds - this.#mean) * WEIGHT;
     if (milliseconds <= SINGLE_LIMIT && this.#mean <= MEAN_LIMIT) return;

@@ -1,8 +1,8 @@
 /**
- * What of this node's state is on disk. Storage lags behind the core by any number of requests, so the node's outputs
- * fall into two kinds: those that are true whatever the disk holds, and those that promise something about it. The
- * second kind is held here until every request issued before it is confirmed. A crash then returns the node to a state
- * from which all that it ever said could have been said.
+ * Tracks how much of this node's Raft state is on disk. Storage can lag behind the core by any number of requests. Most
+ * messages can be sent regardless, but votes and acknowledgements assert that some state is durable. Those messages are
+ * buffered here until storage has confirmed all earlier requests. The state after a crash is therefore consistent with
+ * every message that the node has sent.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
@@ -11,7 +11,7 @@ import type { HardState, Outgoing } from './types.ts';
 interface Request {
   readonly seq: number;
   readonly hardState: HardState;
-  /** The log's end when the request was made; lowered when a later request truncates the log. */
+  /** The log's last index when the request was issued. Lowered if a later request truncates the log. */
   lastIndex: LogIndex;
 }
 
@@ -28,7 +28,7 @@ export class Durability {
     this.#index = lastIndex;
   }
 
-  /** All of the present log up to here is durable. Falls when the log is truncated. */
+  /** The index up to which the current log is durable. It decreases when the log is truncated. */
   get index(): LogIndex {
     return this.#index;
   }
@@ -37,7 +37,7 @@ export class Durability {
     return this.#hardState;
   }
 
-  /** Must come before `issue` of the request that truncates. */
+  /** Records a truncation of the log. Call this before `issue` for the request that contains the truncation. */
   truncate(from: LogIndex): void {
     const end = (from - 1) as LogIndex;
     if (this.#index > end) this.#index = end;
@@ -50,14 +50,14 @@ export class Durability {
     return this.#issued;
   }
 
-  /** Keeps a promise back until all requests so far are durable. Returns what may go at once. */
+  /** Buffers the messages until all requests issued so far are durable. Returns them at once if none is pending. */
   promise(outgoing: readonly Outgoing[]): readonly Outgoing[] {
     if (this.#confirmed === this.#issued) return outgoing;
     for (const one of outgoing) this.#held.push({ seq: this.#issued, outgoing: one });
     return [];
   }
 
-  /** Returns the promises that are now true, in the order they were made. */
+  /** Records that all requests up to `seq` are durable. Returns the buffered messages that can be sent, in order. */
   confirm(seq: number): Outgoing[] {
     invariant(seq > this.#confirmed && seq <= this.#issued, () => `request ${seq} confirmed, ${this.#issued} issued`);
     this.#confirmed = seq;
@@ -72,7 +72,7 @@ export class Durability {
   }
 }
 
-/** Of the acknowledgements to one leader that become true together only the last says anything new. */
+/** Drops each acknowledgement that the next message supersedes. Acknowledgements to one leader are cumulative. */
 function withoutSuperseded(outgoing: Outgoing[]): Outgoing[] {
   return outgoing.filter((one, i) => {
     const next = outgoing.at(i + 1);

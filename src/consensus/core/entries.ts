@@ -1,9 +1,9 @@
-/** What a Raft log consists of. Messages, storage and the layer above all carry these. */
+/** The contents of a Raft log, as shared by messages, storage and the state machine. */
 import type { LogIndex } from '../../runtime/ids.ts';
 
 /**
- * One log entry. An empty payload is the no-op that a leader appends at the start of its term (section 6.4); a proposal
- * is never empty. The core doesn't look into payloads.
+ * One log entry. The payload is opaque to the Raft core. An empty payload marks the no-op that a leader appends at the
+ * start of its term (Raft thesis, section 6.4), so a proposal is never empty.
  */
 export interface Entry {
   readonly index: LogIndex;
@@ -13,7 +13,7 @@ export interface Entry {
 
 export const isNoop = (entry: Entry): boolean => entry.payload.length === 0;
 
-/** The state machine after the entry at `index`, as the layer above encoded it. Replaces the log up to there. */
+/** The encoded state machine after the entry at `index`. A snapshot replaces the log up to that entry. */
 export interface Snapshot {
   readonly index: LogIndex;
   readonly term: number;

@@ -1,4 +1,4 @@
-/** What a node has only while it follows: how it takes in what the leader of its term says of the log. */
+/** The follower role: applies the appends, commit indexes and snapshots that the current term's leader sends. */
 import type { LogIndex } from '../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
 import type { Append, AppendAccepted, AppendRejected, Commit, InstallSnapshot } from './messages.ts';
@@ -9,17 +9,17 @@ const at = (n: number): LogIndex => n as LogIndex;
 export interface FollowerOptions {
   readonly term: number;
   readonly replica: LogReplica;
-  /** The leader and this node are a majority by themselves: this one counts, and there are three voters at the most. */
+  /** Whether this node and the leader alone form a majority: this node may vote, and there are at most three voters. */
   readonly isMajority: () => boolean;
-  /** Tells the leader. */
+  /** Sends a reply to the leader at once. */
   readonly send: (reply: AppendRejected) => void;
-  /** The same, as soon as all that came so far is on this node's disk. */
+  /** Sends a reply to the leader when everything received so far is on this node's disk. */
   readonly promise: (reply: AppendAccepted) => void;
 }
 
 export class Follower {
   readonly #options: FollowerOptions;
-  /** How far the leader's own disk has its log, as it has said. */
+  /** The highest index that the leader has reported as durable on its own disk. */
   #stored = at(0);
 
   constructor(options: FollowerOptions) {
@@ -30,7 +30,7 @@ export class Follower {
     const { term, replica, send } = this.#options;
     const { log } = replica;
     this.#hearStored(stored);
-    // What is committed here is the same everywhere, and may be compacted away: only what follows is compared.
+    // Committed entries are identical on all nodes and may be compacted, so only later entries are compared.
     const committed = log.commit;
     if (prevIndex > committed && log.termAt(prevIndex) !== prevTerm) {
       const hint = log.lastNotAfter(prevIndex, prevTerm);
@@ -55,7 +55,7 @@ export class Follower {
   install({ snapshot }: InstallSnapshot): void {
     const { log } = this.#options.replica;
     if (snapshot.index > log.commit) {
-      // A log that has the snapshot's last entry agrees up to there and need not be replaced (section 5.1).
+      // If the log has the snapshot's last entry, all earlier entries match too, so the log is kept (section 5.1).
       if (log.termAt(snapshot.index) === snapshot.term) log.commitTo(snapshot.index);
       else log.reset(snapshot);
     }
@@ -63,9 +63,9 @@ export class Follower {
   }
 
   /**
-   * What this node and its leader both have on disk is committed where the two are a majority, and the leader need not
-   * be heard to say so. Only an entry of the leader's own term shows that the two logs are the same up to there, and
-   * can be counted (section 3.6.2).
+   * Advances the commit index without waiting for the leader to announce it. If this node and the leader form a
+   * majority, an entry that both have on disk is committed. The entry must be of the leader's term: only then are the
+   * logs known to match up to it, and only then may replicas be counted (Raft thesis, section 3.6.2).
    */
   inferCommit(): void {
     const { term, replica, isMajority } = this.#options;

@@ -1,4 +1,4 @@
-/** What a node has only while it leads: its view of each follower, and reads that wait for a round of heartbeats. */
+/** The leader role: tracks each follower's progress, and the reads that wait for a round of heartbeats. */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { RaftLog } from './log.ts';
 import type { AppendAccepted, AppendRejected, HeartbeatReply, Learner, Message } from './messages.ts';
@@ -15,19 +15,19 @@ interface PendingRead {
 }
 
 export class Leader {
-  /** The term's first entry. */
+  /** The index of the no-op entry with which this term began. */
   readonly noop: LogIndex;
   #config: RaftConfig;
   readonly #term: number;
   readonly #log: RaftLog;
   readonly #send: (to: NodeId, message: Message) => void;
   readonly #followers = new Map<NodeId, Progress>();
-  /** Oldest first; rounds only rise. */
+  /** The pending reads, oldest first and therefore in ascending order of `round`. */
   #reads: PendingRead[] = [];
   #round = 0;
   /**
-   * The highest `stored` that any follower was told: it may take as much for committed, and tell others, before this
-   * node does.
+   * The highest durable index (`stored`) that was sent to any follower. A follower may infer that this index is
+   * committed, and act on it before the leader does, so a read index must not be lower.
    */
   #toldStored = at(0);
   #transferTo: NodeId | null = null;
@@ -42,7 +42,7 @@ export class Leader {
     this.noop = log.append(term, new Uint8Array(0)).index;
   }
 
-  /** Other voters, or observers, than before. */
+  /** Updates the set of followers after a change of the voters or observers. */
   reconfigure(config: RaftConfig): void {
     this.#config = config;
     const others = [...config.voters, ...(config.observers ?? [])].filter((one) => one !== config.id);
@@ -52,7 +52,7 @@ export class Leader {
         this.#followers.set(other, new Progress(at(this.#log.lastIndex + 1), config.maxInflightBatches));
   }
 
-  /** Those whose answers are counted. */
+  /** Returns the progress of the followers that are voters, leaving out observers. */
   #voting(): Progress[] {
     return [...this.#followers].filter(([id]) => this.#config.voters.includes(id)).map(([, progress]) => progress);
   }
@@ -95,16 +95,16 @@ export class Leader {
   }
 
   /**
-   * A voter that does not count: sent what it lacks, and counted for nothing. Commits go by `counted` and reads by
-   * `round`, and neither is touched here. What another memory of it acknowledged may be gone, so nothing that was known
-   * of it is relied upon.
+   * Handles a reply from a learner, a voter without a voting right. The reply only determines which entries to send
+   * next. It leaves `counted` and `round` unchanged, so it helps neither to commit entries nor to confirm reads. A new
+   * log name (`memory`) means that the node may have lost entries that it acknowledged, so its progress is reset.
    */
   learned(from: NodeId, { memory, reply }: Learner): void {
     const progress = this.#followers.get(from);
     if (progress === undefined) return;
     if (progress.learner !== memory) progress.restart(at(this.#log.lastIndex + 1));
     progress.learner = memory;
-    // What is on its disk makes nothing committed, so it has to be told.
+    // A learner is not part of any majority, so it cannot infer the commit index from its own disk.
     progress.infers = false;
     progress.silence = 0;
     switch (reply.type) {
@@ -116,7 +116,7 @@ export class Leader {
         return;
       case 'heartbeatReply':
         progress.heard(progress.round);
-        // It takes no heartbeat's word for what is committed.
+        // A learner ignores the commit index in heartbeats, so send it again in a `commit` message.
         progress.toldCommit = at(0);
         return;
     }
@@ -138,7 +138,7 @@ export class Leader {
     return isIdle ? idleHeartbeatTicks : heartbeatTicks;
   }
 
-  /** Ticks until the silence of some follower, or a snapshot under way, means something. */
+  /** The number of ticks until the next follower times out. It is 1 while a snapshot is in flight. */
   get patience(): number {
     const { electionTicks } = this.#config;
     const waits = [...this.#followers.values()].map(({ state, silence }) =>
@@ -147,7 +147,7 @@ export class Leader {
     return Math.min(...waits, Infinity);
   }
 
-  /** Whether a majority was heard from within an election timeout (check quorum, section 6.2). */
+  /** Whether a majority has replied within the last election timeout (check quorum; Raft thesis, section 6.2). */
   hearsMajority(): boolean {
     const counting = this.#voting().filter(({ learner }) => learner === null);
     const heard = 1 + counting.filter(({ silence }) => silence < this.#config.electionTicks).length;
@@ -155,8 +155,9 @@ export class Leader {
   }
 
   /**
-   * The commit index that the acknowledgements allow. Only entries of the own term are committed by counting; earlier
-   * ones follow with them (section 3.6.2, figure 3.7). `durable` is how far this node's own log is on disk.
+   * Returns the commit index that the acknowledgements allow. Only entries of the current term are committed by
+   * counting replicas; earlier entries commit with them (Raft thesis, section 3.6.2 and figure 3.7). `durable` is the
+   * last index on the leader's own disk.
    */
   committable(durable: LogIndex): LogIndex {
     const index = replicatedIndex(this.#config.voters, (voter) => this.#followers.get(voter)?.counted ?? durable);
@@ -164,8 +165,8 @@ export class Leader {
   }
 
   /**
-   * Sends every follower what it may be sent now: entries, or if there are none what tells it of commits. `stored` is
-   * how far this node's own log is on disk.
+   * Sends each follower as many new entries as flow control allows. If there are none, sends any change of the commit
+   * index. `stored` is the last index on the leader's own disk.
    */
   replicate(stored: LogIndex): void {
     for (const [to, progress] of this.#followers) {
@@ -173,7 +174,8 @@ export class Leader {
       while (!progress.paused && progress.next <= this.#log.lastIndex && this.#append(to, progress, stored, true))
         sent = true;
       if (!sent && progress.state === 'replicate') {
-        // What it acknowledged before its vote counted is asked for again, as there may be nothing more to come.
+        // A former learner must acknowledge its entries again before they count. An empty append prompts that, since
+        // there may be no new entries to send.
         const isBehind = progress.match < this.#log.lastIndex || progress.isUncounted;
         if (progress.check && isBehind) this.#append(to, progress, stored, false);
         else if (this.#hasNews(progress, stored)) this.#tellCommit(to, progress, stored);
@@ -197,8 +199,8 @@ export class Leader {
   }
 
   /**
-   * The reads for which a majority has confirmed, after they were asked for, that it knows no later leader, and whose
-   * index is committed.
+   * Removes and returns the reads that can be answered. A read needs its index to be committed, and a majority to have
+   * confirmed this node's leadership after the read was requested.
    */
   takeConfirmedReads(): ReadAnswer[] {
     if (this.#reads.length === 0) return [];
@@ -209,13 +211,13 @@ export class Leader {
     return this.#reads.splice(0, count).map(({ context, index }) => ({ context, ok: true, index }));
   }
 
-  /** Leadership ends: the reads that will not be answered. */
+  /** Removes the pending reads when the leadership ends, and returns their contexts. */
   abandonReads(): number[] {
     return this.#reads.splice(0).map((read) => read.context);
   }
 
   transfer(to: NodeId): void {
-    // One that does not count can't be elected.
+    // A learner or an unknown node cannot be elected.
     if (this.#followers.get(to)?.learner !== null) return;
     this.#transferTo = to;
     this.#transferSent = false;
@@ -225,7 +227,7 @@ export class Leader {
     this.#transferTo = null;
   }
 
-  /** Whether a follower that has been sent all entries is to be told what makes more of them committed. */
+  /** Whether a `commit` message would let this follower advance its commit index over entries already sent to it. */
   #hasNews(progress: Progress, stored: LogIndex): boolean {
     const last = progress.next - 1;
     const commit = at(Math.min(this.#log.commit, last));
@@ -234,7 +236,7 @@ export class Leader {
     return progress.infers && Math.min(stored, last) > Math.max(commit, progress.toldStored);
   }
 
-  /** What a message tells of this node's disk; nothing for those who would not make use of it. */
+  /** Returns the `stored` field for a message, and records it as sent. Only followers that infer commits get it. */
   #stored(progress: Progress, stored: LogIndex): { readonly stored?: LogIndex } {
     if (!progress.infers) return {};
     progress.toldStored = stored;
@@ -242,7 +244,7 @@ export class Leader {
     return { stored };
   }
 
-  /** Returns whether something was sent. */
+  /** Sends an append, or a snapshot if the needed entries are compacted. Returns whether a message was sent. */
   #append(to: NodeId, progress: Progress, stored: LogIndex, withEntries: boolean): boolean {
     const prevIndex = at(progress.next - 1);
     const prevTerm = this.#log.termAt(prevIndex);
@@ -267,7 +269,7 @@ export class Leader {
     progress.toldCommit = at(Math.max(progress.toldCommit, Math.min(commit, prevIndex)));
   }
 
-  /** Not to a follower that doesn't answer: it would be sent again and again. */
+  /** Sends the snapshot, unless the follower is unresponsive and would only cause endless retransmissions. */
   #sendSnapshot(to: NodeId, progress: Progress): boolean {
     const snapshot = this.#log.snapshot;
     if (snapshot === null || progress.silence >= this.#config.electionTicks) return false;
@@ -277,7 +279,7 @@ export class Leader {
     return true;
   }
 
-  /** Once the chosen follower has the whole log it may win an election at once (section 3.10). */
+  /** Completes a leadership transfer: once the target has the whole log, asks it to campaign (section 3.10). */
   #handOver(): void {
     if (this.#transferTo === null || this.#transferSent) return;
     if (this.#followers.get(this.#transferTo)?.match !== this.#log.lastIndex) return;

@@ -1,6 +1,7 @@
 /**
- * The log in memory: a snapshot, then entries. All entries after `base` are here, so memory is bounded by how often the
- * layer above compacts. Every change is also noted for storage and collected once per step by `takeUnsaved`.
+ * The Raft log in memory: a snapshot followed by entries. All entries after `#base` are kept, so memory use depends on
+ * how often the caller compacts. Every change is also recorded for storage, and `takeUnsaved` collects the changes once
+ * per step.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
@@ -12,11 +13,11 @@ type Unsaved = Pick<PersistBatch, 'truncateFrom' | 'snapshot' | 'entries'>;
 const at = (n: number): LogIndex => n as LogIndex;
 
 export class RaftLog {
-  /** The position before the first entry held; at or below the snapshot, which may trail some retained entries. */
+  /** The position just before the first entry in memory. It precedes the snapshot if compaction retained entries. */
   #base: { index: LogIndex; term: number };
   #entries: Entry[];
   #snapshot: Snapshot | null;
-  /** Only rises. Everything up to here is the same on a majority for ever, so it is never truncated. */
+  /** The commit index, which never decreases. Entries up to it are permanent on a majority, and never truncated. */
   #commit: LogIndex;
   #uncommittedBytes = 0;
   #truncateFrom: LogIndex | null = null;
@@ -56,13 +57,13 @@ export class RaftLog {
     return this.#snapshot;
   }
 
-  /** Null where the entry is compacted away or not written yet; 0 before the first entry. */
+  /** Returns the term of an entry, or null if the entry is compacted or does not exist yet. Index 0 has term 0. */
   termAt(index: LogIndex): number | null {
     if (index === this.#base.index) return this.#base.term;
     return this.#entries[index - this.#base.index - 1]?.term ?? null;
   }
 
-  /** Both ends included; as many as fit into `maxBytes` of payload, but at least one. */
+  /** Returns the entries `from` to `to` inclusive, limited to `maxBytes` of payload. The first entry always fits. */
   slice(from: LogIndex, to: LogIndex, maxBytes = Infinity): Entry[] {
     invariant(from >= this.firstIndex && to <= this.lastIndex, () => `entries ${from} to ${to} are not in the log`);
     const start = from - this.firstIndex;
@@ -75,14 +76,14 @@ export class RaftLog {
     return this.#entries.slice(start, end);
   }
 
-  /** True if a log ending in (index, term) holds all that this one could have committed (section 3.6.1). */
+  /** Whether a log that ends at (index, term) is at least as up to date as this log (Raft thesis, section 3.6.1). */
   isUpToDate(index: LogIndex, term: number): boolean {
     return term > this.lastTerm || (term === this.lastTerm && index >= this.lastIndex);
   }
 
   /**
-   * The last position at or before `index` whose term is at most `term`: nothing between could match a log that has
-   * `term` at `index`. Positions that are compacted away are not looked into: their term is unknown (null).
+   * Returns the last position at or before `index` whose term is at most `term`. The entries skipped cannot match a log
+   * that has `term` at `index`. The search stops at a compacted position, whose term is returned as null.
    */
   lastNotAfter(index: LogIndex, term: number): { index: LogIndex; term: number | null } {
     for (let i = Math.min(index, this.lastIndex); i >= 0; i--) {
@@ -92,7 +93,7 @@ export class RaftLog {
     return { index: at(0), term: 0 };
   }
 
-  /** A leader's own entry. */
+  /** Appends a new entry on the leader. */
   append(term: number, payload: Uint8Array): Entry {
     const entry = { index: at(this.lastIndex + 1), term, payload };
     this.#push(entry);
@@ -101,8 +102,9 @@ export class RaftLog {
   }
 
   /**
-   * A follower takes over a leader's entries, which follow a position that matches. Entries already here are kept, even
-   * if more follow them: the message may be an old one (section 3.5).
+   * Merges the leader's entries into a follower's log. The caller has checked that the preceding position matches. The
+   * log is truncated only at a conflicting entry, because a delayed message must not remove newer entries (Raft thesis,
+   * section 3.5).
    */
   merge(entries: readonly Entry[]): void {
     const fresh = entries.findIndex((entry) => this.termAt(entry.index) !== entry.term);
@@ -128,7 +130,7 @@ export class RaftLog {
     this.#commit = index;
   }
 
-  /** Forgets everything in favour of a leader's snapshot, which is ahead of what is known to be committed here. */
+  /** Replaces the whole log with the leader's snapshot, which must be ahead of the local commit index. */
   reset(snapshot: Snapshot): void {
     invariant(snapshot.index > this.#commit, () => `snapshot ${snapshot.index} is behind commit ${this.#commit}`);
     this.#snapshot = snapshot;
@@ -139,7 +141,7 @@ export class RaftLog {
     this.#received = snapshot;
   }
 
-  /** Puts the layer above's state in place of the entries up to `index`, of which the last `retain` stay readable. */
+  /** Replaces the entries up to `index` with a snapshot of `state`. The last `retain` of them stay in memory. */
   compact(index: LogIndex, state: Uint8Array, retain: number): Snapshot {
     const term = this.termAt(index);
     invariant(term !== null && index <= this.#commit, () => `cannot compact to ${index}, commit is ${this.#commit}`);

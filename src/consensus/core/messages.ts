@@ -1,11 +1,11 @@
 /**
- * What voters say to each other: plain objects that any structural encoder (msgpack, JSON with bytes) carries. `term`
- * is the sender's current term, except where noted.
+ * The messages between Raft voters. They are plain objects, so any structural encoding such as msgpack can carry them.
+ * `term` is the sender's current term, except where noted. Section numbers refer to Ongaro's Raft thesis.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import type { Entry, Snapshot } from './entries.ts';
 
-/** "Would you vote for me?" (section 9.6). `term` is the term the sender would campaign in: its own plus one. */
+/** Asks whether the receiver would grant a vote (section 9.6). `term` is the sender's current term plus one. */
 export interface PreVote {
   readonly type: 'preVote';
   readonly term: number;
@@ -13,7 +13,7 @@ export interface PreVote {
   readonly lastTerm: number;
 }
 
-/** `forTerm` repeats the request's term. */
+/** The reply to a PreVote. `forTerm` repeats the request's term. */
 export interface PreVoteReply {
   readonly type: 'preVoteReply';
   readonly term: number;
@@ -26,7 +26,7 @@ export interface Vote {
   readonly term: number;
   readonly lastIndex: LogIndex;
   readonly lastTerm: number;
-  /** The old leader asked for this campaign (section 4.2.3), so having heard from it is no reason to ignore it. */
+  /** Whether the leader requested this election. Voters then answer even though the leader is alive (section 4.2.3). */
   readonly transfer: boolean;
 }
 
@@ -37,9 +37,11 @@ interface VoteReply {
 }
 
 /**
- * `commit` is the leader's commit index; the receiver caps it at the last entry that this message vouches for.
- * `stored`: the leader's own disk has its log up to here. Of two voters, or three, those two are a majority, so a
- * follower that has as much on its disk need not wait to be told what is committed.
+ * Raft's AppendEntries. `commit` is the leader's commit index, which the receiver caps at the last entry that this
+ * message shows to match.
+ *
+ * `stored` is the last index on the leader's own disk. With two or three voters, the leader and one follower form a
+ * majority. A follower that has the same entries on disk can therefore infer that they are committed.
  */
 export interface Append {
   readonly type: 'append';
@@ -52,9 +54,9 @@ export interface Append {
 }
 
 /**
- * The commit index, or how far the leader's disk is, as soon as it rises and no append is due that would carry it. Says
- * about the log what an append without entries says, but isn't answered: if it is lost, the next append or heartbeat
- * says it again.
+ * Announces a new `commit` or `stored` index at once, when no Append is due to carry it. The fields mean the same as in
+ * an Append without entries. There is no reply: if the message is lost, the next append or heartbeat carries the commit
+ * index.
  */
 export interface Commit {
   readonly type: 'commit';
@@ -66,8 +68,8 @@ export interface Commit {
 }
 
 /**
- * The sender's log is durable and equal to the leader's up to `match`. Also answers a snapshot. `infers`: it makes use
- * of `stored`.
+ * Acknowledges an append or a snapshot: the sender's log is durable and matches the leader's up to `match`. `infers` is
+ * set if the sender can infer commits from `Append.stored`.
  */
 export interface AppendAccepted {
   readonly type: 'appendAccepted';
@@ -77,19 +79,23 @@ export interface AppendAccepted {
 }
 
 /**
- * The entry before those of the message isn't in the sender's log. `hintIndex` and `hintTerm` name the last entry in it
- * that could be equal to the leader's, so that the leader skips a whole term per round trip (section 5.3 of the paper).
+ * Rejects an append whose preceding entry is not in the follower's log. `hintIndex` and `hintTerm` identify the
+ * follower's last entry that could match, so that the leader can skip a whole term per round trip (section 5.3 of the
+ * Raft paper).
  */
 export interface AppendRejected {
   readonly type: 'appendRejected';
   readonly term: number;
-  /** `prevIndex` of the refused message: tells a stale refusal from a current one. */
+  /** The `prevIndex` of the rejected append, by which the leader recognizes a stale rejection. */
   readonly prevIndex: LogIndex;
   readonly hintIndex: LogIndex;
   readonly hintTerm: number;
 }
 
-/** `commit` never exceeds what the receiver is known to hold. `round` counts confirmations of leadership for reads. */
+/**
+ * The leader's heartbeat. `commit` never exceeds the last index that the receiver has acknowledged. `round` increases
+ * with each read request, and the reply echoes it to confirm the leadership for that read.
+ */
 export interface Heartbeat {
   readonly type: 'heartbeat';
   readonly term: number;
@@ -103,7 +109,9 @@ export interface HeartbeatReply {
   readonly round: number;
 }
 
-/** In one piece: the state of a decision log is small (membership and what isn't settled). */
+/**
+ * Carries a whole snapshot in one message. The state is small: mainly membership, locks and unfinished transactions.
+ */
 export interface InstallSnapshot {
   readonly type: 'snapshot';
   readonly term: number;
@@ -111,9 +119,10 @@ export interface InstallSnapshot {
 }
 
 /**
- * What a voter that does not count says to the leader: it tells the leader what to send next, and must not be counted
- * for anything. A leader that does not know this type drops it. `memory` names the sender's memory: another one than
- * before has forgotten what was sent.
+ * Wraps a reply from a learner, a voter without a voting right. The leader uses the reply to choose what to send next,
+ * and never counts it toward a majority. A leader of an older version drops this message type.
+ *
+ * `memory` is the random name of the sender's log. If the name changes, the sender has lost the entries sent earlier.
  */
 export interface Learner {
   readonly type: 'learner';
@@ -122,15 +131,15 @@ export interface Learner {
   readonly reply: AppendAccepted | AppendRejected | HeartbeatReply;
 }
 
-/** "Campaign now": the leader hands over (section 3.10). */
+/** Asks the receiver to campaign at once, in order to transfer the leadership to it (section 3.10). */
 interface TimeoutNow {
   readonly type: 'timeoutNow';
   readonly term: number;
 }
 
 /**
- * Answer to a leader of an older term. Without it a voter whose term ran ahead is stuck: it may not follow that leader,
- * and its own campaigns are ignored by everyone who hears that leader.
+ * Informs a leader that its term is outdated. Without this reply, a voter with a higher term would be stuck: it cannot
+ * follow that leader, and the leader's followers ignore its campaigns.
  */
 interface Stale {
   readonly type: 'stale';

@@ -1,9 +1,10 @@
 /**
- * What a leader knows of one follower (the idea is the tracker of etcd-io/raft).
+ * The leader's replication state for one follower, modelled on the tracker of etcd-io/raft.
  *
- * - probe: the leader guesses where the logs part. One append at a time, the next after an answer or a heartbeat.
- * - replicate: the logs are known to agree up to `match`; appends are pipelined and `next` runs ahead optimistically.
- * - snapshot: the follower needs entries that are compacted away; nothing is sent until it has the snapshot.
+ * - probe: the leader searches for the point where the logs diverge. It sends one append, and the next only after a
+ *   reply to that append or to a heartbeat.
+ * - replicate: the logs are known to match up to `match`. Appends are pipelined, and `next` advances optimistically.
+ * - snapshot: the follower needs compacted entries. No append is sent until it has acknowledged the snapshot.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import { invariant } from './invariant.ts';
@@ -14,36 +15,39 @@ const at = (n: number): LogIndex => n as LogIndex;
 
 export class Progress {
   #state: ProgressState = 'probe';
-  /** Durable on the follower and equal to the leader's log. Only rises, but for `restart`; always less than `next`. */
+  /**
+   * The index up to which the follower's log is durable and matches the leader's. It is always less than `next`, and
+   * only `restart` lowers it.
+   */
   #match = at(0);
-  /** The first entry to send next. */
+  /** The index of the next entry to send. */
   #next: LogIndex;
-  /** In probe: an append is under way. */
+  /** In state `probe`, whether an append is in flight. */
   #probing = false;
-  /** In replicate: the last index of each append under way, oldest first. At most `#maxInflight`. */
+  /** In state `replicate`, the last index of each append in flight, oldest first. Limited by `#maxInflight`. */
   #inflight: LogIndex[] = [];
-  /** In snapshot: its index, and how many ticks ago it was sent. */
+  /** In state `snapshot`, the index of the snapshot in flight. `#snapshotAge` counts the ticks since it was sent. */
   #pendingSnapshot = at(0);
   #snapshotAge = 0;
   readonly #maxInflight: number;
 
-  /** Ticks since it was heard from, or since the leader's election. */
+  /** Ticks since the follower's last reply, or since the election if it has not replied yet. */
   silence = 0;
-  /** The highest commit index the follower was told, if nothing got lost. */
+  /** The highest commit index that the follower knows, assuming that no message was lost. */
   toldCommit = at(0);
-  /**
-   * It finds out for itself what is committed, by how far it was told that the leader's disk is; see Append in
-   * messages.ts.
-   */
+  /** Whether the follower infers the commit index from the leader's durable index; see Append in messages.ts. */
   infers = false;
   toldStored = at(0);
-  /** Send an append even if it carries nothing, to learn whether an earlier one got lost. */
+  /** Whether to send an append even without entries, to detect that an earlier append was lost. */
   check = false;
-  /** The highest read round it has answered. */
+  /** The highest heartbeat round that the follower has answered. Rounds confirm the leadership for reads. */
   round = 0;
-  /** The last index that it has acknowledged as a voter that counts; what commits are counted by. Only rises. */
+  /**
+   * The last index that the follower acknowledged while it had a voting right. The commit index is computed from this
+   * value, which never decreases.
+   */
   counted = at(0);
-  /** While it does not count, the name of its memory; see Learner in messages.ts. */
+  /** The name of the follower's log while it has no voting right, and otherwise null; see Learner in messages.ts. */
   learner: string | null = null;
 
   constructor(next: LogIndex, maxInflight: number) {
@@ -67,12 +71,12 @@ export class Progress {
     return this.#inflight.length;
   }
 
-  /** Its vote counts, and it has acknowledged more than it is counted for. */
+  /** Whether the follower has a voting right, but acknowledged its latest entries only while it was a learner. */
   get isUncounted(): boolean {
     return this.learner === null && this.counted < this.#match;
   }
 
-  /** No append that carries entries may be sent now. */
+  /** Whether flow control forbids sending more entries to this follower. */
   get paused(): boolean {
     switch (this.#state) {
       case 'probe':
@@ -84,12 +88,12 @@ export class Progress {
     }
   }
 
-  /** The commit index that it finds out for itself as soon as it has the entries on disk, if nothing got lost. */
+  /** The commit index that the follower will infer once it has the entries on disk, if no message was lost. */
   get inferred(): LogIndex {
     return this.infers ? this.toldStored : at(0);
   }
 
-  /** An append of the entries from `next` to `last` goes out; `last` is next - 1 if it is empty. */
+  /** Records that the entries from `next` to `last` were sent. An empty append has `last` equal to `next` - 1. */
   sent(last: LogIndex): void {
     if (this.#state === 'probe') {
       this.#probing = true;
@@ -107,7 +111,7 @@ export class Progress {
     this.#next = at(index + 1);
   }
 
-  /** Returns whether the answer said anything new. */
+  /** Records an acknowledgement. Returns false if it was stale or a duplicate. */
   accepted(match: LogIndex): boolean {
     const news = match > this.#match || (this.#state === 'probe' && match === this.#match);
     if (match > this.#match) this.#match = match;
@@ -123,7 +127,7 @@ export class Progress {
     return true;
   }
 
-  /** `hint` is the last index that may match. Returns false for an answer to an append that no longer matters. */
+  /** Records a rejected append. `hint` is the last index that may match. Returns false if the rejection is stale. */
   rejected(prevIndex: LogIndex, hint: LogIndex): boolean {
     if (this.#state === 'snapshot' || prevIndex <= this.#match) return false;
     if (this.#state === 'replicate') {
@@ -137,7 +141,7 @@ export class Progress {
     return true;
   }
 
-  /** What it was known to have it has forgotten, or has not: it is asked anew. */
+  /** Discards the follower's progress and probes again from `next`, because the follower may have lost entries. */
   restart(next: LogIndex): void {
     this.#become('probe');
     this.#match = at(0);
@@ -146,14 +150,17 @@ export class Progress {
     this.toldStored = at(0);
   }
 
-  /** A heartbeat was answered: what was under way in probe has arrived or is lost, in replicate it is asked for. */
+  /**
+   * Records a heartbeat reply, after which earlier appends have either arrived or been lost. In state `probe`, the next
+   * append may be sent. In state `replicate`, an empty append checks for a loss.
+   */
   heard(round: number): void {
     this.#probing = false;
     this.check = true;
     if (round > this.round) this.round = round;
   }
 
-  /** A snapshot that wasn't acknowledged for that long is taken as lost, and the follower probed. */
+  /** Counts one tick. A snapshot that is unacknowledged after `limit` ticks is considered lost, and probing resumes. */
   tick(limit: number): void {
     this.silence++;
     if (this.#state !== 'snapshot' || ++this.#snapshotAge < limit) return;

@@ -1,4 +1,4 @@
-/** Majorities of a fixed set of voters. Compared in the tests with a slow enumeration of all subsets. */
+/** Majority calculations for a fixed set of voters. The tests compare them with an enumeration of all subsets. */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 
 export type VoteResult = 'won' | 'lost' | 'pending';
@@ -16,7 +16,7 @@ export function replicatedIndex(voters: readonly NodeId[], matchOf: (voter: Node
   return reachedByMajority(voters.map(matchOf)) as LogIndex;
 }
 
-/** `votes` has the answers so far; voters that haven't answered are absent. Answers of non-voters don't count. */
+/** Tallies an election. `votes` has the replies received so far. Replies from nodes outside `voters` are ignored. */
 export function voteResult(voters: readonly NodeId[], votes: ReadonlyMap<NodeId, boolean>): VoteResult {
   const needed = majority(voters.length);
   const granted = voters.filter((voter) => votes.get(voter) === true).length;

@@ -1,8 +1,9 @@
 /**
- * One voter of a Raft group as a pure machine. See types.ts for what goes in and out.
+ * One Raft voter as a pure state machine. types.ts defines its events and effects.
  *
- * Beyond the paper: pre-vote (section 9.6), check quorum and leader stickiness (6.2, 4.2.3), reads by a confirmed
- * commit index (6.4), pipelined appends and the leader's disk written in parallel with the followers' (10.2).
+ * It implements these extensions from Ongaro's Raft thesis, to which all section numbers refer: pre-vote (9.6), check
+ * quorum (6.2), leader stickiness (4.2.3), read index (6.4), and pipelined appends that the leader writes to disk in
+ * parallel with its followers (10.2).
  */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import { Follower } from './follower.ts';
@@ -28,7 +29,7 @@ import type {
   Role,
 } from './types.ts';
 
-/** Ticks between the campaigns of voters that learn together that the leader has stopped, so that one of them wins. */
+/** Ticks between the campaigns of successive voters after the leader has stopped. The delay avoids a split vote. */
 const CAMPAIGN_STAGGER = 3;
 
 export class RaftCore {
@@ -37,27 +38,30 @@ export class RaftCore {
   readonly #replica: LogReplica;
   readonly #log: RaftLog;
 
-  /** Only rises. With #votedFor it is the hard state; a vote is given once per term. */
+  /** The current term, which never decreases. With `#votedFor`, the one vote of this term, it forms the hard state. */
   #term: number;
   #votedFor: NodeId | null;
   #role: Role = 'follower';
-  /** The leader of #term, once heard from. At most one per term. */
+  /** The leader of the current term, if known. A term has at most one leader. */
   #leader: NodeId | null = null;
   /** The last leader whose process was reported to have ended. */
   #stoppedLeader: { readonly voter: NodeId; readonly term: number } | null = null;
-  /** Present exactly if #role is leader. */
+  /** The state of the leader role. Non-null exactly while `#role` is `leader`. */
   #lead: Leader | null = null;
-  /** Present once the leader of #term has spoken of the log. */
+  /** The state of the follower role. Created at the first message from the current term's leader. */
   #following: Follower | null = null;
   #votes = new Map<NodeId, boolean>();
-  /** See RaftConfig.learner. */
+  /** The name of this voter's log while it has no voting right, and otherwise null; see RaftConfig.learner. */
   #learner: string | null;
-  /** Follower and candidates: ticks since a leader or a granted vote. Leader: what a hand-over has left of its time. */
+  /**
+   * Ticks since the last message from a leader or the last granted vote. A leader uses this counter to time out a
+   * leadership transfer.
+   */
   #electionElapsed = 0;
   #electionTimeout = 0;
   #heartbeatElapsed = 0;
 
-  /** Gathered during a step. Promises wait for the disk, messages don't. */
+  /** The output of the current step. `#messages` are sent at once, and `#messagesAfterSync` wait for the disk. */
   #messages: Outgoing[] = [];
   #promises: Outgoing[] = [];
   #reads: ReadAnswer[] = [];
@@ -124,12 +128,12 @@ export class RaftCore {
     return this.#log.snapshot;
   }
 
-  /** Both ends included; must lie within firstIndex and lastIndex. */
+  /** Returns the entries `from` to `to` inclusive. Both must be between `firstIndex` and `lastIndex`. */
   entries(from: LogIndex, to: LogIndex): readonly Entry[] {
     return this.#log.slice(from, to);
   }
 
-  /** Null if the entry isn't in memory. */
+  /** Returns the term of an entry, or null if the entry is not in memory. */
   termAt(index: LogIndex): number | null {
     return this.#log.termAt(index);
   }
@@ -140,8 +144,8 @@ export class RaftCore {
   }
 
   /**
-   * How many ticks from now on would only be counted. Whoever drives this core may sleep meanwhile, and count them
-   * later, before anything else.
+   * The number of upcoming ticks that will only advance counters. The driver may sleep through them, provided that it
+   * delivers the elapsed ticks before the next event.
    */
   get uneventfulTicks(): number {
     const { electionTicks } = this.#config;
@@ -158,7 +162,7 @@ export class RaftCore {
 
   step(event: RaftEvent): Effects {
     invariant(!this.#broken, 'the core already failed');
-    // Restored at the end: a throw leaves the core broken, half a step must not be continued.
+    // If the step throws, the flag stays set, so that a half-updated core is never used again.
     this.#broken = true;
     this.#handle(event);
     const effects = this.#finish();
@@ -211,7 +215,7 @@ export class RaftCore {
     invariant(come.length + gone.length <= 1 && voters.includes(this.id), 'more than one voter changes at a time');
     this.#config = { ...this.#config, voters, observers };
     this.#lead?.reconfigure(this.#config);
-    // The votes of an election under way are those of the former voters.
+    // Abandon an election in progress, because its votes were collected from the previous set of voters.
     if (this.#role === 'preCandidate' || this.#role === 'candidate') this.#becomeFollower(this.#term, null);
   }
 
@@ -236,21 +240,19 @@ export class RaftCore {
     }
   }
 
-  // --- messages
-  // -------------------------------------------------------------------------------------------------------
+  // ---- messages
 
   #receive(from: NodeId, message: Message): void {
     const { voters, observers = [] } = this.#config;
-    // One that is about to be a voter here may be one, and lead, for others already.
+    // Accept messages from observers too: other nodes may already treat an observer as a voter, and have elected it.
     if (from === this.id || !(voters.includes(from) || observers.includes(from))) return;
-    // A pre-vote speaks of a term that may never begin, so it changes no term.
+    // A pre-vote names a term that may never begin, so it must not raise this node's term.
     if (message.type === 'preVote') {
       this.#preVote(from, message);
       return;
     }
     if (message.term > this.#term) {
-      // While a leader is heard, a node that wants to replace it is mistaken: it was cut off or removed (section
-      // 4.2.3).
+      // Ignore a candidate while the leader is alive. The candidate was partitioned or removed (section 4.2.3).
       if (message.type === 'vote' && !message.transfer && this.#hearsLeader()) return;
       this.#becomeFollower(message.term, isFromLeader(message) ? from : null);
     } else if (message.term < this.#term) {
@@ -338,7 +340,7 @@ export class RaftCore {
 
   #heartbeat(from: NodeId, message: Heartbeat): void {
     this.#follow(from);
-    // Its commit index is based on what this voter has acknowledged, if need be with a memory that is gone.
+    // A learner ignores the heartbeat's commit index, which may rest on acknowledgements from before it lost its log.
     if (this.#learner === null) {
       if (message.commit > this.lastIndex) return this.#disown(from);
       if (message.commit > this.commitIndex) this.#log.commitTo(message.commit);
@@ -347,25 +349,26 @@ export class RaftCore {
   }
 
   /**
-   * The leader counts on entries that this voter acknowledged, and an operator has since allowed it to go on without
-   * them. The leader of a new term asks every voter anew what it has.
+   * Forces an election by raising the term. This is needed when the leader relies on entries that this voter
+   * acknowledged, but an operator has since let the voter continue without them. The leader of the new term probes
+   * every voter's log again.
    */
   #disown(leader: NodeId): void {
     this.#becomeFollower(this.#term + 1, null);
     this.#promise(leader, { type: 'stale', term: this.#term });
   }
 
-  // --- elections
-  // ------------------------------------------------------------------------------------------------------
+  // ---- elections
 
   #hearsLeader(): boolean {
     return this.#leader !== null && this.#electionElapsed < this.#config.electionTicks;
   }
 
   /**
-   * Forgets a leader that has stopped, and campaigns early in the order of the IDs. Each further report repeats the
-   * pre-vote, which voters ignore until they know too. Once the term has risen the usual timeouts apply, as a vote can
-   * take longer than the time between two reports.
+   * Handles a report that a voter's process has ended. If that voter was the leader, the others campaign early, in the
+   * order of their IDs. Each repeated report repeats the pre-vote, because voters ignore it until they too know that
+   * the leader has stopped. Once the term has increased, the normal timeouts apply, since an election can take longer
+   * than the interval between reports.
    */
   #stopped(voter: NodeId): void {
     if (voter === this.#leader && this.#lead === null) {
@@ -386,8 +389,8 @@ export class RaftCore {
   }
 
   /**
-   * Requests go out only when the term and the own vote are durable: a candidate that forgot its term in a crash could
-   * become leader of the same term twice, with two different logs.
+   * Starts an election. Vote requests are sent only when the new term and this node's own vote are durable. Otherwise a
+   * candidate could lose its term in a crash, and lead the same term twice with different logs.
    */
   #becomeCandidate(transfer: boolean): void {
     this.#changeRole('candidate', null);
@@ -422,13 +425,14 @@ export class RaftCore {
     this.#changeRole('follower', leader);
   }
 
-  /** A message that only the leader of this term sends. */
+  /** Accepts the sender of a message as the current term's leader, and resets the election timer. */
   #follow(leader: NodeId): Follower {
     invariant(this.#role !== 'leader', () => `node ${leader} also leads term ${this.#term}`);
     invariant(this.#leader === null || this.#leader === leader, () => `two leaders in term ${this.#term}`);
     if (this.#role !== 'follower' || this.#leader === null) this.#becomeFollower(this.#term, leader);
     this.#electionElapsed = 0;
-    // Once it counts it must not vote for another one in this term, in which its former memory may have voted.
+    // A learner may have voted in this term before it lost its state. Record the leader as its vote, so that it cannot
+    // vote for another node in this term after it gains its voting right.
     if (this.#learner !== null) this.#votedFor ??= leader;
     this.#following ??= new Follower({
       term: this.#term,
@@ -457,8 +461,7 @@ export class RaftCore {
     this.#electionTimeout = this.#config.electionTicks + this.#prng.below(this.#config.electionTicks);
   }
 
-  // --- requests of the layer above
-  // ------------------------------------------------------------------------------------
+  // ---- requests from the driver
 
   #propose(payload: Uint8Array, expectedTerm: number): void {
     invariant(payload.length > 0, 'an empty proposal; that is how a no-op looks');
@@ -496,8 +499,7 @@ export class RaftCore {
     if (this.#role === 'candidate' && term === this.#term && votedFor === this.id) this.#countVote(this.id, true);
   }
 
-  // --- the end of a step
-  // ----------------------------------------------------------------------------------------------
+  // ---- the end of a step
 
   #finish(): Effects {
     if (this.#lead !== null) {

@@ -1,4 +1,4 @@
-/** Mulberry32: 32 bits of state, enough to keep election timeouts apart, and the same on every machine. */
+/** The Mulberry32 generator. It is deterministic, and its 32 bits of state are enough for election jitter. */
 export class Prng {
   #state: number;
 
@@ -6,7 +6,7 @@ export class Prng {
     this.#state = seed >>> 0;
   }
 
-  /** A whole number from [0, limit). */
+  /** Returns an integer in [0, limit). */
   below(limit: number): number {
     this.#state = (this.#state + 0x6d2b79f5) >>> 0;
     let t = this.#state;

@@ -1,17 +1,17 @@
 /**
- * When a referee's memory may be relied upon. A store can be emptied, replaced by an old copy, or be another one than
- * yesterday, and a voter that forgot what it said is worse than none. So each life of the memory bears a random id, the
- * two nodes remember it on their own disks, and it counts only while it is *sealed*: both nodes have told it where
- * their logs end and in which term they are, and both have turned to it. Setting up takes both nodes; being relied upon
- * afterwards takes one.
+ * Decides when the referee's state can be trusted. Its store can be emptied, restored from an old copy, or swapped for
+ * another server, and a voter that has lost its votes is unsafe. Each new state therefore gets a random id, which both
+ * nodes persist on their own disks. The referee votes only while its state is *sealed*: both nodes have written their
+ * term and log position to it, and have switched to its id. The setup needs both nodes, but afterwards one node can use
+ * the referee alone.
  *
- * The node with the lower number is the *keeper*: it alone makes memories and seals them, so each node's sequence of
- * memories is a part of the keeper's. `test/unit/consensus/referee-setup.test.ts` walks through crashes, losses and
- * changed addresses.
+ * Only the *keeper*, the node with the lower ID, creates and seals states. The other node therefore only uses states
+ * that the keeper has used, in the same order. `test/unit/consensus/referee-setup.test.ts` covers crashes, data loss
+ * and changed addresses.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 
-/** What a node remembers of the referee, durably: whom it turned to, and the furthest that it has seen it. */
+/** A node's durable record of the referee: the id of the state in use, and the highest term and position seen in it. */
 export interface RefereeMemory {
   readonly id: string | null;
   readonly term: number;
@@ -19,24 +19,24 @@ export interface RefereeMemory {
   readonly lastIndex: LogIndex;
 }
 
-/** What the store holds; `id` is null if there is nothing. */
+/** The referee's state as read from the store. `id` is null if the store is empty. */
 export interface FoundReferee extends RefereeMemory {
-  /** The other node has told where its log ends. */
+  /** Whether the node with the higher ID has written its log position to this state. */
   readonly joined: boolean;
   readonly sealed: boolean;
 }
 
 export type SetupStep =
-  /** Make a new memory in place of what was found, and remember it first. */
+  /** Persist a new id locally, and then replace the stored state with a new state of that id. */
   | 'create'
   /**
-   * Forget the former one, tell this one where the log ends, which breaks its seal, and only then remember it. In
-   * another order a crash in between would leave a node with a seal from an earlier stay, or the keeper with one of a
-   * node that is elsewhere.
+   * Switch to the stored state in three steps: forget the previous id, write this node's log position (which unseals
+   * the state), and persist the new id. In any other order, a crash could leave this node trusting a seal from its
+   * earlier use of the state, or the keeper trusting a seal while this node uses a different state.
    */
   | 'join'
   | 'seal'
-  /** Remove it: the keeper makes a new one. */
+  /** Delete the stored state, so that the keeper creates a new state. */
   | 'discard'
   | 'wait'
   | 'ready';
@@ -55,7 +55,7 @@ export function nextStep(isKeeper: boolean, memory: RefereeMemory, found: FoundR
   return found.sealed ? 'ready' : 'wait';
 }
 
-/** Neither term nor position ever falls, unless an old copy of the store was put in its place. */
+/** Whether the referee's term or position has decreased, which means that an old copy of its store was restored. */
 export function wentBack(seen: RefereeMemory, found: RefereeMemory): boolean {
   if (found.term < seen.term || found.lastTerm < seen.lastTerm) return true;
   return found.lastTerm === seen.lastTerm && found.lastIndex < seen.lastIndex;

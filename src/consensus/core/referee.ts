@@ -1,26 +1,25 @@
 /**
- * A voter without a log: the third vote of two nodes, kept in a store that can change a few numbers atomically. It
- * remembers its term, whom it voted for, and the *position* (term, index) of its last entry, and never an entry.
+ * The referee is a voter without a log, which gives a cluster of two nodes its third vote. It needs only a store that
+ * can update a few numbers atomically: its term, its vote, and the *position* (term and index) of its last entry.
  *
- * A position says as much as a log does: by the Log Matching property an entry's term and index fix it and all before
- * it. So the referee is a Raft follower whose log is "everything up to that position"; see docs/internals/referee.md
- * for the whole argument. This file is the pure half: what Raft's messages to that voter ask of the store, and what its
- * answers mean to Raft.
+ * By Raft's Log Matching property, a position identifies an entry and all entries before it. The referee can therefore
+ * act as a follower whose log ends at that position; docs/internals/referee.md has the full argument. This file is the
+ * pure part. It translates Raft messages into requests to the store, and the answers back into Raft messages.
  */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Message } from './messages.ts';
 
-/** Its number among the voters: above that of any node, and never that of a leader. */
+/** The referee's voter ID, which is higher than any node's. The referee is never the leader. */
 export const REFEREE = 64 as NodeId;
 
-/** Where a log ends, and the term of its owner. */
+/** A voter's current term, and the position of the last entry in its log. */
 export interface LogPosition {
   readonly term: number;
   readonly lastTerm: number;
   readonly lastIndex: LogIndex;
 }
 
-/** What a node's Raft core asks of the referee. */
+/** A request from a node's Raft core to the referee. */
 export type RefereeRequest =
   | { readonly op: 'preVote'; readonly term: number; readonly lastTerm: number; readonly lastIndex: LogIndex }
   | {
@@ -31,23 +30,25 @@ export type RefereeRequest =
       readonly transfer: boolean;
     }
   | {
-      /** This node leads `term`: confirm that no later term is known, and take its log up to `index`. */
+      /** Asks the referee to confirm this node as the leader of `term`, and to advance its position to `index`. */
       readonly op: 'lead';
       readonly term: number;
-      /** The last entry of that very term that is durable on the leader's own disk; 0 if there is none yet. */
+      /** The last entry of `term` that is durable on the leader's own disk, or 0 if there is none yet. */
       readonly index: LogIndex;
-      /** The highest round of heartbeats that asked; see Heartbeat. */
+      /** The highest heartbeat round that this request covers; see Heartbeat in messages.ts. */
       readonly round: number;
     };
 
 /**
- * - `yes`, `no`: a vote is granted or not; leadership is confirmed, or refused in favour of the later `term`.
- * - `held`: a leader was heard from a moment ago, so the candidate gets no answer (sections 4.2.3 and 6.2 of the
- *   thesis).
+ * The referee's answer to a request. The verdicts are:
+ *
+ * - `yes`: the vote is granted, or the leadership is confirmed.
+ * - `no`: the vote is refused, or the leader's term is older than `term`.
+ * - `held`: the candidate is ignored, because a leader was recently active (Raft thesis, sections 4.2.3 and 6.2).
  */
 export interface RefereeAnswer {
   readonly verdict: 'yes' | 'no' | 'held';
-  /** The referee's own. */
+  /** The referee's current term. */
   readonly term: number;
 }
 
@@ -57,7 +58,7 @@ export interface DurableEntry {
   readonly index: LogIndex;
 }
 
-/** Null for a message that a voter takes without an answer. */
+/** Translates a Raft message into a request to the referee. Returns null if the message needs no request. */
 export function requestOf(message: Message, durable: DurableEntry): RefereeRequest | null {
   switch (message.type) {
     case 'preVote':
@@ -70,10 +71,10 @@ export function requestOf(message: Message, durable: DurableEntry): RefereeReque
     case 'append':
     case 'snapshot':
       return lead(message.term, durable, message.type === 'heartbeat' ? message.round : 0);
-    // Says only what is committed, which this voter does not remember; nor does it campaign.
+    // The referee stores no commit index, and never campaigns.
     case 'commit':
     case 'timeoutNow':
-    // It never leads and never asks for votes, so nobody answers it.
+    // The remaining types are replies. The referee gets none, because it never leads or requests votes.
     case 'stale':
     case 'preVoteReply':
     case 'voteReply':
@@ -86,15 +87,15 @@ export function requestOf(message: Message, durable: DurableEntry): RefereeReque
 }
 
 /**
- * Only entries of the leader's own term are ever asked for: any older position of the referee then is a lower one, and
- * gives way to what the leader has, as a follower's conflicting entries would. And only what is on the leader's own
- * disk: an entry that nobody can give back would keep every candidate from being elected.
+ * Builds the request with which a leader advances the referee's position. The entry must be of the leader's own term,
+ * so that it supersedes any older position, as it would overwrite a follower's conflicting entries. The entry must also
+ * be on the leader's disk: if no node had it after a crash, the referee would refuse every candidate.
  */
 export function lead(term: number, durable: DurableEntry, round: number): RefereeRequest {
   return { op: 'lead', term, index: durable.term === term ? durable.index : (0 as LogIndex), round };
 }
 
-/** What the referee says to the node that asked, in Raft's words. */
+/** Translates the referee's answer into the Raft messages that a normal voter would have sent. */
 export function repliesTo(request: RefereeRequest, { verdict, term }: RefereeAnswer): Message[] {
   if (verdict === 'held') return [];
   switch (request.op) {

@@ -1,6 +1,7 @@
 /**
- * A node's copy of the log and how far it has got: what is committed, durable here, and handed to the layer above.
- * Beside it the hard state that was last given to storage. What a step changed is collected once, at its end.
+ * A node's copy of the log, with the indexes up to which it is committed, durable, and delivered to the state machine.
+ * It also tracks the hard state that was last passed to storage. The `take` methods collect the changes at the end of
+ * each step.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import { Durability } from './durability.ts';
@@ -17,8 +18,8 @@ export class LogReplica {
   readonly #retainEntries: number;
   #saved: HardState;
   /**
-   * Handed to the layer above. Never more than is committed, and never more than is durable here: the layer above makes
-   * what it applies durable in PostgreSQL, which must not run ahead of the log that explains it.
+   * The last index delivered to the state machine. An entry must be both committed and durable on this node first,
+   * because applying it changes PostgreSQL durably, and PostgreSQL must not be ahead of the log after a crash.
    */
   #delivered: LogIndex;
   #compacted: Snapshot | null = null;
@@ -36,7 +37,7 @@ export class LogReplica {
     return this.#delivered;
   }
 
-  /** All of the present log up to here is durable on this node. */
+  /** The index up to which the current log is durable on this node. */
   get durable(): LogIndex {
     return this.#durability.index;
   }
@@ -45,12 +46,12 @@ export class LogReplica {
     return this.#durability.hardState;
   }
 
-  /** Storage has kept everything up to this request. Returns the messages that may go now. */
+  /** Records that all storage requests up to `seq` are durable. Returns the messages that were waiting for them. */
   confirm(seq: number): Outgoing[] {
     return this.#durability.confirm(seq);
   }
 
-  /** Not an error if a leader's snapshot has overtaken the one offered. */
+  /** Compacts the log up to `index`. Does nothing if a snapshot, such as the leader's, already covers that index. */
   compact(index: LogIndex, state: Uint8Array): void {
     invariant(index <= this.#delivered, () => `compacting to ${index}, delivered is ${this.#delivered}`);
     if (index <= (this.log.snapshot?.index ?? 0)) return;
@@ -63,7 +64,7 @@ export class LogReplica {
     return taken;
   }
 
-  /** What storage must keep after this step, if anything. */
+  /** Returns the storage request for the changes of this step, or null if nothing changed. */
   takeUnsaved(hardState: HardState): PersistBatch | null {
     const { truncateFrom, snapshot, entries } = this.log.takeUnsaved();
     const changed = hardState.term !== this.#saved.term || hardState.votedFor !== this.#saved.votedFor;
@@ -75,12 +76,15 @@ export class LogReplica {
     return { seq, hardState: changed ? hardState : null, truncateFrom, snapshot, entries };
   }
 
-  /** Returns those of the messages that need not wait for storage. Comes after `takeUnsaved` of the same step. */
+  /**
+   * Buffers the messages until storage has caught up, and returns those that can be sent at once. Call this after
+   * `takeUnsaved` in the same step.
+   */
   promise(outgoing: readonly Outgoing[]): readonly Outgoing[] {
     return this.#durability.promise(outgoing);
   }
 
-  /** Only a leader's snapshot can be ahead of what was delivered. */
+  /** Returns a snapshot to install, once it is durable. Only a snapshot from the leader can be ahead of `delivered`. */
   takeSnapshot(): Snapshot | null {
     const { snapshot } = this.log;
     if (snapshot === null || snapshot.index <= this.#delivered || snapshot.index > this.durable) return null;

@@ -1,39 +1,46 @@
 /**
- * Whether this voter counts. A voter whose disk was emptied has forgotten what it voted for and what it helped to
- * decide: it could vote twice in a term, or help to elect a leader that lacks what it acknowledged. So each memory of a
- * voter has a random name, made with it, and one that is new holds back: it follows, and gives neither votes nor
- * acknowledgements, until one of two things is known.
+ * Decides whether this voter has a voting right. A voter whose disk was emptied has lost its votes and its entries. It
+ * could vote twice in a term, or help to elect a leader that lacks an entry that it acknowledged. Each log therefore
+ * gets a random *log name* when it is created, and a voter with a new log is a *learner*: it follows the leader, but
+ * does not count toward any majority. A learner gains its voting right in one of two ways:
  *
- * - *Founded*: no voter had begun before. All have told each other the names of their memories, and each has confirmed
- *   the whole list. Had any of them counted before with another list, it would not have confirmed this one; so no
- *   memory that is gone was ever part of a majority with one that is there.
- * - *Let in*: an entry of the log names the new memory. As it did not count itself, a majority of the others has that
- *   entry on disk, and refuses from then on every candidate that was put up before. See docs/internals/recovery.md for
- *   the whole argument.
+ * - *Founding*: at the first start, all voters exchange their log names, and each confirms the complete list. A voter
+ *   that already has a voting right confirms no list but its own. No lost log can therefore have formed a majority with
+ *   a log in the list.
+ * - *A VOTER entry* names the new log. The learner does not count, so a majority without it has that entry on disk, and
+ *   from then on refuses every candidate that campaigned earlier.
+ *
+ * docs/internals/recovery.md has the full argument.
  */
 import type { NodeId } from '../../runtime/ids.ts';
 
-/** Names of memories by voter. */
+/** The log name of each voter. */
 export type Founders = readonly (readonly [NodeId, string])[];
 
-/** What a voter keeps of this on its own disk, beside its log. */
+/** The voter state that is persisted beside the log. `counts` is true if the voter has its voting right. */
 export interface Memory {
-  /** Random, made with the log. */
+  /** The log name, chosen at random when the log was created. */
   readonly name: string;
   readonly counts: boolean;
-  /** The list that this voter began with; null if it was let in, or began with a version that knew no such list. */
+  /**
+   * The list of log names with which this voter founded the cluster. Null if it got its voting right from a VOTER
+   * entry, or first started under a version without such lists.
+   */
   readonly founders: Founders | null;
 }
 
 export type StandingMessage =
-  /** Of a voter that does not count yet, to each other one: the names that it has heard, its own among them. */
+  /** A request from a voter without a voting right to each other voter. Lists all log names that the sender knows. */
   | { readonly t: 'memories'; readonly known: Founders }
   | {
       readonly t: 'memory';
-      /** The memory that asked: an answer to an earlier one says nothing. */
+      /** The requester's log name, which lets it ignore a reply that was meant for an earlier log. */
       readonly asker: string;
+      /** The sender's voter state. */
       readonly memory: Memory;
-      /** The list that was asked with, if the sender would begin, or has begun, with it; else null. */
+      /**
+       * The list from the request if the sender agrees to found the cluster with it, or has done so. Otherwise null.
+       */
       readonly confirmed: Founders | null;
     };
 
@@ -41,10 +48,10 @@ export class VoterStanding {
   readonly #self: NodeId;
   readonly #others: readonly NodeId[];
   #memory: Memory;
-  /** What the others have said since this memory was made. */
+  /** The log name of each voter as far as known, including this voter's own. */
   readonly #known = new Map<NodeId, string>();
   readonly #confirmed = new Set<NodeId>();
-  /** Others that have begun, with a list in which this memory does not stand. */
+  /** The voters that already have a voting right, but did not found the cluster together with this log. */
   readonly #ahead = new Set<NodeId>();
 
   constructor(self: NodeId, voters: readonly NodeId[], memory: Memory) {
@@ -62,7 +69,7 @@ export class VoterStanding {
     return this.#memory.counts;
   }
 
-  /** Why it does not count, for operators; undefined when it does. */
+  /** Explains to operators why this voter has no voting right. Undefined if it has the right. */
   get problem(): string | undefined {
     if (this.counts) return undefined;
     if (this.#ahead.size > 0)
@@ -78,12 +85,12 @@ export class VoterStanding {
     );
   }
 
-  /** What to ask the others, again and again; undefined once it counts. */
+  /** The request to send to the other voters periodically. Undefined once this voter has its voting right. */
   get question(): StandingMessage | undefined {
     return this.counts ? undefined : { t: 'memories', known: this.#list() };
   }
 
-  /** The only voter there is need not ask anybody. Whether it counts from now on. */
+  /** Founds the cluster at once if this is the only voter. Returns whether this call granted the voting right. */
   begin(): boolean {
     if (this.counts || this.#others.length > 0) return false;
     this.#found(this.#list());
@@ -100,8 +107,8 @@ export class VoterStanding {
   }
 
   /**
-   * `counts`: this voter does from now on, which has to be made durable before it acts upon it. `ask`: something new
-   * was heard, and the others are to be asked again.
+   * Handles another voter's reply. Returns `counts` if this voter has gained its voting right, which the caller must
+   * persist before using it. Returns `ask` if the list of log names has changed and must be sent to the others again.
    */
   onAnswer(from: NodeId, answer: Extract<StandingMessage, { t: 'memory' }>): 'counts' | 'ask' | 'nothing' {
     if (this.counts || answer.asker !== this.#memory.name || !this.#others.includes(from)) return 'nothing';
@@ -118,7 +125,10 @@ export class VoterStanding {
     return isNews && this.#known.size > this.#others.length ? 'ask' : 'nothing';
   }
 
-  /** An entry that is decided lets this memory of this voter in. Whether this voter counts from now on, as above. */
+  /**
+   * Handles a committed VOTER entry for this node. Returns whether the entry grants this log its voting right, which
+   * the caller must persist before using it.
+   */
   onLetIn(name: string | undefined): boolean {
     if (this.counts || name !== this.#memory.name) return false;
     this.#memory = { ...this.#memory, counts: true };
@@ -139,7 +149,7 @@ function nameIn(founders: Founders | null, node: NodeId): string | undefined {
   return founders?.find(([id]) => id === node)?.[1];
 }
 
-/** Both in the order of node numbers. */
+/** Whether two lists are equal. Both must be sorted by node ID. */
 function isSame(a: Founders | null, b: Founders): boolean {
   return a !== null && a.length === b.length && a.every(([node, name], i) => b[i][0] === node && b[i][1] === name);
 }

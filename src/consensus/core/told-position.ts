@@ -1,7 +1,7 @@
 /**
- * How far the leader of two nodes takes the referee's log: as far as its own, but no further than the other node's
- * while that one keeps up. Otherwise, were the leader to die at that moment, the referee would stand for entries that
- * the other node lacks, and would not let it lead.
+ * Chooses the log position that the leader of two nodes reports to the referee. This is the leader's last durable
+ * entry, but no further than the other node's log as long as that node keeps up. If the referee were ahead of the other
+ * node when the leader failed, it would refuse to vote for that node.
  */
 import type { LogIndex } from '../../runtime/ids.ts';
 import type { DurableEntry } from './referee.ts';
@@ -11,33 +11,34 @@ const NOTHING: DurableEntry = { term: 0, index: 0 as LogIndex };
 export class ToldPosition {
   readonly #patience: number;
   #stored: DurableEntry = NOTHING;
-  /** An entry of the same term; every one between the two is of it as well. */
+  /** The first index known to have the same term as `#stored`. All entries from there to `#stored` have that term. */
   #firstOfTerm = 0 as LogIndex;
   #accepted: DurableEntry = NOTHING;
   #heard = -Infinity;
   #keptUp = -Infinity;
 
   /**
-   * `patience`: milliseconds that the other node may be silent, or behind. Times are of any clock that never goes back.
+   * `timeout` is how many milliseconds the other node may be silent or behind before the referee may get ahead of it.
+   * All `now` arguments must come from one monotonic clock.
    */
   constructor(patience: number) {
     this.#patience = patience;
   }
 
-  /** The leader's own disk has entries up to this one. */
+  /** Records that the leader's log is durable up to `entry`. */
   stored(entry: DurableEntry, now: number): void {
     if (entry.term !== this.#stored.term) this.#firstOfTerm = entry.index;
     if (this.#isLevel) this.#keptUp = now;
     this.#stored = entry;
   }
 
-  /** The other node has answered its leader. */
+  /** Records a reply from the other node. */
   heard(now: number): void {
     this.#heard = now;
     if (this.#isLevel) this.#keptUp = now;
   }
 
-  /** The other node's disk has entries up to `match`, as it told the leader of `term`. */
+  /** Records that the other node has acknowledged the entries up to `match` to the leader of `term`. */
   accepted(term: number, match: LogIndex, now: number): void {
     if (match > this.#accepted.index || term > this.#accepted.term) {
       this.#accepted = { term, index: match };
@@ -50,10 +51,7 @@ export class ToldPosition {
     return now - this.#heard < this.#patience && now - this.#keptUp < this.#patience;
   }
 
-  /**
-   * The last entry for the referee's log; it is only asked for as far as it is of the leader's present term, see
-   * `lead`.
-   */
+  /** Returns the position to report to the referee. `leadRequest` uses it only if it is of the leader's term. */
   at(now: number): DurableEntry {
     if (!this.peerKeepsUp(now)) return this.#stored;
     const { term, index } = this.#accepted;

@@ -1,20 +1,20 @@
 /**
- * What goes into the Raft core and what comes out of it. The core is a pure machine: one event in, one batch of effects
- * out. It has no socket, disk, clock or random source; time is the `tick` event, randomness is a seed.
+ * The events and effects of the Raft core. The core is a pure state machine that returns one batch of effects for each
+ * event. It has no socket, disk, clock or random source: time arrives as `tick` events, and randomness as a seed.
  *
- * Names follow the Raft paper (Ongaro and Ousterhout 2014) and Ongaro's thesis; section numbers below are the thesis's.
+ * Names follow the Raft paper (Ongaro and Ousterhout 2014) and Ongaro's thesis. Section numbers refer to the thesis.
  */
 import type { LogIndex, NodeId } from '../../runtime/ids.ts';
 import type { Entry, Snapshot } from './entries.ts';
 import type { Message } from './messages.ts';
 
-/** What a voter must remember across a crash beside its log: figure 2's currentTerm and votedFor. */
+/** The state that a voter persists beside its log: currentTerm and votedFor in figure 2 of the Raft paper. */
 export interface HardState {
   readonly term: number;
   readonly votedFor: NodeId | null;
 }
 
-/** What storage gave back at start. `entries` follow `snapshot` without a gap. */
+/** The state read from storage at startup. `entries` follow `snapshot` without a gap. */
 export interface Restored {
   readonly hardState: HardState;
   readonly snapshot: Snapshot | null;
@@ -27,32 +27,35 @@ export interface RaftConfig {
   readonly id: NodeId;
   /** All voters, this node among them. Only the `voters` event changes them. */
   readonly voters: readonly NodeId[];
-  /** Nodes that are about to become voters: a leader sends them the log, and counts them for nothing. */
+  /** Nodes that are about to become voters. The leader sends them the log, but they do not count toward a majority. */
   readonly observers?: readonly NodeId[];
   /**
-   * Ticks without a leader after which a voter campaigns; the actual wait is drawn anew each time from
-   * [electionTicks, 2 * electionTicks). A leader that hears from no majority for electionTicks steps down.
+   * The minimum number of ticks without a leader before a voter campaigns. Each actual timeout is chosen at random from
+   * [electionTicks, 2 * electionTicks). A leader steps down if no majority replies within electionTicks.
    */
   readonly electionTicks: number;
   /** Ticks between a leader's heartbeats; less than electionTicks. */
   readonly heartbeatTicks: number;
-  /** The same while every follower has all there is and answers; as long as heartbeatTicks where it is left out. */
+  /** Ticks between heartbeats while every follower is up to date and responsive. Defaults to heartbeatTicks. */
   readonly idleHeartbeatTicks?: number;
   /** Seeds the election jitter. Nodes of one cluster need not have different seeds; the id is mixed in. */
   readonly seed: number;
-  /** Payload bytes in one append message; one larger entry still goes, alone. */
+  /** The maximum payload bytes in one append message. A larger entry is sent in a message of its own. */
   readonly maxBatchBytes: number;
-  /** Append messages that may be under way to one follower before the leader waits for an answer. */
+  /** The maximum number of unacknowledged append messages to one follower. */
   readonly maxInflightBatches: number;
-  /** Payload bytes appended but not committed beyond which a leader refuses proposals. */
+  /** The limit on uncommitted payload bytes, at which the leader refuses proposals. */
   readonly maxUncommittedBytes: number;
-  /** Unanswered readIndex requests beyond which a leader refuses more. */
+  /** The limit on unanswered readIndex requests, at which the leader refuses further requests. */
   readonly maxPendingReads: number;
-  /** Entries below a snapshot that stay in memory, so that a follower slightly behind isn't sent the snapshot. */
+  /**
+   * The number of compacted entries to keep in memory, so that a follower that is slightly behind needs no snapshot.
+   */
   readonly retainEntries: number;
   /**
-   * The name of this voter's memory while that does not count (standing.ts): it follows, and neither campaigns nor
-   * votes, and what it acknowledges only tells the leader what to send next. Ends with the `counts` event.
+   * The name of this voter's log, set only while the voter has no voting right (voting-right.ts). Such a learner
+   * follows the leader, but neither campaigns nor votes, and its acknowledgements commit nothing. The `counts` event
+   * makes it a full voter.
    */
   readonly learner?: string | undefined;
 }
@@ -70,40 +73,45 @@ export type Role = 'follower' | 'preCandidate' | 'candidate' | 'leader';
 export type RaftEvent =
   | { readonly type: 'tick' }
   | { readonly type: 'message'; readonly from: NodeId; readonly message: Message }
-  /** `payload` is kept, not copied. Answered in the same step by `effects.proposal`. */
+  /** Proposes an entry. `payload` is retained without a copy. `effects.proposal` of the same step has the answer. */
   | { readonly type: 'propose'; readonly payload: Uint8Array; readonly expectedTerm: number }
-  /** Everything asked by `effects.persist` with this `seq` or a lower one is durable. */
+  /** All storage requests (`effects.persist`) up to this `seq` are durable. */
   | { readonly type: 'persisted'; readonly seq: number }
-  /** Answered by `effects.reads`, in this step or a later one. `context` is echoed; the caller keeps it unique. */
+  /**
+   * Requests a read index. The answer appears in `effects.reads` of this or a later step, with the same `context`. The
+   * caller must keep `context` unique.
+   */
   | { readonly type: 'readIndex'; readonly context: number }
-  /** The state machine after the delivered entry `index`; the log up to there is no longer needed. */
+  /** Replaces the log up to the delivered entry `index` with `state`, the state machine after that entry. */
   | { readonly type: 'compact'; readonly index: LogIndex; readonly state: Uint8Array }
-  /** Ask a leader to hand over (section 3.10). Best effort: watch `effects.leadership`. */
+  /** Asks the leader to transfer its leadership (section 3.10). This can fail, so watch `effects.leadership`. */
   | { readonly type: 'transferLeadership'; readonly to: NodeId }
   /** Campaign now, as if the election timeout had passed. Still asks for pre-votes first. */
   | { readonly type: 'campaign' }
-  /** That voter's process has ended. Repeated while that is so; a false report can only cause an election. */
+  /** The process of `voter` has ended. The event repeats while it is down. A false report only causes an election. */
   | { readonly type: 'stopped'; readonly voter: NodeId }
-  /** This voter's memory counts from now on, and that is durable. */
+  /** This voter has gained its voting right, and has persisted that fact. */
   | { readonly type: 'counts' }
   /**
-   * Other voters from now on. Each node may be told at another time, and a restart may take the change back or bring it
-   * about. So at most one voter may come or go until all nodes go by the same list: then any majority of the one list
-   * has a node in common with any of the other, which is all that Raft needs (section 4.1).
+   * Changes the set of voters. Nodes get this event at different times, and a restart may undo or apply the change.
+   * Only one voter may therefore be added or removed until all nodes use the same list. Every majority of the old list
+   * then overlaps every majority of the new list, as Raft requires (section 4.1).
    */
   | { readonly type: 'voters'; readonly voters: readonly NodeId[]; readonly observers: readonly NodeId[] };
 
 /**
- * One atomic request to storage. Order matters: hard state, then truncation, then snapshot, then entries. A crash may
- * leave any prefix of that order. Requests are carried out in the order of `seq`.
+ * One request to storage. Its parts are written in this order: hard state, truncation, snapshot, entries. A crash may
+ * leave any prefix of them. Requests are executed in the order of `seq`.
  */
 export interface PersistBatch {
-  /** Counts up by one per request. Confirmed by the `persisted` event. */
+  /** The request's consecutive number, which the `persisted` event confirms. */
   readonly seq: number;
   readonly hardState: HardState | null;
-  /** Forget this entry and all after it: they conflict with the leader's log and were never committed. */
+  /**
+   * The first entry to remove. This entry and all later entries conflict with the leader's log, and never committed.
+   */
   readonly truncateFrom: LogIndex | null;
-  /** A snapshot received from the leader: it replaces the whole log, also what lies after its index. */
+  /** A snapshot received from the leader. It replaces the whole log, including entries after its index. */
   readonly snapshot: Snapshot | null;
   readonly entries: readonly Entry[];
 }
@@ -118,15 +126,15 @@ export interface Leadership {
   readonly term: number;
   readonly role: Role;
   /**
-   * This node is the leader and the no-op of its term is committed and delivered. So every entry of an earlier term
-   * that can ever commit has been delivered to the layer above, and proposals are accepted.
+   * Whether this node is the leader, and the no-op of its term is committed and delivered. The state machine then has
+   * every entry of earlier terms that can ever commit, so proposals are accepted.
    */
   readonly ready: boolean;
 }
 
 export type RejectReason =
   | 'not-leader'
-  /** Leader, but the no-op of its term isn't delivered yet. */
+  /** This node is the leader, but the no-op of its term is not delivered yet. */
   | 'not-ready'
   /** `expectedTerm` isn't the leader's term. */
   | 'wrong-term'
@@ -143,38 +151,41 @@ export type ProposalAnswer =
       readonly term: number;
       readonly leader: NodeId | null;
       /**
-       * A proposal made with this `expectedTerm` will enter the log nowhere and never, unless it has been delivered
-       * here or is in this leader's log already. True exactly for a ready leader of a later term: only the leader of
-       * `expectedTerm` takes it, and terms in a log never fall, so nothing of that term can follow the committed no-op
-       * of this one. Not so when this is the leader of `expectedTerm` and is overloaded or handing over: this call
-       * appended nothing, but another copy of the proposal may be taken later.
+       * Whether the refusal is final: no proposal with this `expectedTerm` can ever commit, unless it is already
+       * delivered here or in this leader's log.
+       *
+       * This is true only on a ready leader of a later term. Terms never decrease within a log, so no entry of
+       * `expectedTerm` can follow that leader's committed no-op. It is false if the leader of `expectedTerm` is
+       * overloaded or transferring its leadership, because that leader may still accept a duplicate of the proposal.
        */
       readonly definitive: boolean;
     };
 
 export type ReadAnswer =
-  /** Once the entry at `index` is applied, a read sees everything committed before it was asked for (section 6.4). */
+  /** Once `index` is applied, a read sees every entry that was committed before the request (section 6.4). */
   | { readonly context: number; readonly ok: true; readonly index: LogIndex }
   | { readonly context: number; readonly ok: false; readonly reason: RejectReason; readonly leader: NodeId | null };
 
 /**
- * What one step asks for. The order of carrying out: hand `persist` (then `compact`) to storage without waiting for it,
- * send `messages`, then tell the layer above `install`, `committed`, `leadership`, answers.
+ * The output of one step. The driver must handle it in this order:
  *
- * `messages` may always be sent at once. Those that promise something about this node's disk (vote requests, granted
- * votes, append acknowledgements) are kept inside the core until the `persisted` event, and come out of that step: a
- * driver can't send them too early.
+ * 1. Pass `persist` and then `compact` to storage, without waiting.
+ * 2. Send `messages`.
+ * 3. Deliver `install`, `committed`, `leadership` and the answers to the state machine.
+ *
+ * `messages` can always be sent at once. The core itself buffers the messages that depend on durable state (vote
+ * requests, granted votes and acknowledgements) until the `persisted` event, so a driver cannot send them too early.
  */
 export interface Effects {
   readonly messages: readonly Outgoing[];
   readonly persist: PersistBatch | null;
-  /** A snapshot taken by `compact`: storage keeps the entries after its index. Nothing waits for it. */
+  /** A snapshot to store after a `compact` event. Later entries are kept. The core needs no confirmation. */
   readonly compact: Snapshot | null;
-  /** A durable snapshot from the leader replaces the state machine; `committed` follows it. */
+  /** A durable snapshot from the leader. It must replace the state machine before `committed` is applied. */
   readonly install: Snapshot | null;
   /** Entries that are committed and durable on this node, no-ops included: in order, without gaps, each once. */
   readonly committed: readonly Entry[];
-  /** Present when something in it changed. */
+  /** The new leadership state, or null if it is unchanged. */
   readonly leadership: Leadership | null;
   readonly proposal: ProposalAnswer | null;
   readonly reads: readonly ReadAnswer[];

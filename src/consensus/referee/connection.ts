@@ -5,7 +5,7 @@ import { argumentsOf, readAnswer, SCRIPT, type RefereeCommand, type ScriptAnswer
 import { isRewriting, modeOf, problemOf, SETTINGS, type ServerFacts, type ServerProblem } from './server-checks.ts';
 
 export interface RefereeServer {
-  /** `redis://` or `rediss://`, with user, password and database if there are any. */
+  /** A `redis://` or `rediss://` URL, with optional user, password and database. */
   readonly url: string;
   readonly password?: string | undefined;
   readonly caFile?: string | undefined;
@@ -14,7 +14,7 @@ export interface RefereeServer {
   readonly trustSettings: boolean;
 }
 
-/** The server answers, and must not be a referee. */
+/** The Redis server is reachable, but cannot be used as a referee. */
 export class RefereeRefused extends Error {
   override readonly name = 'RefereeRefused';
   readonly cure: string;
@@ -25,7 +25,7 @@ export class RefereeRefused extends Error {
   }
 }
 
-/** As messages and metrics name it: without a password. */
+/** Returns the server's name for messages and metrics, without the credentials in the URL. */
 export function nameOf(url: string): string {
   const { hostname, port, pathname } = new URL(url);
   return `${hostname}:${port === '' ? '6379' : port}${pathname.length > 1 ? pathname : ''}`;
@@ -34,9 +34,9 @@ export function nameOf(url: string): string {
 const SHA = createHash('sha1').update(SCRIPT).digest('hex');
 
 /**
- * One connection to the Redis. It never comes back: after a failure, a silence above all, its owner opens another, so
- * that no late answer is taken for one to a later question. Redis may still carry out what was sent; that is as with
- * any message that arrives late.
+ * One connection to the referee's Redis server. It never reconnects. After a failure, especially a timeout, the owner
+ * opens a new connection, so that a late reply cannot be matched to a later command. Redis may still execute a command
+ * that timed out, which Raft tolerates like any delayed message.
  */
 export class RefereeConnection {
   readonly #redis: Redis;
@@ -44,9 +44,9 @@ export class RefereeConnection {
   readonly #onEnd: () => void;
   #endedBecause: string | undefined;
 
-  /** Throws when there is no connection, RefereeRefused when the server must not be used. */
+  /** Connects and validates the server. Throws RefereeRefused if it is unsuitable, or another error if unreachable. */
   static async open(server: RefereeServer, onEnd: () => void = () => undefined): Promise<RefereeConnection> {
-    // Loaded only here: most clusters have no referee.
+    // The driver is loaded lazily, because most clusters have no referee.
     const { Redis } = await import('ioredis');
     const connection = new RefereeConnection(new Redis(optionsOf(server)), server, onEnd);
     try {
@@ -72,7 +72,7 @@ export class RefereeConnection {
     redis.on('close', () => this.close('the connection was closed'));
   }
 
-  /** Why the connection is of no use any more; `onEnd` is called when that comes about. */
+  /** The reason why the connection has ended, or undefined while it is open. `onEnd` is called when it ends. */
   get endedBecause(): string | undefined {
     return this.#endedBecause;
   }
@@ -83,7 +83,7 @@ export class RefereeConnection {
     try {
       await this.#redis.connect();
     } catch (error) {
-      // The driver only says that the connection is closed; why was told before.
+      // The driver's error only says that the connection is closed. Prefer the cause that was recorded earlier.
       throw new Error(this.#endedBecause ?? (error as Error).message, { cause: error });
     } finally {
       clearTimeout(timer);
@@ -91,7 +91,8 @@ export class RefereeConnection {
   }
 
   /**
-   * Throws RefereeRefused. `accepted`: this server was found to be right before, and may rewrite its file meanwhile.
+   * Throws RefereeRefused if the server is unsuitable as a referee. `accepted` means that the server has passed this
+   * check before, in which case a rewrite of its append-only file is allowed.
    */
   async examine(accepted: boolean): Promise<void> {
     const facts = await this.#facts();
@@ -113,7 +114,7 @@ export class RefereeConnection {
     };
   }
 
-  /** Null where the server forbids or does not know the command. */
+  /** Runs a command. Returns null if the server forbids it or does not know it. */
   async #ifAllowed(command: string, args: string[]): Promise<unknown> {
     try {
       return await this.#call(command, args);
@@ -133,14 +134,16 @@ export class RefereeConnection {
     }
   }
 
-  /** Rejects with what Redis said, or when it says nothing in time; then the connection is closed too. */
+  /**
+   * Runs a command, and rejects on an error reply. Any other failure, such as a timeout, also closes the connection.
+   */
   async #call(command: string, args: string[]): Promise<unknown> {
     try {
       return await this.#redis.call(command, args);
     } catch (error) {
       const reason = explain(error as Error, this.#server.timeout);
       if ((error as Error).name === 'ReplyError') throw new Error(reason, { cause: error });
-      // Not an answer: it is open what comes next on this connection. If it has ended before, that is the reason.
+      // Without a reply, the connection's state is unknown, so close it. If it was closed before, report that reason.
       this.close(reason);
       throw new Error(this.#endedBecause, { cause: error });
     }
@@ -173,7 +176,7 @@ function optionsOf({ url, password, caFile, timeout }: RefereeServer): RedisOpti
     lazyConnect: true,
     connectTimeout: timeout,
     commandTimeout: timeout,
-    // Nothing is queued, repeated or connected again behind our back.
+    // Disable the driver's automatic queuing, retries and reconnection.
     retryStrategy: () => null,
     enableOfflineQueue: false,
     enableReadyCheck: false,

@@ -9,7 +9,7 @@ const FILE = 'referee.json';
 
 export const NOTHING_REMEMBERED: RefereeMemory = { id: null, term: 0, lastTerm: 0, lastIndex: 0 as LogIndex };
 
-/** What this node remembers of the referee, in its `data_dir`. */
+/** The file in `data_dir` in which this node records the referee's state as it last saw it. */
 export class MemoryFile {
   readonly #directory: string;
   #current: RefereeMemory;
@@ -23,7 +23,7 @@ export class MemoryFile {
     return this.#current;
   }
 
-  /** Durable when it resolves, and true of this process at once. */
+  /** Saves the record. `current` changes at once, and the file is durable when the promise resolves. */
   async save({ id, term, lastTerm, lastIndex }: RefereeMemory): Promise<void> {
     this.#current = { id, term, lastTerm, lastIndex };
     const path = join(this.#directory, FILE);

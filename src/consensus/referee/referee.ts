@@ -16,10 +16,12 @@ import { nameOf, RefereeConnection, RefereeRefused, type RefereeServer } from '.
 import { MemoryFile, NOTHING_REMEMBERED } from './memory-file.ts';
 
 /**
- * - `connecting`: there is no connection, or none yet.
- * - `refused`: this Redis must not be a referee.
- * - `waiting`: its memory is new, and counts when both nodes have turned to it.
- * - `active`: it votes.
+ * The referee's availability, as seen from this node.
+ *
+ * - `connecting`: there is no connection to Redis.
+ * - `refused`: the Redis server is unsuitable as a referee.
+ * - `waiting`: the referee's state is new, and cannot be used until both nodes have switched to it.
+ * - `active`: the referee votes.
  */
 export type RefereeState = 'connecting' | 'refused' | 'waiting' | 'active';
 
@@ -34,15 +36,15 @@ export interface RefereeOptions {
   readonly other: NodeId;
   readonly cluster: { readonly name: string; readonly secret: string };
   readonly server: RefereeServer;
-  /** Where this node keeps what it remembers. */
+  /** The directory of `referee.json`, this node's record of the referee's state. */
   readonly directory: string;
-  /** Milliseconds, as Raft's. */
+  /** Raft's election timeout in milliseconds. */
   readonly electionTimeout: number;
-  /** Where this node's log ends now. */
+  /** Returns this node's current term and the position of its last log entry. */
   readonly position: () => LogPosition;
-  /** Gives Raft a message of the referee. */
+  /** Delivers a message from the referee to this node's Raft core. */
   readonly receive: (message: Message) => void;
-  /** Seconds that the referee took to answer. */
+  /** Reports the duration of each request to the referee. */
   readonly answered: (seconds: number) => void;
   readonly log: Logger;
 }
@@ -52,23 +54,23 @@ interface Active {
   readonly id: string;
 }
 
-/** Milliseconds between two looks at the memory, and at the settings of the server. */
+/** Milliseconds between two polls of the referee's state. Every VALIDATE_EVERY polls, the server is validated again. */
 const ROUND = 1000;
 const EXAMINE_EVERY = 10;
 const RECONNECT_DELAY = 500;
-/** Setting up takes three steps at most. */
+/** The limit on setup steps in one poll. An undisturbed setup needs at most three. */
 const MAX_STEPS = 5;
 /**
- * Of an election timeout: how long a leader keeps candidates away, and how long the other node may be silent or behind
- * before the referee is needed.
+ * Two fractions of the election timeout. LEADER_STICKINESS is how long the referee ignores candidates after a leader's
+ * request. PEER_SILENCE is how long the other node may be silent or behind before the leader relies on the referee.
  */
 const LEASE = 0.9;
 const PEER_SILENCE = 0.6;
 
 /**
- * This node's side of the referee: hands Raft's messages for that voter to Redis, and Redis's answers to Raft. Nothing
- * ever waits for it but Raft itself, for which silence is a lost message. The rules are those of `core/referee.ts` and
- * `core/referee-setup.ts`.
+ * This node's client of the referee. It forwards Raft's messages for that voter to Redis, and returns the answers to
+ * Raft. No caller blocks on Redis, and Raft treats a missing answer as a lost message. The rules are in
+ * `core/referee.ts` and `core/referee-setup.ts`.
  */
 export class Referee {
   readonly #options: RefereeOptions;
@@ -79,11 +81,11 @@ export class Referee {
   #active: Active | undefined;
   #status: RefereeStatus;
   readonly #told: ToldPosition;
-  /** The newest term that this node leads or led, and its highest round. */
+  /** The latest term in which this node was the leader, and the highest heartbeat round of that term. */
   #leading: { readonly term: number; readonly round: number } | undefined;
   /**
-   * Something is to be said to the referee; and an answer is being waited for. One at a time: what comes meanwhile goes
-   * together.
+   * Whether a `lead` request has to be sent. `#busy` is true while such a request is in flight. Updates that arrive
+   * meanwhile are merged into the next request.
    */
   #due = false;
   #busy = false;
@@ -99,7 +101,7 @@ export class Referee {
     this.#told = new ToldPosition(PEER_SILENCE * options.electionTimeout);
     this.#key = `pgmm:${cluster.name}:referee`;
     const nodes = [self, other].sort((a, b) => a - b).join();
-    // So that another cluster of the same name is told from this one.
+    // The owner token distinguishes this cluster from another cluster of the same name.
     this.#owner = createHmac('sha256', cluster.secret)
       .update(`referee ${cluster.name} ${nodes}`)
       .digest('hex')
@@ -111,7 +113,10 @@ export class Referee {
     return this.#status;
   }
 
-  /** To be called once this node votes: what it tells the referee of its log must be true. */
+  /**
+   * Starts using the referee. Call this only once this node has its voting right, because the referee trusts the log
+   * position that the node reports.
+   */
   start(): void {
     this.#running ??= this.#run();
   }
@@ -124,7 +129,7 @@ export class Referee {
 
   // ---- between Raft and Redis
 
-  /** A message of this node's Raft core to the referee. */
+  /** Forwards a message from this node's Raft core to the referee. */
   send(message: Message): void {
     const now = performance.now();
     const request = requestOf(message, this.#told.at(now));
@@ -135,19 +140,18 @@ export class Referee {
     }
     const { term, round } = request;
     this.#leading = { term, round: this.#leading?.term === term ? Math.max(this.#leading.round, round) : round };
-    // While the other node answers, it and this one are a majority: once per heartbeat is enough to keep the referee up
-    // to date.
+    // While the other node keeps up, the two nodes form a majority, so one update per heartbeat is enough.
     if (message.type === 'heartbeat' || !this.#told.peerKeepsUp(now)) this.#tell();
   }
 
-  /** This node's disk has entries up to this one. */
+  /** Records that this node's log is durable up to `entry`. */
   stored(entry: DurableEntry): void {
     const now = performance.now();
     this.#told.stored(entry, now);
     if (this.#leading?.term === entry.term && !this.#told.peerKeepsUp(now)) this.#tell();
   }
 
-  /** What the other node says to this one. */
+  /** Observes a Raft message from the other node, to track whether that node keeps up. */
   heardPeer(message: Message): void {
     if (message.type === 'appendAccepted') this.#told.accepted(message.term, message.match, performance.now());
     else if (message.type === 'heartbeatReply') this.#told.heard(performance.now());
@@ -167,7 +171,9 @@ export class Referee {
     this.#busy = false;
   }
 
-  /** Never rejects: a failure ends the connection, which `#run` notices. */
+  /**
+   * Sends a request and passes the answer to Raft. Never rejects: a failure closes the connection, which wakes `#run`.
+   */
   async #ask(request: RefereeRequest): Promise<void> {
     const active = this.#active;
     if (active === undefined) return;
@@ -177,7 +183,7 @@ export class Referee {
     try {
       const command = { op: 'raft', id, node: self, request, lease: Math.round(LEASE * electionTimeout) } as const;
       const { verdict, found } = await connection.run(this.#key, this.#owner, command);
-      // An answer of a memory that this node has turned away from.
+      // Ignore the answer if this node has meanwhile stopped using that referee state or connection.
       if (this.#active !== active) return;
       if (verdict === 'foreign' || verdict === 'moved' || !this.#see(found)) {
         this.#active = undefined;
@@ -191,7 +197,7 @@ export class Referee {
     }
   }
 
-  /** False if the memory is older than what was seen of it before. */
+  /** Records the referee's latest state. Returns false if it is older than a state seen earlier with the same id. */
   #see(found: FoundReferee): boolean {
     if (found.id !== this.#seen.id) return true;
     if (wentBack(this.#seen, found)) return false;
@@ -199,7 +205,7 @@ export class Referee {
     return true;
   }
 
-  // ---- the connection, and which memory counts
+  // ---- the connection, and the setup of the referee's state
 
   async #run(): Promise<void> {
     while (!this.#stopped) {
@@ -219,7 +225,7 @@ export class Referee {
     }
   }
 
-  /** Until the connection ends, which throws, or the referee is stopped. */
+  /** Polls the referee until `stop` is called. Throws when the connection ends. */
   async #attend(connection: RefereeConnection): Promise<void> {
     for (let round = 1; !this.#stopped; round++) {
       if (round % EXAMINE_EVERY === 0) await connection.examine(true);
@@ -235,8 +241,8 @@ export class Referee {
       const { verdict, found } = await connection.run(this.#key, this.#owner, { op: 'look' });
       if (verdict === 'foreign') throw new RefereeRefused(this.#foreign());
       const step = nextStep(this.#isKeeper, this.#seen, found);
-      // From here on no answer of the former memory is believed, so what is told of the log below is all that came of
-      // it.
+      // Stop accepting answers from the previous state before a setup step. The log position that the step reports then
+      // covers everything that the previous state helped to decide.
       if (step !== 'ready') this.#active = undefined;
       if (step === 'ready') {
         this.#see(found);
@@ -294,7 +300,9 @@ export class Referee {
     await this.#file.save(memory);
   }
 
-  /** An old copy that is put in place of the store can then be told by a later run, too. */
+  /**
+   * Persists the latest state seen, so that a restored old copy of the store is detected even after a proxy restart.
+   */
   async #noteDown(): Promise<void> {
     const { current } = this.#file;
     const { term, lastTerm, lastIndex } = this.#seen;
@@ -324,7 +332,7 @@ export class Referee {
     else log.warn({ server, state }, `the referee does not vote: ${problem ?? 'no connection'}`);
   }
 
-  /** Waits, but not longer than until something has happened. */
+  /** Sleeps for the given time, or until `#wake` is called. */
   async #rest(milliseconds: number): Promise<void> {
     if (this.#stopped) return;
     await new Promise<void>((resolve) => {

@@ -3,14 +3,13 @@ import type { LogPosition, RefereeAnswer, RefereeRequest } from '../core/referee
 import type { LogIndex } from '../../runtime/ids.ts';
 
 /**
- * The referee's memory is one Redis hash, and this script alone changes it, whole or not at all. KEYS[1] is the hash;
- * ARGV are the operation, the owner, the id of the memory, and what `argumentsOf` puts after them. It answers the
- * verdict and what the hash holds then. `referee-model.ts` in the tests says the same in TypeScript, and a test
- * compares the two.
+ * The Lua script that makes every change to the referee's state, atomically. The state is one Redis hash, KEYS[1]. ARGV
+ * has the operation, the owner token, the state's id, and the further arguments from `argumentsOf`. The script returns
+ * a verdict and the resulting state. A test compares it with a TypeScript model, `referee-model.ts`.
  *
- * `voted` is the number of a node, empty for nobody yet, or `*` for a term in which no vote is to be had. `lease` is
- * until when a leader is taken to be there, by Redis's own clock: it can only keep votes back, so a wrong clock costs
- * time and nothing else.
+ * The field `voted` is a node ID, empty before the term's vote, or `*` if no vote may be granted in this term. The
+ * field `lease` is the time, on the Redis clock, until which the leader is assumed to be alive. It can only withhold
+ * votes, so a wrong clock delays an election but is never unsafe.
  */
 export const SCRIPT = `
 local fields = {'owner', 'id', 'joined', 'sealed', 'term', 'voted', 'last_term', 'last_index', 'lease'}
@@ -97,24 +96,27 @@ return {verdict, has.id, has.joined == '1' and 1 or 0, has.sealed == '1' and 1 o
 `;
 
 export type RefereeCommand =
+  /** Reads the state without changing it. */
   | { readonly op: 'look' }
-  /** `replaces`: the id that was found, or null; nothing happens if another one is there now. */
+  /** Creates a new state, but only if the stored id still equals `replaces` (null for an empty store). */
   | { readonly op: 'create'; readonly id: string; readonly replaces: string | null; readonly position: LogPosition }
   | { readonly op: 'join'; readonly id: string; readonly position: LogPosition }
   | { readonly op: 'seal' | 'discard'; readonly id: string }
   | {
       readonly op: 'raft';
       readonly id: string;
-      /** Who asks. */
+      /** The ID of the requesting node. */
       readonly node: number;
       readonly request: RefereeRequest;
-      /** Milliseconds for which a leader that was heard from keeps candidates away. */
+      /** Milliseconds for which the referee ignores candidates after a request from the leader. */
       readonly lease: number;
     };
 
 /**
- * - `foreign`: the hash is another cluster's, or of other nodes.
- * - `moved`: this memory is not there any more, or not sealed.
+ * The script's result. There are two verdicts in addition to those of RefereeAnswer:
+ *
+ * - `foreign`: the hash belongs to another cluster, or to another pair of nodes.
+ * - `moved`: the state with the requested id no longer exists, or is not sealed.
  */
 export type Verdict = RefereeAnswer['verdict'] | 'foreign' | 'moved';
 
@@ -148,7 +150,7 @@ const numbersOf = ({ term, lastTerm, lastIndex }: LogPosition): string[] => [ter
 
 const VERDICTS: readonly unknown[] = ['yes', 'no', 'held', 'foreign', 'moved'] satisfies Verdict[];
 
-/** Throws on anything but what the script answers. */
+/** Parses the script's reply. Throws if the reply has an unexpected form. */
 export function readAnswer(reply: unknown): ScriptAnswer {
   if (!Array.isArray(reply) || reply.length !== 7 || !VERDICTS.includes(reply[0])) {
     throw new Error(`unexpected reply from Redis: ${JSON.stringify(reply)}`);

@@ -1,15 +1,15 @@
 /**
- * Whether a Redis can keep a voter's memory: what it has acknowledged must be on its disk, and it must be one server,
- * not several that take each other's place.
+ * Checks whether a Redis server can safely store a voter's state. It must flush every write before acknowledging it,
+ * and it must be a single server without failover.
  */
 
-/** What was asked of the server; null where it did not let itself be asked. */
+/** The information read from the Redis server. A field is null if the server does not allow the command. */
 export interface ServerFacts {
-  /** `INFO`, by field. */
+  /** The output of `INFO`, by field. */
   readonly info: ReadonlyMap<string, string>;
-  /** `CONFIG GET`, by setting. */
+  /** The output of `CONFIG GET`, by setting. */
   readonly settings: ReadonlyMap<string, string> | null;
-  /** The names of the connected clients, `CLIENT LIST`. */
+  /** The names of the connected clients, from `CLIENT LIST`. */
   readonly clients: readonly string[] | null;
 }
 
@@ -23,13 +23,13 @@ export const SETTINGS = ['appendonly', 'appendfsync', 'no-appendfsync-on-rewrite
 
 const ONE_SERVER = 'Point referee.url to a dedicated Redis server without replicas that can take over.';
 
-/** The first thing that is wrong; undefined if this server will do. `trusted`: referee.trust_settings. */
+/** Returns the first problem, or undefined if the server is suitable. `trusted` is referee.trust_settings. */
 export function problemOf(facts: ServerFacts, trusted: boolean): ServerProblem | undefined {
   const { info, settings, clients } = facts;
   return kindProblem(info, clients) ?? aofProblem(info) ?? settingsProblem(settings, clients, trusted);
 }
 
-/** `standalone`, `sentinel` or `cluster`, under the name that Redis gives it or Valkey does. */
+/** Returns `standalone`, `sentinel` or `cluster`. Redis and Valkey use different names for this INFO field. */
 export const modeOf = (info: ServerFacts['info']): string | undefined =>
   info.get('redis_mode') ?? info.get('server_mode');
 
@@ -64,8 +64,9 @@ function aofProblem(info: ServerFacts['info']): ServerProblem | undefined {
 }
 
 /**
- * While a file is written for the first time after `appendonly` was switched on, nothing is durable yet; that can't be
- * told from a later rewrite, so a server is not accepted during either. One that was accepted stays so.
+ * Whether Redis is rewriting its append-only file. After `appendonly` is switched on, nothing is durable until the
+ * first rewrite ends. That rewrite cannot be distinguished from later rewrites, so no server is newly accepted during
+ * any rewrite. A server that was already accepted stays in use.
  */
 export function isRewriting({ info }: ServerFacts): boolean {
   return info.get('aof_rewrite_in_progress') === '1' || info.get('aof_rewrite_scheduled') === '1';
