@@ -99,7 +99,7 @@ export class RaftNode {
   }
 
   start(): void {
-    if (this.#state !== 'new') throw new Error('a raft node starts once');
+    if (this.#state !== 'new') throw new Error('could not start the Raft node: it was already started or stopped');
     this.#state = 'running';
     const { restored, handlers } = this.#options;
     if (restored.snapshot !== null) handlers.install(restored.snapshot);

@@ -416,7 +416,7 @@ export class AdvisoryLocks {
     for (const [lock, waiters] of queues) {
       for (const [node, epoch, number, request, shared] of waiters) {
         const session = locks.#sessions.get(keyOf(node, epoch, number));
-        if (session === undefined) throw new Error(`a session waits for "${lock}" that the snapshot does not have`);
+        if (session === undefined) throw new Error(`could not restore advisory lock "${lock}": unknown waiter`);
         session.waiter = { session, request, lock, shared };
         locks.#lock(lock).queue.push(session.waiter);
       }

@@ -304,7 +304,7 @@ export class Coordinator {
         if (t.announced) t.since = event.now;
         return;
       case 'prepare-failed':
-        if (t.group !== undefined) throw new Error(`${t.gid} came out of the WAL and was not prepared`);
+        if (t.group !== undefined) throw new Error(`${t.gid} was decoded, although its PREPARE failed`);
         // Peers learn of a transaction only after it is prepared, so they need no abort message.
         this.#answer(t, { type: 'aborted', error: t.error ?? event.error });
         return this.#forget(t);
@@ -366,7 +366,7 @@ export class Coordinator {
     if (parts === undefined || this.#transactions.has(gid)) throw new Error(`cannot begin ${gid}`);
     const found = own.filter((t) => t !== undefined);
     if (!members.every((name) => this.canJoin(name)))
-      throw new Error(`${gid} cannot have all of ${members.join(', ')}`);
+      throw new Error(`could not form group ${gid} from ${members.join(', ')}`);
     this.#transactions.set(gid, newGroup(gid, parts, found, now));
   }
 

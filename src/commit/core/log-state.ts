@@ -298,7 +298,7 @@ export class LogState {
   #mustBeOfOpenEpoch(gid: Gid): void {
     const parts = parseGid(gid);
     if (parts === undefined || this.#members.get(parts.node) !== parts.epoch) {
-      throw new Error(`I5 violated: COMMIT of ${gid} stands after the end of its epoch`);
+      throw new Error(`I5 violated: COMMIT of ${gid} follows the end of its epoch`);
     }
   }
 

@@ -114,7 +114,7 @@ export class ParkedTransactions {
 
   remove(gid: Gid): Parked {
     const parked = this.#transactions.get(gid);
-    if (parked === undefined) throw new Error(`the log ends ${gid}, which is not parked`);
+    if (parked === undefined) throw new Error(`the log ends ${gid}, which is not client-prepared`);
     this.#transactions.delete(gid);
     return parked;
   }

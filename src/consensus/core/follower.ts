@@ -34,7 +34,7 @@ export class Follower {
     const committed = log.commit;
     if (prevIndex > committed && log.termAt(prevIndex) !== prevTerm) {
       const hint = log.lastNotAfter(prevIndex, prevTerm);
-      invariant(hint.term !== null, 'the log parts from the leader before its committed part');
+      invariant(hint.term !== null, 'the log diverges from the leader before the commit index');
       send({ type: 'appendRejected', term, prevIndex, hintIndex: hint.index, hintTerm: hint.term });
       return;
     }

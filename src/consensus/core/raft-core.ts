@@ -464,7 +464,7 @@ export class RaftCore {
   // ---- requests from the driver
 
   #propose(payload: Uint8Array, expectedTerm: number): void {
-    invariant(payload.length > 0, 'an empty proposal; that is how a no-op looks');
+    invariant(payload.length > 0, 'a proposal is empty, which is reserved for no-op entries');
     const reason = this.#refusal() ?? this.#refuseProposal(expectedTerm);
     if (reason === null) {
       const { index, term } = this.#log.append(this.#term, payload);
