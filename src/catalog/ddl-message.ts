@@ -3,7 +3,7 @@ import { plainLiteral as literal, quote } from '../runtime/sql-text.ts';
 import { readyForBounds } from '../sql/sequence-bounds.ts';
 import { storesRole } from '../sql/stores-role.ts';
 import { signed, verified } from './signature.ts';
-import { SLOT } from './sql/replay-as.ts';
+import { SLOT } from './sql/constants.ts';
 import { NEWER_SETTINGS, SEQUENCES } from './statement-settings.ts';
 
 /** What a peer must know to run a DDL statement as its origin did. */

@@ -1,5 +1,5 @@
 import type { ClientBase } from 'pg';
-import { FIRING_ON_REPLAY } from './sql/firing.ts';
+import { FIRING_ON_REPLAY } from './sql/fragments.ts';
 
 /** A trigger or rule that fires where another node's transaction is replayed. */
 export interface FiringOnReplay {

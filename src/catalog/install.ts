@@ -3,90 +3,9 @@ import type { ClientBase } from 'pg';
 import type { NodeId } from '../runtime/ids.ts';
 import { findFiringOnReplay, findLoginTriggers } from './firing.ts';
 import type { CatalogModule } from './module.ts';
-import { CATALOG_WRITES } from './sql/catalog-writes.ts';
-import { CHANGE_STREAMS } from './sql/change-streams.ts';
-import { CLUSTER_VIEWS } from './sql/cluster-views.ts';
-import { CLUSTERED_INDEXES } from './sql/clustered-indexes.ts';
-import { DDL } from './sql/ddl.ts';
-import { EARLY_TRIGGERS } from './sql/early-triggers.ts';
-import { ENCODINGS } from './sql/encodings.ts';
-import { EXACT_VALUES, hasInexactColumn } from './sql/exact-values.ts';
-import { EXTENSIONS } from './sql/extensions.ts';
-import { FIRING } from './sql/firing.ts';
-import { GATE } from './sql/gate.ts';
-import { GENERATED_COLUMNS } from './sql/generated-columns.ts';
-import { GUARD } from './sql/guard.ts';
-import { HELD } from './sql/held.ts';
-import { IDENTITY_COLUMNS } from './sql/identity-columns.ts';
-import { IDENTITY } from './sql/identity.ts';
-import { IMPORTED_TABLES } from './sql/imported-tables.ts';
-import { JOB_GUARD } from './sql/job-guard.ts';
-import { JOBS } from './sql/jobs.ts';
-import { KEPT_CURSORS } from './sql/kept-cursors.ts';
-import { LARGE_OBJECTS } from './sql/large-objects.ts';
-import { LAST_LOOK } from './sql/last-look.ts';
-import { LATE_LOCKS } from './sql/late-locks.ts';
-import { LISTENING } from './sql/listening.ts';
-import { LOCKED_ROWS } from './sql/locked-rows.ts';
-import { LOCKED_TYPES } from './sql/locked-types.ts';
-import { MADE_TABLES } from './sql/made-tables.ts';
-import { MESSAGES } from './sql/messages.ts';
-import { MOVE_ALL } from './sql/move-all.ts';
-import { NAMES } from './sql/names.ts';
-import { NOTIFICATIONS } from './sql/notifications.ts';
-import { ON_COMMIT } from './sql/on-commit.ts';
-import { OUTCOME } from './sql/outcome.ts';
-import { noteOwnRole, OWN_ACCESS } from './sql/own-access.ts';
-import { CLAIM_SQL, OWN_OBJECTS, RELEASE_SQL } from './sql/own-objects.ts';
-import { OWN_PRIVILEGES } from './sql/own-privileges.ts';
-import { OWN_ROWS } from './sql/own-rows.ts';
-import { OWN_TRIGGERS } from './sql/own-triggers.ts';
-import { OWNERS } from './sql/owners.ts';
-import { PARTITION_MOVES } from './sql/partition-moves.ts';
-import { REACHED_SOURCE } from './sql/reached-source.ts';
-import { PERFORM } from './sql/perform.ts';
-import { PINNED_SETTINGS } from './sql/pinned-settings.ts';
-import { PROXY_CALLS } from './sql/proxy-calls.ts';
-import { REFILL } from './sql/refill.ts';
-import { REFRESH } from './sql/refresh.ts';
-import { RENAMED_ROLES } from './sql/renamed-roles.ts';
-import { REPLAY_AS } from './sql/replay-as.ts';
-import { REPLAYED_LARGE_OBJECTS } from './sql/replayed-large-objects.ts';
-import { REWRITE } from './sql/rewrite.ts';
-import { ROW_DIGESTS } from './sql/row-digests.ts';
-import { ROW_SIZE } from './sql/row-size.ts';
-import { ROWS } from './sql/rows.ts';
-import { RUN_AS } from './sql/run-as.ts';
-import { SCHEMA_DIGEST } from './sql/schema-digest.ts';
-import { SCHEMA } from './sql/schema.ts';
-import { ENSURE_SECRET, SEAL } from './sql/seal.ts';
-import { SECOND_RUN } from './sql/second-run.ts';
-import { SEQUENCE_BLOCKS } from './sql/sequence-blocks.ts';
-import { SEQUENCE_BOUNDS } from './sql/sequence-bounds.ts';
-import { SEQUENCE_CONVERSION } from './sql/sequence-conversion.ts';
-import { SEQUENCE_DUMP } from './sql/sequence-dump.ts';
-import { INSTALLING, SEQUENCE_MOVES } from './sql/sequence-moves.ts';
-import { SEQUENCE_ORDER } from './sql/sequence-order.ts';
-import { SEQUENCE_RENEWAL } from './sql/sequence-renewal.ts';
-import { SEQUENCES } from './sql/sequences.ts';
-import { SETVAL } from './sql/setval.ts';
-import { SESSION_STATE } from './sql/session-state.ts';
-import { SHARED_OBJECTS } from './sql/shared-objects.ts';
-import { SUBSCRIPTIONS } from './sql/subscriptions.ts';
-import { TABLE_INFO } from './sql/table-info.ts';
-import { TABLE_OWNER } from './sql/table-owner.ts';
-import { TEMPORARY_FUNCTIONS } from './sql/temporary-functions.ts';
-import { TEMPORARY_TABLES } from './sql/temporary-tables.ts';
-import { TEMPORARY_USE } from './sql/temporary-use.ts';
-import { EVENT_TRIGGERS } from './sql/triggers.ts';
-import { TWO_PHASE } from './sql/two-phase.ts';
-import { UNREADABLE_TYPES } from './sql/unreadable-types.ts';
-import { UNSEEN_CHANGES } from './sql/unseen-changes.ts';
-import { USER_CODE } from './sql/user-code.ts';
-import { USER_EVENT_TRIGGERS } from './sql/user-event-triggers.ts';
-import { WAIVED_CHECKS } from './sql/waived-checks.ts';
-import { WRITING_FUNCTIONS } from './sql/writing-functions.ts';
-import { WRITTEN } from './sql/written.ts';
+import { INSTALLING } from './sql/constants.ts';
+import { fragment, MODULES } from './sql/library.ts';
+import { EVENT_TRIGGERS } from './sql/triggers/event-triggers.ts';
 
 /**
  * Raised when the database is not fit for a cluster, or its objects were installed by something that this program can't
@@ -101,105 +20,18 @@ const CATALOG_VERSION = 1;
 /** The publication that every slot of the proxy reads. */
 export const PUBLICATION = 'pgmm';
 
-/** Every module of `sql/`, under the name of its file, in the order of installation. */
-export const MODULES: Readonly<Record<string, CatalogModule>> = {
-  SCHEMA,
-  ENCODINGS,
-  SEAL,
-  OWN_ROWS,
-  PROXY_CALLS,
-  MESSAGES,
-  IDENTITY,
-  SETVAL,
-  SEQUENCES,
-  SEQUENCE_BLOCKS,
-  SEQUENCE_CONVERSION,
-  SEQUENCE_BOUNDS,
-  SEQUENCE_MOVES,
-  SEQUENCE_RENEWAL,
-  SEQUENCE_ORDER,
-  SEQUENCE_DUMP,
-  GUARD,
-  // During an upgrade the event triggers of the earlier installation fire. A function that an ENABLE ALWAYS trigger
-  // calls must therefore come before that trigger's own function.
-  CATALOG_WRITES,
-  RUN_AS,
-  IDENTITY_COLUMNS,
-  USER_CODE,
-  TABLE_OWNER,
-  EXACT_VALUES,
-  GENERATED_COLUMNS,
-  OWN_TRIGGERS,
-  RENAMED_ROLES,
-  FIRING,
-  NAMES,
-  UNREADABLE_TYPES,
-  TEMPORARY_USE,
-  EXTENSIONS,
-  DDL,
-  IMPORTED_TABLES,
-  SUBSCRIPTIONS,
-  WAIVED_CHECKS,
-  REPLAY_AS,
-  TABLE_INFO,
-  REACHED_SOURCE,
-  PARTITION_MOVES,
-  SECOND_RUN,
-  WRITING_FUNCTIONS,
-  ROWS,
-  REFILL,
-  MADE_TABLES,
-  REWRITE,
-  OUTCOME,
-  LARGE_OBJECTS,
-  SHARED_OBJECTS,
-  OWNERS,
-  CLUSTERED_INDEXES,
-  REPLAYED_LARGE_OBJECTS,
-  CLUSTER_VIEWS,
-  GATE,
-  KEPT_CURSORS,
-  USER_EVENT_TRIGGERS,
-  TWO_PHASE,
-  LAST_LOOK,
-  LATE_LOCKS,
-  EARLY_TRIGGERS,
-  OWN_ACCESS,
-  ROW_SIZE,
-  LOCKED_TYPES,
-  LOCKED_ROWS,
-  SCHEMA_DIGEST,
-  UNSEEN_CHANGES,
-  HELD,
-  WRITTEN,
-  REFRESH,
-  MOVE_ALL,
-  JOBS,
-  JOB_GUARD,
-  NOTIFICATIONS,
-  LISTENING,
-  PERFORM,
-  CHANGE_STREAMS,
-  ROW_DIGESTS,
-  TEMPORARY_TABLES,
-  ON_COMMIT,
-  TEMPORARY_FUNCTIONS,
-  OWN_OBJECTS,
-  SESSION_STATE,
-  // These modules change the objects of all others.
-  PINNED_SETTINGS,
-  OWN_PRIVILEGES,
-};
+const ENSURE_SECRET = fragment('ensure_secret');
+const DETACH_OWN_OBJECTS = fragment('detach_own_objects');
 
 /** One part of every module that has it, each under a heading. */
 function sections(part: keyof CatalogModule): string[] {
   return Object.entries(MODULES).flatMap(([name, { [part]: sql }]) =>
-    sql === undefined ? [] : [`-- ==== ${name}: ${part}\n${sql.trim()}\n`],
+    sql === undefined ? [] : [`-- ==== ${name}: ${part}\n${sql}\n`],
   );
 }
 
-/** Creates or replaces the objects of all modules. `schema.sql` is a copy of this text. */
-export const INSTALL_SQL = [...sections('install'), ...sections('grants')].join('\n');
+/** Creates or replaces the objects of all modules. */
+const INSTALL_SQL = [...sections('install'), ...sections('grants')].join('\n');
 
 /** A database that has recorded another fingerprint runs INSTALL_SQL again. Nodes never compare their fingerprints. */
 const FINGERPRINT = createHash('sha256')
@@ -244,13 +76,13 @@ export async function installCatalog(client: ClientBase, options: CatalogOptions
     if (login !== undefined) throw new CatalogError(`${login.why}: ${login.cure}`);
     await refuseFiringOnReplay(client);
     await client.query(ENSURE_SECRET);
-    if (installed?.fingerprint !== FINGERPRINT) await client.query(RELEASE_SQL + INSTALL_SQL);
+    if (installed?.fingerprint !== FINGERPRINT) await client.query(DETACH_OWN_OBJECTS + INSTALL_SQL);
     await client.query('SAVEPOINT test; SELECT multimaster.check_run_as(); ROLLBACK TO test; RELEASE test');
     await noteInstallation(client, options);
-    await client.query(noteOwnRole(options.hasPassword === true));
+    await client.query(fragment('record_own_role', options.hasPassword === true ? fragment('password_hash') : 'NULL'));
     for (const trigger of EVENT_TRIGGERS) await ensureTrigger(client, trigger);
     await ensurePublication(client);
-    await client.query(CLAIM_SQL);
+    await client.query(fragment('attach_own_objects'));
     const moved = installed?.node_id !== options.nodeId || !installed.same_system;
     await fixExisting(client, moved);
     await client.query('COMMIT');
@@ -291,7 +123,7 @@ export async function uninstallCatalog(client: ClientBase): Promise<void> {
     await client.query('SET LOCAL session_replication_role = replica');
     await client.query(`SET LOCAL lock_timeout = '${LOCK_TIMEOUT}'`);
     await client.query('SET LOCAL search_path = pg_catalog');
-    await client.query(RELEASE_SQL);
+    await client.query(DETACH_OWN_OBJECTS);
     for (const { name } of EVENT_TRIGGERS) await client.query(`DROP EVENT TRIGGER IF EXISTS ${name}`);
     for (const sql of sections('uninstall')) await client.query(sql);
     await client.query(`DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
@@ -356,7 +188,7 @@ async function ensureTrigger(client: ClientBase, trigger: (typeof EVENT_TRIGGERS
     [trigger.name, trigger.event, `multimaster.${trigger.calls}()`],
   );
   if (rows[0]?.right && rows[0].evtenabled === wanted) return;
-  await client.query(`${RELEASE_SQL} DROP EVENT TRIGGER IF EXISTS ${trigger.name}`);
+  await client.query(`${DETACH_OWN_OBJECTS} DROP EVENT TRIGGER IF EXISTS ${trigger.name}`);
   await client.query(
     `CREATE EVENT TRIGGER ${trigger.name} ON ${trigger.event} EXECUTE FUNCTION multimaster.${trigger.calls}()`,
   );
@@ -379,7 +211,7 @@ async function ensurePublication(client: ClientBase): Promise<void> {
   const found = rows[0];
   if (found.as_wanted === true) return;
   const generated = found.version >= 180_000 ? ', publish_generated_columns = stored' : '';
-  await client.query(`${RELEASE_SQL} DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
+  await client.query(`${DETACH_OWN_OBJECTS} DROP PUBLICATION IF EXISTS ${PUBLICATION}`);
   await client.query(
     `CREATE PUBLICATION ${PUBLICATION} FOR ALL TABLES
      WITH (publish = 'insert, update, delete, truncate', publish_via_partition_root = false${generated})`,
@@ -406,7 +238,7 @@ async function fixExisting(client: ClientBase, moved: boolean): Promise<void> {
      WHERE c.relkind = 'r' AND c.relpersistence = 'p'
        AND (c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.attgenerated = 's')
          OR c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.atttypid >= 16384)
-           AND ${hasInexactColumn('c.oid')})`,
+           AND ${fragment('has_inexact_column', 'c.oid')})`,
   );
   await client.query(
     `SELECT multimaster.align_sequence(c.oid::regclass, $1) FROM pg_class c JOIN pg_sequence s ON s.seqrelid = c.oid

@@ -1,6 +1,6 @@
 import type { ClientBase, QueryConfig, QueryResultRow } from 'pg';
 import type { SessionDependence } from '../sql/names.ts';
-import { EXPRESSIONS, sessionDependence } from './sql/session-state.ts';
+import { EXPRESSIONS, sessionDependence } from './sql/fragments.ts';
 
 /** Differs whenever one of these rows is added, changed or removed. */
 const stateOf = (rows: readonly string[]): string =>

@@ -4,8 +4,7 @@ import { migrates, type Routine } from '../sql/lock-modes.ts';
 import type { DefersTriggers, SessionDependence } from '../sql/names.ts';
 import { MAY_WRITE } from './compiled-functions.ts';
 import { RememberedAnswers } from './remembered-answers.ts';
-import { DEFERRED_MAKERS } from './sql/held.ts';
-import { DEFERS_TRIGGERS } from './sql/last-look.ts';
+import { CALLED, DEFERRED_MAKERS, DEFERS_TRIGGERS, NOT_BUILT_IN } from './sql/fragments.ts';
 import { isUnsafeBuiltin } from './unsafe-functions.ts';
 
 /**
@@ -43,14 +42,6 @@ interface FunctionRow {
 
 /** What PostgreSQL itself has needs no look, and would take the longest. */
 const FIRST_OF_USERS = 16_384;
-export const NOT_BUILT_IN = `n.nspname NOT IN ('pg_catalog', 'information_schema', 'multimaster')`;
-
-/**
- * Names of what a body calls that is kept as a tree. PostgreSQL's own functions that turn it, or a view, into text lock
- * every relation in it, and a client that changes the schema just then could lose a deadlock to this look.
- */
-export const CALLED = `(SELECT pg_catalog.string_agg(f.proname, ' ') FROM pg_catalog.regexp_matches(p.prosqlbody::text,
-    ':(?:funcid|opfuncid|aggfnoid|winfnoid) (\\d+)', 'g') m JOIN pg_catalog.pg_proc f ON f.oid = m[1]::pg_catalog.oid)`;
 
 /** An aggregate is as volatile as what it is made of. */
 const FUNCTIONS = `

@@ -1,4 +1,4 @@
-import { DETACH_REFUSED } from '../catalog/sql/job-guard.ts';
+import { DETACH_REFUSED } from '../catalog/sql/constants.ts';
 import { PgError } from '../runtime/errors.ts';
 import { withoutConcurrently, type JobStatement } from '../sql/jobs.ts';
 import { findForClient } from './index-name.ts';

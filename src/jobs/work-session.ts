@@ -1,6 +1,5 @@
 import type pg from 'pg';
-import { SET_GUARD_SQL } from '../catalog/sql/job-guard.ts';
-import { SHOW_WORK_SQL } from '../catalog/sql/jobs.ts';
+import { SET_GUARD_SQL, SHOW_WORK_SQL } from '../catalog/sql/fragments.ts';
 import type { ControlClient } from '../postgres/control-client.ts';
 import { asPgError } from '../postgres/errors.ts';
 import { NO_TIMEOUTS, OWN_SEARCH_PATH, PINNED_SETTINGS } from '../postgres/own-session.ts';

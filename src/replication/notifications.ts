@@ -1,5 +1,5 @@
 import { isUtf8 } from 'node:buffer';
-import { SENDER_CHANNEL } from '../catalog/sql/notifications.ts';
+import { SENDER_CHANNEL } from '../catalog/sql/constants.ts';
 import type { Gid } from '../runtime/ids.ts';
 import type { Logger } from '../runtime/log.ts';
 import { literal } from '../runtime/sql-text.ts';

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
-import { SLOT } from '../catalog/sql/replay-as.ts';
+import { SLOT } from '../catalog/sql/constants.ts';
 import { tableName } from '../replication/apply/statements.ts';
 import { copyOut } from '../reclone/logical-copy/copy-stream.ts';
 import { Message, readLsn, readRelation, readRelationId, readTruncate } from '../replication/pgoutput/messages.ts';

@@ -1,6 +1,6 @@
 /** The proxy's conversion to UTF-8 is reversible, and is PostgreSQL's own wherever that is reversible. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
-import { ENCODINGS } from '../../src/catalog/sql/encodings.ts';
+import { MODULES } from '../../src/catalog/sql/library.ts';
 import { ServerConnection, type ConnectionOptions } from '../../src/postgres/connection.ts';
 import { ControlClient } from '../../src/postgres/control-client.ts';
 import { copyIn } from '../../src/reclone/logical-copy/copy-stream.ts';
@@ -47,7 +47,9 @@ describe.each([
     await admin.end();
     client = new ControlClient(options(encoding));
     await client.connect();
-    await client.ask(`CREATE SCHEMA multimaster; CREATE TABLE public.t (v text); ${ENCODINGS.install}`);
+    await client.ask(
+      `CREATE SCHEMA multimaster; CREATE TABLE public.t (v text); ${MODULES['base/encodings.sql'].install!}`,
+    );
     text = await value('convert_from($1, $2)', bytes, encoding);
   });
   afterAll(() => client.end());

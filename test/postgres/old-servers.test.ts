@@ -1,6 +1,6 @@
 import type pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest';
-import { isOwnRow } from '../../src/catalog/sql/own-rows.ts';
+import { isOwnRow } from '../../src/catalog/sql/fragments.ts';
 import { PATIENT } from '../support/cluster.ts';
 import { inSingleUserMode } from '../support/initdb.ts';
 import { age, canAge } from '../support/lived-in/age.ts';

@@ -1,10 +1,13 @@
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { createCatalog } from '../../src/catalog/install.ts';
-import { GENERATED_TRIGGER } from '../../src/catalog/sql/generated-columns.ts';
-import { IDENTITY_VALUES } from '../../src/catalog/sql/identity-columns.ts';
-import { LOCKED_ROWS_CURSOR } from '../../src/catalog/sql/locked-rows.ts';
-import { ROLE_CHANGED, SCHEMA_NAMES } from '../../src/catalog/sql/user-code.ts';
+import {
+  GENERATED_TRIGGER,
+  IDENTITY_VALUES,
+  LOCKED_ROWS_CURSOR,
+  ROLE_CHANGED,
+  SCHEMA_NAMES,
+} from '../../src/catalog/sql/constants.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 
 describe.each(BOTH_VERSIONS)('the functions for identity columns and locked rows, on $name', ({ postgresBin }) => {

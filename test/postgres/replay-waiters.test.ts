@@ -1,7 +1,6 @@
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest';
-import { IDENTITY_VALUES } from '../../src/catalog/sql/identity-columns.ts';
-import { ROLE_CHANGED } from '../../src/catalog/sql/user-code.ts';
+import { IDENTITY_VALUES, ROLE_CHANGED } from '../../src/catalog/sql/constants.ts';
 import { DDL_PREFIX } from '../../src/postgres/message-prefixes.ts';
 import type { Gid } from '../../src/runtime/ids.ts';
 import { loadParser } from '../../src/sql/parser.ts';

@@ -4,7 +4,7 @@ import { promisify } from 'node:util';
 import type pg from 'pg';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest';
 import { installCatalog, uninstallCatalog } from '../../src/catalog/install.ts';
-import { ROLE_CHANGED } from '../../src/catalog/sql/user-code.ts';
+import { ROLE_CHANGED } from '../../src/catalog/sql/constants.ts';
 import { BOTH_VERSIONS, startPostgres, type TestPostgres } from '../support/postgres.ts';
 
 const DENIED = { code: '42501' };

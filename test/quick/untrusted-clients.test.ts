@@ -1,7 +1,7 @@
 import pg from 'pg';
 import { afterAll, beforeAll, describe, expect, it } from 'vitest';
 import type { ClusterStatus } from '../../src/admin/status.ts';
-import { PROXY_MARK } from '../../src/catalog/sql/proxy-calls.ts';
+import { PROXY_MARK } from '../../src/catalog/sql/constants.ts';
 import { ReplayCluster } from '../support/replay-cluster.ts';
 import type { SharedCluster } from '../support/shared-cluster.ts';
 import { waitFor } from '../support/wait-for.ts';

@@ -194,7 +194,7 @@ export function program(stub: boolean): string[] {
 }
 
 function newest(dir: string): number {
-  const files = readdirSync(dir, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.ts'));
+  const files = readdirSync(dir, { recursive: true, encoding: 'utf8' }).filter((name) => /\.(ts|sql)$/.test(name));
   return Math.max(...files.map((name) => statSync(join(dir, name)).mtimeMs));
 }
 

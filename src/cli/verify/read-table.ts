@@ -1,5 +1,5 @@
 import type pg from 'pg';
-import { SCHEMA_NAMES } from '../../catalog/sql/user-code.ts';
+import { SCHEMA_NAMES } from '../../catalog/sql/constants.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { Snapshot } from './snapshot.ts';
 

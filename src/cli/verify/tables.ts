@@ -1,4 +1,4 @@
-import { comparedRow } from '../../catalog/sql/row-text.ts';
+import { comparedRow } from '../../catalog/sql/fragments.ts';
 import { queryRows, UnsafeTableError, type TableSource } from './read-table.ts';
 import type { Difference, RowDifference } from './report.ts';
 import type { Snapshot } from './snapshot.ts';

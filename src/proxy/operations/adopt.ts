@@ -1,4 +1,4 @@
-import { CLIENTS_GIDS } from '../../catalog/sql/two-phase.ts';
+import { CLIENTS_GIDS } from '../../catalog/sql/fragments.ts';
 import { parseGid } from '../../commit/gid.ts';
 import { forgetBypasses } from '../../cluster/bypass-record.ts';
 import { IdentityFile, judgePostgres, newIdentity } from '../../cluster/identity/identity.ts';

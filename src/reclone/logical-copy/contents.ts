@@ -1,4 +1,4 @@
-import { callsUserFunction } from '../../catalog/sql/generated-columns.ts';
+import { callsUserFunction } from '../../catalog/sql/fragments.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { CopiedTable, CopyHeader, DatabaseDefinition } from './frames.ts';

@@ -1,6 +1,5 @@
-import { reachesAllRows } from '../../catalog/sql/table-info.ts';
-import { isSuperuser } from '../../catalog/sql/superuser.ts';
-import { SCHEMA_NAMES, TYPE_NAMES } from '../../catalog/sql/user-code.ts';
+import { SCHEMA_NAMES, TYPE_NAMES } from '../../catalog/sql/constants.ts';
+import { isSuperuser, reachesAllRows } from '../../catalog/sql/fragments.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { Statement } from './statements.ts';
 import { nameArray, needsOwner, type TableAccess } from './table-access.ts';

@@ -1,5 +1,4 @@
-import { SLOT } from '../../catalog/sql/replay-as.ts';
-import { ROLE_CHANGED } from '../../catalog/sql/user-code.ts';
+import { ROLE_CHANGED, SLOT } from '../../catalog/sql/constants.ts';
 import { isChecksumFailure } from '../../commit/checksum.ts';
 import { namesText } from '../../commit/gid.ts';
 import { PgError } from '../../runtime/errors.ts';

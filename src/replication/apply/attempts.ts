@@ -1,4 +1,4 @@
-import { GENERATED_DIFFERS } from '../../catalog/sql/generated-columns.ts';
+import { GENERATED_DIFFERS } from '../../catalog/sql/constants.ts';
 import type { PgError } from '../../runtime/errors.ts';
 import type { Together } from './bulk/bulk-changes.ts';
 import type { RowWriter } from './role.ts';

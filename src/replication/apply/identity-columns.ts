@@ -1,4 +1,4 @@
-import { IDENTITY_VALUES } from '../../catalog/sql/identity-columns.ts';
+import { IDENTITY_VALUES } from '../../catalog/sql/constants.ts';
 import type { RowCheck, StatementSink } from './pipeline.ts';
 import type { TableSink } from './role-batch.ts';
 import type { RowStatement, TableStatements } from './statements.ts';

@@ -1,4 +1,4 @@
-import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/writing-functions.ts';
+import { WRITER_DETAIL, WRITER_HINT } from '../../catalog/sql/constants.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { readRowChange, type RowChange } from '../pgoutput/tuples.ts';
 import { BulkChanges } from './bulk/bulk-changes.ts';

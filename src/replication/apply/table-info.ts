@@ -1,4 +1,4 @@
-import { checksOf, computedWith, writerAmong } from '../../catalog/sql/writing-functions.ts';
+import { checksOf, computedWith, writerAmong } from '../../catalog/sql/fragments.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { literal, quote } from '../../runtime/sql-text.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';

@@ -1,6 +1,6 @@
 import { isUtf8 } from 'node:buffer';
 import { statedOrdinal } from '../../catalog/ddl-message.ts';
-import { CRON_JOBS } from '../../catalog/sql/extensions.ts';
+import { CRON_JOBS } from '../../catalog/sql/constants.ts';
 import {
   CHECKED_PREFIX,
   DDL_PREFIX,

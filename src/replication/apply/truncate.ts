@@ -1,4 +1,4 @@
-import { SCHEMA_NAMES } from '../../catalog/sql/user-code.ts';
+import { SCHEMA_NAMES } from '../../catalog/sql/constants.ts';
 import { literal } from '../../runtime/sql-text.ts';
 import type { TableStatements } from './statements.ts';
 

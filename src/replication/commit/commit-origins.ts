@@ -1,4 +1,4 @@
-import { fullXid } from '../../catalog/sql/own-rows.ts';
+import { fullXid } from '../../catalog/sql/fragments.ts';
 import type { LanePositions } from '../../commit/core/commit-progress.ts';
 import { formatLsn, logIndex, lsn, parseLsn, type LogIndex } from '../../runtime/ids.ts';
 import type { ControlClient } from '../../postgres/control-client.ts';

@@ -1,4 +1,4 @@
-import { LOCKED_ROWS_CURSOR } from '../../catalog/sql/locked-rows.ts';
+import { LOCKED_ROWS_CURSOR } from '../../catalog/sql/constants.ts';
 import type { ServerConnection } from '../../postgres/connection.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';

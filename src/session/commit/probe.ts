@@ -1,6 +1,6 @@
 import { readClaims, type SequenceClaims } from '../../catalog/sequence-message.ts';
-import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
-import { MADE_VIEW } from '../../catalog/sql/session-marks.ts';
+import { PROXY_MARK } from '../../catalog/sql/constants.ts';
+import { MADE_VIEW } from '../../catalog/sql/fragments.ts';
 import { commitLevel, type CommitLevel } from '../../ports/commit-level.ts';
 import type { HeldLock } from '../../ports/locks.ts';
 import { literal } from '../../runtime/sql-text.ts';

@@ -1,4 +1,4 @@
-import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
+import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 import { quote, textOf } from '../../runtime/sql-text.ts';
 import { GrammarFailure } from '../../sql/grammar.ts';
 import { ProcedureText, type Gating } from '../../sql/procedure-text.ts';

@@ -1,7 +1,7 @@
 import { answered, refused } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';
 import { ORDINAL_STEP } from '../../catalog/ddl-message.ts';
-import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
+import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 import { STATEMENT_SETTINGS, withoutDefaults } from '../../catalog/statement-settings.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { literal } from '../../runtime/sql-text.ts';

@@ -1,4 +1,4 @@
-import { GATE_SQLSTATE } from '../../catalog/sql/gate.ts';
+import { GATE_SQLSTATE } from '../../catalog/sql/constants.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { readErrorFields, readSqlState } from '../../wire/backend-messages.ts';
 import { Backend } from '../../wire/codes.ts';

@@ -1,4 +1,4 @@
-import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
+import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, quote } from '../../runtime/sql-text.ts';
 import { errorResponse, noticeResponse, readRowDescription } from '../../wire/backend-messages.ts';

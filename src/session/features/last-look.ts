@@ -1,5 +1,5 @@
-import { LATE_SEQUENCES } from '../../catalog/sql/last-look.ts';
-import { HAS_HAD_TEMPORARY } from '../../catalog/sql/session-marks.ts';
+import { LATE_SEQUENCES } from '../../catalog/sql/constants.ts';
+import { HAS_HAD_TEMPORARY } from '../../catalog/sql/fragments.ts';
 import { textOf } from '../../runtime/sql-text.ts';
 import { answeredOrLost, awaited } from '../context.ts';
 import type { Context, Procedure } from '../context.ts';

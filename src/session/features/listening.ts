@@ -1,4 +1,4 @@
-import { SENDER_CHANNEL } from '../../catalog/sql/notifications.ts';
+import { SENDER_CHANNEL } from '../../catalog/sql/constants.ts';
 import type { Gid } from '../../runtime/ids.ts';
 import { quote } from '../../runtime/sql-text.ts';
 import type { Instead, StatementKind } from '../../sql/kinds.ts';

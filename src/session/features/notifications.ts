@@ -1,4 +1,4 @@
-import { SENDER_CHANNEL } from '../../catalog/sql/notifications.ts';
+import { SENDER_CHANNEL } from '../../catalog/sql/constants.ts';
 
 /** Where a NotificationResponse has the process ID, and the channel with the payload behind it. */
 const PID_AT = 5;

@@ -1,5 +1,5 @@
 import type { SequenceClaims } from '../../catalog/sequence-message.ts';
-import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
+import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 import { withTimeout } from '../../runtime/deadline.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { errorResponse, readErrorFields } from '../../wire/backend-messages.ts';

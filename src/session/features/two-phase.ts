@@ -1,5 +1,5 @@
 import { commitLevel } from '../../ports/commit-level.ts';
-import { PREPARED_SETTING } from '../../catalog/sql/two-phase.ts';
+import { PREPARED_SETTING } from '../../catalog/sql/constants.ts';
 import { PgError } from '../../runtime/errors.ts';
 import { plainLiteral, textOf } from '../../runtime/sql-text.ts';
 import type { FinishPrepared } from '../../sql/kinds.ts';

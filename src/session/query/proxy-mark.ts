@@ -1,4 +1,4 @@
-import { PROXY_MARK } from '../../catalog/sql/proxy-calls.ts';
+import { PROXY_MARK } from '../../catalog/sql/constants.ts';
 
 const MARK = Buffer.from(PROXY_MARK);
 

@@ -1,25 +1,51 @@
-import { readdirSync, readFileSync } from 'node:fs';
+import { loadModule, parseSync } from 'libpg-query';
 import { describe, expect, it } from 'vitest';
-import { MODULES } from '../../../src/catalog/install.ts';
-import { SCHEMA_FILE, SCHEMA_TEXT } from './schema-file.ts';
+import { SCHEMA_NAMES, TYPE_NAMES } from '../../../src/catalog/sql/constants.ts';
+import { MODULES } from '../../../src/catalog/sql/library.ts';
+import { filesIn, read } from '../docs/pages.ts';
 
-const FOLDER = new URL('sql/', SCHEMA_FILE);
+const FILES = filesIn('src', '.sql');
+const SOURCE = FILES.map(read).join('\n');
+const TEXTS = Object.entries(MODULES).map(([file, { install, grants, uninstall }]) => ({
+  file,
+  sql: [install, grants, uninstall].join('\n'),
+}));
+
+const namesIn = (text: string, pattern: RegExp): string[] =>
+  [...new Set([...text.matchAll(pattern)].map(([, name]) => name))].sort();
 
 describe('the catalog modules', () => {
-  it('are in schema.sql as they are installed (run "npm run catalog:schema" after a change)', () => {
-    expect(readFileSync(SCHEMA_FILE, 'utf8').split('\n')).toEqual(SCHEMA_TEXT.split('\n'));
+  it('are all listed in library.ts', () => {
+    expect(TEXTS.map(({ file }) => `src/catalog/sql/${file}`).sort()).toEqual(FILES.toSorted());
   });
 
-  it('are all listed in install.ts, each under the name of its file', () => {
-    const files = readdirSync(FOLDER).filter((file) =>
-      readFileSync(new URL(file, FOLDER), 'utf8').includes(': CatalogModule = '),
-    );
-    const listed = Object.keys(MODULES).map((name) => `${name.toLowerCase().replaceAll('_', '-')}.ts`);
-    expect(listed.sort()).toEqual(files.sort());
+  it('are valid SQL in ASCII, which every server encoding accepts', async () => {
+    await loadModule();
+    for (const { file, sql } of TEXTS) {
+      expect(() => parseSync(`${sql};`), file).not.toThrow();
+      expect(sql.match(/\P{ASCII}/gu), file).toBeNull();
+    }
+  });
+
+  it('export exactly the fragments that TypeScript uses', () => {
+    const program = filesIn('src', '.ts').map(read).join('\n');
+    expect(namesIn(SOURCE, /^-- @export (\w+)/gm)).toEqual(namesIn(program, /\bfragment\(\s*'(\w+)'/g));
+  });
+
+  it.each([SCHEMA_NAMES, TYPE_NAMES])('create table %s, which the proxy locks', (table) => {
+    expect(namesIn(SOURCE, /CREATE TABLE (?:IF NOT EXISTS )?([\w.]+)/g)).toContain(table);
+  });
+
+  it('read and write each sealed setting with one lifetime', () => {
+    const text = SOURCE.replaceAll(/\s/g, '');
+    const written = namesIn(text, /set_sealed\(('\w+',\w+)/g);
+    expect(written.length).toBeGreaterThan(5);
+    expect(namesIn(text, /get_sealed\(('\w+',\w+)/g)).toEqual(written);
+    expect(namesIn(text, /set_sealed\('(\w+)'/g)).toHaveLength(written.length);
   });
 
   it('grant privileges only in `grants`, on their own objects, one to a line', () => {
-    for (const [name, { install, grants = '' }] of Object.entries(MODULES)) {
+    for (const [name, { install = '', grants = '' }] of Object.entries(MODULES)) {
       expect(install.match(/^GRANT .*/gm), name).toBeNull();
       const created = [...install.matchAll(/\bCREATE [A-Z ]+ (multimaster[.\w]*)/g)].map(([, object]) => object);
       for (const line of grants.match(/^GRANT .*/gm) ?? []) {

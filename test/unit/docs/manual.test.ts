@@ -85,6 +85,7 @@ describe('the manual', () => {
   it('has every page that the program, its tests and its example files name', () => {
     const files = [
       ...['src', 'test', 'bench'].flatMap((folder) => filesIn(folder, '.ts')),
+      ...filesIn('src', '.sql'),
       ...['.json', '.yaml', '.yml', 'Dockerfile'].flatMap((ending) => filesIn('docker', ending)),
       ...['.service', '.yaml'].flatMap((ending) => filesIn('packaging', ending)),
       ...['config.example.yaml', 'CONTRIBUTING.md', ...PAGES],

@@ -5,7 +5,7 @@ import { allSettings } from '../../../src/config/shape.ts';
 import { filesIn, PAGES, read } from './pages.ts';
 import { generate, GENERATED_PAGES } from './reference.ts';
 
-const source = filesIn('src', '.ts').map(read).join('\n');
+const source = [...filesIn('src', '.ts'), ...filesIn('src', '.sql')].map(read).join('\n');
 
 /** The names by which the SQL functions raise errors (Appendix A of PostgreSQL's manual). */
 const CONDITIONS: Readonly<Partial<Record<string, string>>> = {
@@ -59,7 +59,7 @@ describe('the reference', () => {
     const views = [...source.matchAll(/CREATE OR REPLACE VIEW (multimaster\.\w+) AS([^;]+);/g)];
     expect(views.length).toBeGreaterThan(5);
     const missing = views.flatMap(([, view, query]) =>
-      columnsOf(query.replaceAll(/\$\{\w+\}/g, 'true'))
+      columnsOf(query.replaceAll(/\{\{\w+\}\}/g, 'true'))
         .filter((column) => section('docs/reference/sql.md', `${view}\``)?.includes(`\`${column}\``) !== true)
         .map((column) => `${view}.${column}`),
     );

@@ -1,5 +1,5 @@
 import { describe, expect, it, vi } from 'vitest';
-import { GENERATED_DIFFERS } from '../../../src/catalog/sql/generated-columns.ts';
+import { GENERATED_DIFFERS } from '../../../src/catalog/sql/constants.ts';
 import { ATTEMPTS, retryAfter, type FailedAttempt } from '../../../src/replication/apply/attempts.ts';
 import { PgError } from '../../../src/runtime/errors.ts';
 

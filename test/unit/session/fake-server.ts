@@ -1,4 +1,4 @@
-import { PROXY_MARK } from '../../../src/catalog/sql/proxy-calls.ts';
+import { PROXY_MARK } from '../../../src/catalog/sql/constants.ts';
 import {
   commandComplete,
   errorResponse,

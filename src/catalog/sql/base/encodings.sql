@@ -1,0 +1,65 @@
+-- The conversions of postgres/encoding/codec.ts, for text that travels as bytea: in logical messages, and on a client's
+-- connection. Replay converts nothing in an SQL_ASCII database, so there `to_utf8` refuses text that is not UTF-8.
+
+-- @install
+
+-- Returns null unless the conversion can be reversed.
+CREATE OR REPLACE FUNCTION multimaster.exact_utf8(content text) RETURNS bytea
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  converted bytea;
+BEGIN
+  converted := convert_to(content, 'UTF8');
+  RETURN CASE WHEN convert_from(converted, 'UTF8') = content COLLATE "C" THEN converted END;
+EXCEPTION WHEN untranslatable_character OR character_not_in_repertoire OR undefined_function THEN
+  RETURN NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.to_utf8(content text) RETURNS bytea
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF getdatabaseencoding() IN ('UTF8', 'SQL_ASCII') THEN RETURN convert_to(content, 'UTF8'); END IF;
+  IF content COLLATE "C" !~ E'[^\\x01-\\x7f]' THEN RETURN convert_to(content, 'SQL_ASCII'); END IF;
+  RETURN coalesce(multimaster.exact_utf8(content), (
+    SELECT string_agg(coalesce(CASE
+        WHEN get_byte(c.bytes, 0) < 128 THEN c.bytes
+        -- Two characters of EUC_JIS_2004 can be converted back to one.
+        WHEN multimaster.exact_utf8(c.previous || c.letter) IS NOT NULL OR multimaster.exact_utf8(c.previous) IS NULL
+          THEN multimaster.exact_utf8(c.letter) END, (
+        SELECT string_agg(decode(to_hex({{ESCAPE_UTF8}} + b / 64 * 256 + b % 64), 'hex'), '' ORDER BY i)
+        FROM generate_series(0, length(c.bytes) - 1) i, get_byte(c.bytes, i) b
+      )), '' ORDER BY c.n)
+    FROM (
+      SELECT t.letter, t.n, lag(t.letter) OVER (ORDER BY t.n) AS previous,
+        convert_to(t.letter, getdatabaseencoding()) AS bytes
+      FROM string_to_table(content COLLATE "C", NULL) WITH ORDINALITY t (letter, n)
+    ) c));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.from_utf8(content bytea) RETURNS text
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF getdatabaseencoding() = 'UTF8' OR content = '' THEN RETURN convert_from(content, 'UTF8'); END IF;
+  IF getdatabaseencoding() <> 'MULE_INTERNAL' AND position(decode('f48f', 'hex') IN content) = 0 THEN
+    RETURN convert_from(content, 'UTF8');
+  END IF;
+  -- Each piece is an escape, or the text between two. A space follows each byte, so that a match begins at a byte.
+  RETURN (
+    SELECT convert_from(string_agg(CASE
+        WHEN p.hex ~ '^f4 8f b[ab]' THEN set_byte('0', 0, get_byte(bytes, 2) % 4 * 64 + get_byte(bytes, 3) % 64)
+        WHEN p.hex ~ '[89a-f][0-9a-f] ' THEN convert(bytes, 'UTF8', getdatabaseencoding())
+        ELSE bytes END, '' ORDER BY p.n), getdatabaseencoding())
+    FROM regexp_replace(encode(content, 'hex'), '..', E'\\& ', 'g') spaced,
+      string_to_table(regexp_replace(spaced, 'f4 8f b[ab] .. ', E',\\&,', 'g'), ',') WITH ORDINALITY p (hex, n),
+      decode(p.hex, 'hex') bytes);
+END
+$function$;
+
+-- @grants
+
+-- Sessions call these under the client's role.
+GRANT EXECUTE ON FUNCTION multimaster.exact_utf8(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.to_utf8(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.from_utf8(bytea) TO PUBLIC;

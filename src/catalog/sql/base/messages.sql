@@ -1,0 +1,156 @@
+-- The other nodes act on the proxy's logical messages with a superuser's rights, so only a superuser may emit one.
+--
+-- PostgreSQL's function gets the suffix `_here` and is closed. A wrapper takes its name and its privileges. The wrapper
+-- calls it directly for a superuser, which includes the proxy's SECURITY DEFINER functions, and for all other roles
+-- through a function with the suffix `_checked`, which refuses the reserved prefixes. Both are in pg_catalog, because a
+-- user's view may keep them when schema multimaster is gone.
+--
+-- A session emits its messages under the client's role, through `multimaster.emit_message`. A client can call that too,
+-- so for a client it emits only what is true or without effect.
+
+-- @install
+
+CREATE OR REPLACE FUNCTION multimaster.emit_message(prefix text, content bytea) RETURNS pg_lsn
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  is_allowed boolean;
+BEGIN
+  CASE prefix COLLATE "C"
+    WHEN '{{GID_PREFIX}}' THEN is_allowed := {{may_emit_gid}} AND {{hide_prepare}} IS NOT NULL;
+    WHEN '{{END_PREFIX}}' THEN is_allowed := true;
+    WHEN '{{DDL_PREFIX}}', '{{SEQUENCES_PREFIX}}' THEN
+      {{require_proxy(emit_message)}}
+      is_allowed := true;
+    WHEN '{{CHECKED_PREFIX}}' THEN is_allowed := multimaster.is_origin();
+    WHEN '{{UNCHECKED_PREFIX}}' THEN is_allowed := NOT multimaster.is_origin();
+    WHEN '{{MAY_SKIP_PREFIX}}' THEN
+      -- The session has only seen the name of the setting in a statement. That is no error.
+      is_allowed := EXISTS (
+        SELECT FROM pg_stat_get_activity(pg_backend_pid()) a, pg_roles r
+        WHERE pg_has_role(a.usesysid, r.oid, 'MEMBER')
+          AND has_parameter_privilege(r.oid, 'session_replication_role', 'SET'));
+      IF NOT is_allowed THEN RETURN '0/0'; END IF;
+    ELSE is_allowed := false;
+  END CASE;
+  IF NOT is_allowed THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied to emit a message with prefix "%s"', prefix);
+  END IF;
+  RETURN pg_logical_emit_message(true, prefix, content);
+END
+$function$;
+
+DO $do$
+DECLARE
+  original record;
+  grantee record;
+BEGIN
+  FOR original IN 
+  {{emit_originals}} LOOP
+    IF original.has_own_name THEN EXECUTE format('ALTER FUNCTION %s RENAME TO pg_logical_emit_message_here', original.oid::regprocedure); END IF;
+    EXECUTE format($create$
+      CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_emit_message_checked(%1$s) RETURNS pg_lsn
+      LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+      BEGIN
+        IF NOT has_function_privilege({{outer_role}}, 'pg_catalog.pg_logical_emit_message(%3$s)', 'EXECUTE') THEN
+          RAISE insufficient_privilege USING MESSAGE = 'permission denied for function pg_logical_emit_message';
+        END IF;
+        IF starts_with($2 COLLATE "C", '{{RESERVED_PREFIX}}') THEN
+          -- An older proxy emits under its clients' roles. Its installation closes the function that it does not know.
+          IF has_function_privilege(
+            'public', to_regprocedure('multimaster.emit_message(text, bytea)')::oid, 'EXECUTE'
+          ) THEN
+            RAISE insufficient_privilege USING
+              MESSAGE = 'permission denied to emit a message with prefix "' || $2 || '"',
+              DETAIL = 'Prefixes that begin with "{{RESERVED_PREFIX}}" are reserved for the proxy.';
+          END IF;
+        END IF;
+        RETURN pg_logical_emit_message_here(%2$s);
+      END
+      $function$;
+      GRANT EXECUTE ON FUNCTION pg_catalog.pg_logical_emit_message_checked(%3$s) TO PUBLIC;
+
+      CREATE OR REPLACE FUNCTION pg_catalog.pg_logical_emit_message(%1$s) RETURNS pg_lsn
+      LANGUAGE plpgsql STRICT AS $function$
+      BEGIN
+        IF $1 AND NOT pg_catalog.starts_with($2 COLLATE pg_catalog."C", '{{RESERVED_PREFIX}}')
+          THEN {{mark_message}}; END IF;
+        IF pg_catalog.has_function_privilege(%4$s::pg_catalog.oid, 'EXECUTE') THEN
+          RETURN pg_catalog.pg_logical_emit_message_here(%2$s);
+        END IF;
+        RETURN pg_catalog.pg_logical_emit_message_checked(%2$s);
+      END
+      $function$
+    $create$, original.parameters, original.arguments, original.types, original.oid);
+    IF original.has_own_name THEN
+      {{copy_grants(original.oid, {{emit_wrapper}})}}
+    END IF;
+    FOR grantee IN 
+  {{grantees(original.oid)}} LOOP
+      EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s CASCADE', original.oid::regprocedure, grantee.name);
+    END LOOP;
+    -- pg_dump writes the privileges of a built-in function only where they differ from its initial ones.
+    DELETE FROM {{initial_privileges}};
+    INSERT INTO pg_init_privs (objoid, classoid, objsubid, privtype, initprivs)
+    SELECT p.oid, p.tableoid, 0, 'i', p.proacl FROM pg_proc p WHERE p.oid = original.oid;
+  END LOOP;
+END
+$do$;
+
+-- @grants
+
+-- Every session calls this for schema statements and at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.emit_message(text, bytea) TO PUBLIC;
+
+-- @uninstall
+
+DO $do$
+DECLARE
+  original record;
+  grantee record;
+BEGIN
+  FOR original IN 
+  {{emit_originals}} LOOP
+    CONTINUE WHEN original.has_own_name;
+    BEGIN
+      {{copy_grants({{emit_wrapper}}, original.oid::regprocedure)}}
+      EXECUTE format('DROP FUNCTION pg_catalog.pg_logical_emit_message(%1$s), pg_catalog.pg_logical_emit_message_checked(%1$s)', original.types);
+      EXECUTE format('ALTER FUNCTION %s RENAME TO pg_logical_emit_message', original.oid::regprocedure);
+      DELETE FROM {{initial_privileges}};
+    EXCEPTION WHEN dependent_objects_still_exist THEN
+      RAISE WARNING 'pg_logical_emit_message() remains a wrapper because other objects depend on it';
+    END;
+  END LOOP;
+END
+$do$;
+
+-- @define may_emit_gid
+-- The last name in a transaction counts. Only deferred triggers can run a client's code after the session has emitted
+-- the true one.
+pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.=) 0
+
+-- @define emit_originals
+-- PostgreSQL's two functions, for text and for bytea. They have a fourth parameter from version 17 on.
+SELECT p.oid, p.proname = 'pg_logical_emit_message' AS has_own_name, oidvectortypes(p.proargtypes) AS types,
+    pg_get_function_arguments(p.oid) AS parameters,
+    (SELECT string_agg('$' || n, ', ' ORDER BY n) FROM generate_series(1, p.pronargs) n) AS arguments
+  FROM pg_proc p WHERE p.oid IN (3577, 3578)
+
+-- @define grantees(oid)
+-- The roles other than the owner that may execute a function.
+SELECT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END AS name,
+    CASE WHEN a.is_grantable THEN 'WITH GRANT OPTION' END AS option
+  FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a
+  WHERE p.oid = {{oid}} AND a.grantee <> p.proowner
+
+-- @define emit_wrapper
+format('pg_catalog.pg_logical_emit_message(%s)', original.types)::regprocedure
+
+-- @define initial_privileges
+pg_init_privs i WHERE i.classoid = 'pg_proc'::regclass AND i.objoid = original.oid
+
+-- @define copy_grants(from, to)
+EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', {{to}});
+      FOR grantee IN 
+  {{grantees({{from}})}} LOOP
+        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s %s', {{to}}, grantee.name, grantee.option);
+      END LOOP;

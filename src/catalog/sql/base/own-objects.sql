@@ -1,0 +1,184 @@
+-- Own objects belong to extension plpgsql. So PostgreSQL refuses to drop them, whoever asks and with CASCADE too, and
+-- no dump has them. A publication can't be made a member by a command, but is treated as one all the same.
+--
+-- What a member lets be done to it is refused by an event trigger and, for the rows of tables, by a trigger.
+
+-- @install
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_own(tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RAISE EXCEPTION 'cannot execute % on an object of pgmm', tag USING ERRCODE = 'insufficient_privilege',
+    DETAIL = 'Schema multimaster, its event triggers and publication "pgmm" are the proxy''s own, on every node.',
+    HINT = 'Leave it out of the statement.';
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_own_check() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF current_setting('multimaster.quiet', true) = 'on' THEN RETURN; END IF;
+  IF to_regnamespace('multimaster') IS NULL THEN
+    RAISE EXCEPTION 'cannot rename schema multimaster, which belongs to pgmm' USING ERRCODE = 'insufficient_privilege';
+  END IF;
+  -- Not is_active(), which may just have been replaced.
+  IF NOT EXISTS (
+    SELECT FROM multimaster.installation i, pg_control_system() c WHERE i.system_identifier = c.system_identifier
+  ) THEN
+    RETURN;
+  END IF;
+  IF EXISTS (
+    SELECT FROM pg_event_trigger_ddl_commands() c
+    WHERE c.object_identity ~ '(^| on )multimaster\.'
+      OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.classid AND d.objid = c.objid AND {{is_membership}} OFFSET 0)
+  ) THEN
+    PERFORM multimaster.refuse_own(tg_tag);
+  END IF;
+  -- These don't say which objects they have changed.
+  IF tg_tag IN ('GRANT', 'REVOKE', 'REASSIGN OWNED', 'DROP OWNED', 'ALTER EXTENSION') AND EXISTS (
+  {{unattached_objects}}) THEN
+    PERFORM multimaster.refuse_own(tg_tag);
+  END IF;
+END
+$function$;
+
+-- Its members would go with the extension, this trigger among them: afterwards nobody could refuse.
+CREATE OR REPLACE FUNCTION multimaster.on_own_start() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
+DECLARE
+  context text;
+BEGIN
+  IF tg_tag <> 'DROP EXTENSION' THEN RETURN; END IF;
+  GET DIAGNOSTICS context = PG_CONTEXT;
+  IF current_query() || E'\n' || context ~* '\mdrop\s+extension\M[^;]*\mplpgsql\M' THEN
+    RAISE EXCEPTION 'cannot drop extension plpgsql because other objects depend on it'
+      USING ERRCODE = 'dependent_objects_still_exist', DETAIL = 'The functions of schema multimaster are written in it.';
+  END IF;
+END
+$function$;
+
+-- The proxy's own functions may: the line after the first says who runs the statement.
+CREATE OR REPLACE FUNCTION multimaster.on_own_rows() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  messages text := current_setting('lc_messages');
+  context text;
+BEGIN
+  IF NOT {{has_superuser_privileges}} THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied for table %s', tg_table_name);
+  END IF;
+  -- Only a superuser can set it.
+  context := set_config('lc_messages', 'C', true);
+  GET DIAGNOSTICS context = PG_CONTEXT;
+  messages := set_config('lc_messages', messages, true);
+  IF context !~ '\n(PL/pgSQL function multimaster\.|SQL function "[a-z_]+" statement)' THEN
+    PERFORM multimaster.refuse_own(tg_op);
+  END IF;
+  RETURN NULL;
+END
+$function$;
+
+DO $do$
+DECLARE
+  own regclass;
+BEGIN
+  CREATE TABLE multimaster.model ();
+  FOR own IN
+    SELECT c.oid FROM pg_class c WHERE c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 'r'
+      AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'multimaster_own')
+  LOOP
+    EXECUTE format('CREATE TRIGGER multimaster_own BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON %s FOR EACH STATEMENT '
+      'WHEN (%s) EXECUTE FUNCTION multimaster.on_own_rows()', own, $when${{needs_check}}$when$);
+  END LOOP;
+  -- ALTER TABLE would wait for prepared transactions, which can end only after the installation.
+  WITH changed AS (
+    UPDATE pg_trigger t SET tgqual = model.tgqual, tgenabled = 'A' FROM pg_trigger model
+    WHERE model.tgrelid = 'multimaster.model'::regclass AND t.tgfoid = model.tgfoid
+      AND (t.tgenabled <> 'A' OR t.tgqual::text <> model.tgqual::text) AND t.oid <> model.oid
+    RETURNING t.tgrelid)
+  UPDATE pg_class c SET relhastriggers = true FROM changed WHERE c.oid = changed.tgrelid;
+  DROP TABLE multimaster.model;
+END
+$do$;
+
+-- @define owning_extension
+-- What PostgreSQL itself keeps as one and leaves out of dumps: an extension that every database has.
+(SELECT x.oid FROM pg_catalog.pg_extension x WHERE x.extname = 'plpgsql')
+
+-- @define own_objects
+SELECT 'pg_catalog.pg_namespace'::pg_catalog.regclass AS catalog, n.oid AS object, n.nspacl AS privileges
+  FROM pg_catalog.pg_namespace n WHERE n.nspname = 'multimaster'
+  UNION ALL
+  SELECT 'pg_catalog.pg_class', c.oid, c.relacl FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+  WHERE n.nspname = 'multimaster' AND c.relkind IN ('r', 'v', 'S')
+  UNION ALL
+  SELECT 'pg_catalog.pg_proc', p.oid, p.proacl FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
+  WHERE n.nspname = 'multimaster'
+  UNION ALL
+  SELECT 'pg_catalog.pg_event_trigger', e.oid, NULL FROM pg_catalog.pg_event_trigger e WHERE e.evtname IN ({{TRIGGER_NAMES}})
+  UNION ALL
+  SELECT 'pg_catalog.pg_publication', p.oid, NULL FROM pg_catalog.pg_publication p WHERE p.pubname = 'pgmm'
+
+-- @define is_membership
+d.refclassid = 'pg_catalog.pg_extension'::pg_catalog.regclass AND d.refobjid = {{owning_extension}} AND d.deptype = 'e'
+
+-- @define unattached_objects
+-- Own objects that are no members, or whose privileges are not those that they became members with (pg_dump would tell
+-- the difference).
+SELECT o.catalog, o.object, m.is_member FROM (
+  {{own_objects}}) o
+  CROSS JOIN LATERAL (SELECT EXISTS (
+    SELECT FROM pg_catalog.pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND {{is_membership}}
+  )) m (is_member)
+  LEFT JOIN pg_catalog.pg_init_privs i ON i.classoid = o.catalog AND i.objoid = o.object AND i.objsubid = 0
+  CROSS JOIN LATERAL (SELECT coalesce(o.privileges::text[], '{}'), coalesce(i.initprivs::text[], '{}')) p (now, before)
+  WHERE NOT m.is_member OR NOT (p.now @> p.before AND p.now <@ p.before)
+
+-- @define has_superuser_privileges
+-- Whether the current role has the privileges of the bootstrap superuser, as every superuser has.
+pg_has_role(10::oid, 'USAGE')
+
+-- @define needs_check
+-- Row security does not stop a member of pg_write_all_data that has BYPASSRLS.
+NOT {{has_superuser_privileges}}
+  OR current_setting('multimaster.proxy', true) = 'on' AND current_setting('session_replication_role') <> 'replica'
+
+-- @export attach_own_objects
+-- Makes members of own objects that are none yet, and of those anew whose privileges have changed.
+DO $do$
+DECLARE
+  one record;
+BEGIN
+  FOR one IN SELECT u.*, i.type, i.identity FROM (
+  {{unattached_objects}}) u, pg_catalog.pg_identify_object(u.catalog, u.object, 0) i LOOP
+    IF one.type = 'publication' THEN
+      INSERT INTO pg_catalog.pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
+      VALUES (one.catalog, one.object, 0, 'pg_catalog.pg_extension'::pg_catalog.regclass, {{owning_extension}}, 0, 'e');
+    ELSE
+      IF one.is_member THEN EXECUTE pg_catalog.format('ALTER EXTENSION plpgsql DROP %s %s', one.type, one.identity); END IF;
+      EXECUTE pg_catalog.format('ALTER EXTENSION plpgsql ADD %s %s', one.type, one.identity);
+    END IF;
+  END LOOP;
+END
+$do$;
+
+-- @export detach_own_objects
+-- Lets go of all that is a member, so that it can be changed and dropped.
+DO $do$
+DECLARE
+  one record;
+BEGIN
+  FOR one IN
+    SELECT d.classid, d.objid, i.type, i.identity FROM (
+  {{own_objects}}) o
+    JOIN pg_catalog.pg_depend d ON d.classid = o.catalog AND d.objid = o.object AND {{is_membership}},
+      pg_catalog.pg_identify_object(d.classid, d.objid, 0) i
+  LOOP
+    IF one.type = 'publication' THEN
+      DELETE FROM pg_catalog.pg_depend d WHERE d.classid = one.classid AND d.objid = one.objid AND {{is_membership}};
+    ELSE
+      EXECUTE pg_catalog.format('ALTER EXTENSION plpgsql DROP %s %s', one.type, one.identity);
+    END IF;
+  END LOOP;
+END
+$do$;

@@ -1,0 +1,154 @@
+-- Fires deferred triggers where PREPARE TRANSACTION does not, or would do so too late. SET CONSTRAINTS ALL IMMEDIATE
+-- alone would check at once what the triggers write, so they are fired by name while the keys are still deferred.
+-- PostgreSQL cannot fire a trigger and keep it deferred, so the transaction fails if they cause each other.
+
+-- @install
+
+-- Lists for SET CONSTRAINTS: the deferrable triggers and keys of the tables that the transaction has changed.
+CREATE OR REPLACE FUNCTION multimaster.deferrable_constraints(OUT triggers text, OUT keys text)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  SELECT string_agg(c.name, ', ' ORDER BY c.name) FILTER (WHERE c.is_trigger),
+    string_agg(c.name, ', ') FILTER (WHERE NOT c.is_trigger) INTO triggers, keys
+  FROM (
+    SELECT format('%s.%I', k.connamespace::regnamespace, k.conname) AS name, bool_or(k.contype = 't') AS is_trigger,
+      bool_and(has_schema_privilege(k.connamespace, 'USAGE')) AS can_be_named
+    FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint
+    WHERE t.tgdeferrable AND k.connamespace <> 'multimaster'::regnamespace AND t.tgrelid = ANY (ARRAY(
+      SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'))
+    GROUP BY 1
+  ) c
+  -- A partial list would change the order in which they fire.
+  HAVING bool_and(c.can_be_named);
+END
+$function$;
+
+-- Counts the row changes that cause each initially deferred trigger of a list for SET CONSTRAINTS. The counts cannot
+-- show whether an UPDATE meets a trigger's condition, and a trigger that updates its own table must have one.
+CREATE OR REPLACE FUNCTION multimaster.deferred_events(list text) RETURNS jsonb
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (
+    SELECT jsonb_object_agg(t.oid,
+      (t.tgtype & {{on_insert}} <> 0)::int * pg_stat_get_xact_tuples_inserted(t.tgrelid)
+      + (t.tgtype & 8 <> 0)::int * pg_stat_get_xact_tuples_deleted(t.tgrelid)
+      + CASE
+        WHEN t.tgtype & 16 = 0 OR t.tgqual IS NOT NULL OR cardinality(t.tgattr::int2[]) > 0
+          OR pg_stat_get_xact_tuples_updated(t.tgrelid) = 0 THEN 0
+        WHEN EXISTS (
+          SELECT FROM pg_proc p, pg_class c, lower(multimaster.reached_source(p.proname)) source
+          WHERE p.oid = t.tgfoid AND c.oid = coalesce(pg_partition_root(t.tgrelid), t.tgrelid)
+            AND source ~ '[[:<:]]update[[:space:]]'
+            AND (strpos(source, lower(c.relname)) > 0 OR source ~ 'tg_(table_name|relid)')) THEN 0
+        ELSE pg_stat_get_xact_tuples_updated(t.tgrelid) END)
+    FROM pg_trigger t JOIN pg_constraint k ON k.oid = t.tgconstraint
+    WHERE t.tginitdeferred AND t.tgenabled IN ('O', 'A') AND k.contype = 't'
+      AND k.connamespace <> 'multimaster'::regnamespace
+      AND (list = 'ALL' OR strpos(' ' || list || ',', format(' %s.%I,', k.connamespace::regnamespace, k.conname)) > 0));
+END
+$function$;
+
+-- A count that grows with each row that the transaction changes in a user's table.
+CREATE OR REPLACE FUNCTION multimaster.changed_user_rows() RETURNS numeric
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (
+    SELECT coalesce(sum({{changedRows(c.oid)}}), 0) FROM pg_class c
+    WHERE c.relkind = 'r' AND c.relnamespace <> 'multimaster'::regnamespace AND c.oid = ANY (ARRAY(
+      SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')));
+END
+$function$;
+
+-- Fails if the triggers of the list have caused one of them, which has then fired inside the causing statement.
+CREATE OR REPLACE FUNCTION multimaster.refuse_caused(list text, events jsonb, changed numeric) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  caused pg_trigger;
+BEGIN
+  SELECT t.* INTO caused FROM jsonb_each(multimaster.deferred_events(list)) e JOIN pg_trigger t ON t.oid = e.key::oid
+  WHERE e.value > events -> e.key ORDER BY t.tgname LIMIT 1;
+  -- If nothing else was written, the trigger has seen the same rows as it would have later.
+  IF NOT FOUND OR multimaster.changed_user_rows() = changed + 1 THEN RETURN; END IF;
+  RAISE EXCEPTION 'trigger "%" on table % cannot be deferred for rows that a deferred trigger changes',
+    caused.tgname, caused.tgrelid::regclass USING ERRCODE = 'feature_not_supported', CONSTRAINT = caused.tgname,
+    DETAIL = 'The proxy fires deferred triggers before COMMIT if they may take advisory locks, '
+      'or if PostgreSQL cannot prepare the transaction.',
+    HINT = 'If the trigger may fire at once, run SET CONSTRAINTS ALL IMMEDIATE before COMMIT.';
+END
+$function$;
+
+-- This function and the next run as the client, with the client's search path.
+CREATE OR REPLACE FUNCTION multimaster.fire_listed(list text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  events pg_catalog.jsonb := multimaster.deferred_events(list);
+  changed pg_catalog.numeric := CASE WHEN events IS NOT NULL THEN multimaster.changed_user_rows() END;
+BEGIN
+  EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', list);
+  IF events IS NOT NULL THEN PERFORM multimaster.refuse_caused(list, events, changed); END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.fire_deferred() RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  pending record := multimaster.deferrable_constraints();
+  fired pg_catalog.text := '';
+BEGIN
+  WHILE pending.triggers OPERATOR(pg_catalog.<>) fired LOOP
+    IF pending.keys IS NOT NULL THEN
+      -- A trial, whose rollback defers the keys again.
+      BEGIN
+        EXECUTE pg_catalog.format('SET CONSTRAINTS %s IMMEDIATE', pending.keys);
+        RAISE SQLSTATE 'MM000';
+      EXCEPTION
+        WHEN SQLSTATE 'MM000' THEN NULL;
+        -- The outcome depends on whether a trigger precedes this check, so all must fire in their original order.
+        WHEN integrity_constraint_violation THEN EXIT;
+      END;
+    END IF;
+    fired := pending.triggers;
+    PERFORM multimaster.fire_listed(fired);
+    pending := multimaster.deferrable_constraints();
+  END LOOP;
+  IF pending.triggers OPERATOR(pg_catalog.=) fired THEN SET CONSTRAINTS ALL IMMEDIATE;
+  ELSE PERFORM multimaster.fire_listed('ALL');
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.defers_locks(functions name[]) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN pg_current_xact_id_if_assigned() IS NOT NULL AND EXISTS (
+    SELECT FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
+    WHERE t.tgdeferrable AND NOT t.tgisinternal AND (p.proname = ANY (functions)
+      -- The proxy may not have analyzed a new function yet.
+      OR p.prosrc ~* 'pg_(try_)?advisory_' OR regexp_split_to_array(lower(p.prosrc), '\W+')::name[] && functions)
+      AND t.tgrelid IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'RowExclusiveLock'));
+END
+$function$;
+
+-- An advisory lock must be claimed from the cluster before PREPARE TRANSACTION, so a trigger that may take one fires
+-- before the probe. This function runs as the client, with the client's search path.
+CREATE OR REPLACE FUNCTION multimaster.fire_locking_triggers(functions name[]) RETURNS void
+LANGUAGE plpgsql AS $function$
+BEGIN
+  IF multimaster.defers_locks(functions) THEN PERFORM multimaster.fire_deferred(); END IF;
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.deferrable_constraints() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.deferred_events(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.changed_user_rows() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_caused(text, jsonb, numeric) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.fire_listed(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.fire_deferred() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.defers_locks(name[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.fire_locking_triggers(name[]) TO PUBLIC;
+
+-- @define on_insert
+-- Bits of pg_trigger.tgtype: 4 is INSERT, 8 is DELETE, and 16 is UPDATE.
+4

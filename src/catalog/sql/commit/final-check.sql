@@ -1,0 +1,103 @@
+-- Deferred triggers run within PREPARE TRANSACTION, when the session has looked at the transaction already. To run them
+-- before by SET CONSTRAINTS would also check at once what they write, which they may count on being put off. So the
+-- session adds a deferred trigger of its own, behind theirs. That puts itself off again for as long as others have
+-- written before it, since those may have caused more, and then looks at what they did.
+--
+-- Whether anybody has written shows in the number of the command, which a new row has as `cmin`.
+
+-- @install
+
+DO $do$
+BEGIN
+  IF to_regclass('multimaster.last_look') IS NULL THEN
+    CREATE UNLOGGED TABLE multimaster.last_look (command bigint, has_written boolean, catalog_rows text, shared_rows bigint);
+    COMMENT ON TABLE multimaster.last_look IS 'Has a row for a moment, whose trigger fires behind the deferred ones of a transaction.';
+  END IF;
+END
+$do$;
+
+-- Answers the command that has written it. A scan of the table would make SERIALIZABLE transactions conflict.
+CREATE OR REPLACE FUNCTION multimaster.write_last_look(look multimaster.last_look) RETURNS bigint
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET session_replication_role = origin SET enable_seqscan = off SET jit = off AS $function$
+DECLARE
+  written record;
+BEGIN
+  INSERT INTO multimaster.last_look VALUES (look.*) RETURNING ctid AS place, cmin::text::bigint AS command INTO written;
+  DELETE FROM multimaster.last_look WHERE ctid = written.place;
+  RETURN written.command;
+END
+$function$;
+
+-- Its value is null. "is_known": the session knows of such triggers; else the catalog is asked.
+CREATE OR REPLACE FUNCTION multimaster.look_last(is_known boolean) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  look multimaster.last_look;
+BEGIN
+  IF current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
+  IF NOT is_known THEN
+    IF NOT {{defers_triggers}} THEN RETURN NULL; END IF;
+  END IF;
+  SET CONSTRAINTS multimaster.multimaster_last_look DEFERRED;
+  PERFORM multimaster.write_last_look((multimaster.write_last_look(look), false, {{catalog_rows}},
+    CASE WHEN current_setting('track_counts') = 'on' THEN multimaster.shared_rows() END));
+  RETURN NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_last_look() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  command bigint := multimaster.write_last_look(NULL);
+  obstacle text;
+BEGIN
+  -- Two rows of its own were inserted and deleted since.
+  IF command > new.command + 4 THEN
+    PERFORM multimaster.write_last_look((command, true, new.catalog_rows, new.shared_rows));
+    RETURN NULL;
+  END IF;
+  IF current_setting('multimaster.parks', true) = 'on' THEN
+    obstacle := multimaster.parking_obstacle(false);
+    IF obstacle IS NOT NULL THEN RAISE feature_not_supported USING MESSAGE = obstacle; END IF;
+  END IF;
+  PERFORM multimaster.refuse_late_locks();
+  IF NOT new.has_written THEN RETURN NULL; END IF;
+  IF {{catalog_rows}} = new.catalog_rows AND current_setting('track_counts') = 'on' THEN
+    {{refuse_long_rows}}
+  ELSIF multimaster.unseen_change(new.shared_rows) = 'shared objects' THEN
+    RAISE EXCEPTION 'roles, databases and other objects of the whole server cannot be changed by a deferred trigger'
+      USING ERRCODE = 'feature_not_supported', HINT = 'Run SET CONSTRAINTS ALL IMMEDIATE before COMMIT.';
+  END IF;
+  IF current_setting('multimaster.checksums', true) <> '' THEN PERFORM multimaster.tell_checksums(); END IF;
+  -- It counts for the rows before it.
+  IF current_setting('multimaster.session_told', true) <> '' THEN
+    PERFORM multimaster.tell_session(t.names, t.of_user, t.path)
+    FROM json_to_record(current_setting('multimaster.session_told')::json)
+      t (names text[], of_user boolean, path name[]);
+  END IF;
+  PERFORM set_config('{{LATE_SEQUENCES}}', multimaster.unclaimed_sequences(), false);
+  RETURN NULL;
+END
+$function$;
+
+DO $do$
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = 'multimaster.last_look'::regclass AND t.tgdeferrable) THEN
+    CREATE CONSTRAINT TRIGGER multimaster_last_look AFTER INSERT ON multimaster.last_look INITIALLY DEFERRED
+    FOR EACH ROW WHEN (new.command IS NOT NULL) EXECUTE FUNCTION multimaster.on_last_look();
+  END IF;
+END
+$do$;
+
+-- @grants
+
+-- Any session may call this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.look_last(boolean) TO PUBLIC;
+
+-- @export defers_triggers
+-- Whether the database has a trigger of a user's that can be put off until COMMIT.
+EXISTS (SELECT FROM pg_catalog.pg_trigger t
+  WHERE t.tgdeferrable AND NOT t.tgisinternal AND NOT {{is_final_check}})
+
+-- @define catalog_rows
+concat_ws(' ', {{all_changed_rows}}, {{unseen_rows(+)}})

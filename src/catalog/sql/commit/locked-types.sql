@@ -1,0 +1,55 @@
+-- Refuses rows that hold a value of a row type which the same transaction has made or changed, and so locked.
+-- PostgreSQL's decoder opens the type to write the value as text, and waits for the lock; the lock is kept until the
+-- transaction is decided, which waits for the decoder, as all others do behind it.
+--
+-- Types lead to others that are made of them: arrays, domains, ranges, and row types with such a column.
+
+-- @install
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_locked_types() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
+DECLARE
+  kept record;
+  is_used boolean;
+BEGIN
+  IF pg_current_xact_id_if_assigned() IS NULL THEN RETURN; END IF;
+  FOR kept IN
+    WITH RECURSIVE types (oid, locked) AS (
+      SELECT c.reltype, c.oid FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
+      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'AccessExclusiveLock' AND c.reltype <> 0
+        AND l.database = (SELECT b.oid FROM pg_database b WHERE b.datname = current_database())
+      UNION
+      SELECT coalesce(c.reltype, d.objid), t.locked
+      FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid
+        LEFT JOIN pg_class c ON d.classid = 'pg_class'::regclass AND d.objsubid > 0 AND c.oid = d.objid AND c.reltype <> 0
+      WHERE d.classid = 'pg_type'::regclass OR c.oid IS NOT NULL
+    )
+    SELECT c.oid::regclass AS relation, c.relnamespace::regnamespace AS schema, c.relname, a.attname,
+      t.locked::regclass::text AS type, jsonb_build_object(a.attname, a.atttypid) AS types
+    FROM types t JOIN pg_depend d ON d.refclassid = 'pg_type'::regclass AND d.refobjid = t.oid AND d.classid = 'pg_class'::regclass AND d.objsubid > 0
+      JOIN pg_class c ON c.oid = d.objid AND c.relkind = 'r' AND c.relpersistence = 'p'
+      JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = d.objsubid
+    WHERE pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) > 0
+  LOOP
+    is_used := multimaster.ask_table(kept.relation, kept.types, format('t.xmin, t.%I AS value', kept.attname),
+      $sql$SELECT EXISTS (SELECT FROM source r WHERE r.value IS DISTINCT FROM NULL AND {{may_be_own_row(r)}})$sql$);
+    IF is_used THEN
+      RAISE EXCEPTION 'values of a row type cannot be written in the transaction that creates or alters it in a coordinated database'
+        USING ERRCODE = 'feature_not_supported', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = kept.attname,
+          DETAIL = format('Column "%s" of table "%s" has values of type %s.', kept.attname, kept.relname, kept.type),
+          HINT = 'Commit the schema changes first, then write the rows.';
+    END IF;
+  END LOOP;
+END
+$function$;
+
+-- @grants
+
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.refuse_locked_types() TO PUBLIC;
+
+-- @define refuse_locked_types
+-- For PL/pgSQL: where rows of pg_attribute or pg_class say that there may be such a type.
+IF pg_stat_get_xact_tuples_inserted(1249) + pg_stat_get_xact_tuples_updated(1249) + pg_stat_get_xact_tuples_updated(1259) > 0 THEN
+    PERFORM multimaster.refuse_locked_types();
+  END IF;

@@ -1,0 +1,73 @@
+-- Refuses rows that can be stored, and not be decoded: a bytea above 512 MB, or several values that are as long
+-- together. PostgreSQL's own subscriptions stop at such a row for good. Asked of every transaction that has written;
+-- the counters say in which tables to look. Where the old row travels as well it counts too.
+
+-- @install
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_long_rows(most bigint, pieces bigint) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
+DECLARE
+  kept record;
+  longest text;
+BEGIN
+  IF pg_current_xact_id_if_assigned() IS NULL THEN RETURN; END IF;
+  FOR kept IN
+    SELECT c.oid::regclass AS relation, c.schema, c.relname, c.times, string_agg(format('t.%I', a.attname), ', ') AS columns,
+      string_agg({{column_length}}, ' + ') AS length, string_agg(format('(%L, %s)', a.attname, {{column_length}}), ', ') AS lengths,
+      jsonb_object_agg(a.attname, a.atttypid) AS types
+    FROM (
+      SELECT c.oid, c.relname, c.relnamespace::regnamespace AS schema,
+        CASE WHEN c.relreplident = 'f' AND pg_stat_get_xact_tuples_updated(c.oid) > 0 THEN 2 ELSE 1 END AS times
+      FROM pg_class c
+      WHERE c.reltoastrelid <> 0 AND c.relkind = 'r' AND c.relpersistence = 'p' AND pg_stat_get_xact_tuples_inserted(c.reltoastrelid) >= pieces
+      OFFSET 0
+    ) c JOIN pg_attribute a ON a.attrelid = c.oid
+    WHERE a.attnum > 0 AND NOT a.attisdropped AND a.atttypid IN ('bytea'::regtype, 'text'::regtype, 'varchar'::regtype, 'bpchar'::regtype)
+    GROUP BY c.oid, c.schema, c.relname, c.times
+  LOOP
+    longest := multimaster.ask_table(kept.relation, kept.types, 't.xmin, ' || kept.columns,
+      format($sql$SELECT (SELECT l.name FROM (VALUES %s) l (name, length) ORDER BY l.length DESC LIMIT 1)
+        FROM source r WHERE (%s) * %s > %L::bigint AND {{may_be_own_row(r)}} LIMIT 1$sql$,
+        kept.lengths, kept.length, kept.times, most));
+    IF longest IS NOT NULL THEN
+      RAISE EXCEPTION 'the value of column "%" is too long for the other nodes', longest
+        USING ERRCODE = 'program_limit_exceeded', SCHEMA = kept.schema, TABLE = kept.relname, COLUMN = longest,
+          DETAIL = format('As text, where a bytea takes two digits for each byte, a row of table "%s" can have 1 GB.', kept.relname),
+          HINT = 'Store it in several rows.';
+    END IF;
+  END LOOP;
+END
+$function$;
+
+-- @grants
+
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.refuse_long_rows(bigint, bigint) TO PUBLIC;
+
+-- @define max_row_bytes
+-- PostgreSQL keeps nothing longer in one piece (MaxAllocSize in memutils.h), less what else a message about a row has
+-- in it.
+1073000000
+
+-- @define long_row_min_pieces
+-- Pieces that a value is stored in which is longer than that as text, at the least: compression makes a hundredth of it
+-- at best.
+1000
+
+-- @define long_row_min_time
+-- No server makes such a value in less.
+200 ms
+
+-- @define column_length
+-- Of these the length is known without reading them; the text of a bytea has two digits for each byte.
+format(CASE a.atttypid WHEN 'bytea'::regtype THEN 'coalesce(2 * octet_length(r.%I)::int8, 0)' ELSE 'coalesce(octet_length(r.%I)::int8, 0)' END, a.attname)
+
+-- @define may_have_long_rows
+-- With any search_path.
+pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>) (pg_catalog.now() OPERATOR(pg_catalog.+) '{{long_row_min_time}}'::pg_catalog.interval)
+
+-- @define refuse_long_rows
+-- For PL/pgSQL.
+IF {{may_have_long_rows}} THEN
+    PERFORM multimaster.refuse_long_rows({{max_row_bytes}}, {{long_row_min_pieces}});
+  END IF;

@@ -1,0 +1,103 @@
+-- Names that PostgreSQL chose: of indexes, constraints, sequences of columns, statistics. It takes one that nothing has
+-- that it can see, so two nodes that create something at once may come to different ones. The origin tells what it made
+-- (`pgmm:names`, behind the statement), and a node that made something else renames it. If the name is taken it
+-- refuses: then one of the two transactions loses, as it would on one server.
+
+-- @install
+
+-- What the schema statement in progress has made beside what it names. Indexes can be made side by side on one table; for the others the lock of the table sees to it that
+-- there is only one of a name.
+CREATE OR REPLACE FUNCTION multimaster.names_made() RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (
+    -- OFFSET 0, and a subquery for each column: the planner takes the commands for hundreds, and would read whole catalogs for them.
+    WITH named AS (
+      SELECT coalesce((SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = c.objid), c.objid) AS oid FROM pg_event_trigger_ddl_commands() c
+      WHERE c.classid = 'pg_class'::regclass AND c.schema_name <> 'pg_temp'
+    ), touched AS (
+      SELECT t.oid, r.nspname, r.relname FROM (
+        SELECT n.oid FROM named n UNION SELECT t.relid FROM named n, pg_partition_tree(n.oid) t
+      ) t, LATERAL (
+        SELECT (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace), c.relname FROM pg_class c
+        WHERE c.oid = t.oid AND c.relkind IN ('r', 'p', 'f', 'm') OFFSET 0
+      ) r
+    )
+    SELECT jsonb_agg(jsonb_build_array(m.kind, t.nspname, t.relname, m.name, m.not_null)) FROM touched t, LATERAL (
+      SELECT 'index' AS kind, c.relname AS name, false AS not_null FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+      WHERE i.indrelid = t.oid AND {{is_own_row(c)}}
+        -- CLUSTER or REINDEX inside a function rebuilds an old index on this node alone.
+        AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND {{is_own_row(a)}} OFFSET 0)
+      UNION ALL
+      SELECT 'constraint', k.conname, k.contype = 'n' FROM pg_constraint k
+      WHERE k.conrelid = t.oid AND {{is_own_row(k)}}
+      UNION ALL
+      SELECT 'sequence', c.relname, false FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+      WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = t.oid AND d.refobjsubid > 0
+        AND c.relkind = 'S' AND {{is_own_row(c)}}
+      UNION ALL
+      SELECT 'statistics', s.stxname, false FROM pg_statistic_ext s WHERE s.stxrelid = t.oid AND {{is_own_row(s)}}
+      OFFSET 0
+    ) m
+  );
+END
+$function$;
+
+-- Of an object that a statement has made in this transaction: what it would be called if something that is gone by now had not had the name. Waits for whoever
+-- is about to have it, so that the conflict is seen.
+CREATE OR REPLACE FUNCTION multimaster.take_name(kind text, schema text, relation text, wanted text) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  other name;
+BEGIN
+  -- That of an index goes with the index.
+  IF kind = 'constraint' THEN
+    RETURN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = to_regclass(format('%I.%I', schema, relation)) AND k.conname = wanted);
+  END IF;
+  SELECT c.relname INTO other FROM pg_class c
+  WHERE starts_with(c.relname, wanted) AND substr(c.relname, length(wanted) + 1) ~ '^[0-9]+$' AND {{is_own_row(c)}} AND c.oid IN (
+    SELECT i.indexrelid FROM pg_index i WHERE kind = 'index' AND i.indrelid = to_regclass(format('%I.%I', schema, relation))
+    UNION ALL
+    SELECT d.objid FROM pg_depend d WHERE kind = 'sequence' AND c.relkind = 'S' AND d.classid = 'pg_class'::regclass
+      AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0 AND d.refobjid = to_regclass(format('%I.%I', schema, relation)));
+  IF NOT FOUND THEN RETURN false; END IF;
+  EXECUTE format('ALTER %s %I.%I RENAME TO %I', CASE kind WHEN 'index' THEN 'INDEX' ELSE 'SEQUENCE' END, schema, other, wanted);
+  RETURN true;
+EXCEPTION WHEN duplicate_table OR unique_violation THEN
+  RETURN false;
+END
+$function$;
+
+-- On another node, after the same statement.
+CREATE OR REPLACE FUNCTION multimaster.check_names(names jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  made record;
+  owner regclass;
+BEGIN
+  -- Indexes before constraints.
+  FOR made IN
+    SELECT m ->> 0 AS kind, m ->> 1 AS schema, m ->> 2 AS relation, (m ->> 3)::name AS name
+    FROM jsonb_array_elements(names) m
+    -- NOT NULL has a name from PostgreSQL 18 on, and the origin may be newer than this server.
+    WHERE (m ->> 4)::boolean IS NOT TRUE OR current_setting('server_version_num')::integer >= 180000
+    ORDER BY m ->> 0 DESC
+  LOOP
+    owner := to_regclass(format('%I.%I', made.schema, made.relation));
+    CONTINUE WHEN CASE made.kind
+      WHEN 'index' THEN EXISTS (
+        SELECT FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+        WHERE i.indrelid = owner AND c.relname = made.name AND {{is_own_row(c)}})
+      WHEN 'constraint' THEN EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = owner AND k.conname = made.name)
+      WHEN 'sequence' THEN EXISTS (
+        SELECT FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+        WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjsubid > 0 AND c.relname = made.name
+          AND d.refobjid = owner)
+      ELSE EXISTS (SELECT FROM pg_statistic_ext s WHERE s.stxrelid = owner AND s.stxname = made.name)
+    END;
+    CONTINUE WHEN multimaster.take_name(made.kind, made.schema, made.relation, made.name);
+    RAISE EXCEPTION 'could not serialize access: the name of % "%" was taken on another node', made.kind, made.name
+      USING ERRCODE = '40001', DETAIL = format('It belongs to "%s"."%s".', made.schema, made.relation), HINT = 'Retry the transaction.';
+  END LOOP;
+END
+$function$;

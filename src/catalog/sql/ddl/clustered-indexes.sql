@@ -1,0 +1,28 @@
+-- CLUSTER inside a function fires no event trigger, so it rewrites the table only on its own node. The index that it
+-- marks is part of the schema, and the other nodes mark it too, unless a replayed statement has done so.
+
+-- @install
+
+CREATE OR REPLACE FUNCTION multimaster.send_clustered_indexes() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
+  PERFORM multimaster.run_on_others(format('DO %L', format(
+    'BEGIN IF NOT indisclustered FROM pg_catalog.pg_index
+       WHERE indexrelid OPERATOR(pg_catalog.=) pg_catalog.to_regclass(%L)::pg_catalog.oid
+     THEN ALTER TABLE %s CLUSTER ON %I; END IF; END', c.oid::regclass, i.indrelid::regclass, c.relname)))
+  FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+  WHERE CASE WHEN i.indisclustered THEN {{is_own_row(i)}} END
+    AND c.oid >= 16384 AND c.relnamespace <> pg_my_temp_schema();
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.send_clustered_indexes() TO PUBLIC;
+
+-- @define send_clustered_indexes
+-- Rewriting a table inserts a row into pg_class, and marking an index updates one in pg_index.
+IF pg_stat_get_xact_tuples_inserted('pg_class'::regclass) > 0
+    AND pg_stat_get_xact_tuples_updated('pg_index'::regclass) > 0 OR current_setting('track_counts') <> 'on'
+  THEN PERFORM multimaster.send_clustered_indexes(); END IF;

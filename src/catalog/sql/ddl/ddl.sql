@@ -1,0 +1,470 @@
+-- What happens around DDL.
+--
+-- The proxy announces every top-level DDL statement of a client by `set_config('multimaster.ddl', <anything>, true)`
+-- just before it; the announcement is used up when the statement starts. DDL that was not announced runs inside a
+-- function, a DO block, a trigger or a query. Its text stands in the call stack, and goes into `multimaster.statement`
+-- when it has succeeded: as a row that is deleted at once, which the decoder finds in the WAL, in its place among the
+-- rows and in its transaction (`nested-statement.ts`). Only a superuser can write there, so nobody can forge what other
+-- nodes run with a superuser's rights, and what a savepoint takes back is gone from the WAL as well. What concerns
+-- temporary objects only stays here.
+--
+-- `multimaster.ddl_stack` remembers for every statement in progress how it began: `a`nnounced, `u`nannounced, or as a
+-- part of CREATE or ALTER `e`xtension. An unannounced one that drops something permanent becomes `d`, one that names
+-- both kinds `m`: the others are told of what was permanent.
+--
+-- The proxy says by `multimaster.of_temporary` that a statement about to come names temporary tables only.
+--
+-- A client can set `multimaster.ddl` and `multimaster.of_temporary` too. So they count only for a top-level statement,
+-- before which the proxy overwrites them.
+-- The stack is sealed (seal.ts), and a statement that ends without its entry is refused.
+--
+-- None of this runs under session_replication_role = replica, which is how DDL is replayed; keeping identities and
+-- sequences in order (the ENABLE ALWAYS triggers) does.
+
+-- @install
+
+CREATE TABLE IF NOT EXISTS multimaster.statement (id uuid PRIMARY KEY, body text NOT NULL);
+COMMENT ON TABLE multimaster.statement IS 'Schema statements inside functions and the like, for a moment, on their way to the other nodes.';
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_nested(tag text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.refuse_bypass(tag);
+  RAISE EXCEPTION '% is not supported here', tag
+    USING ERRCODE = '0A000', DETAIL = 'It cannot be replicated, because it bypassed the proxy or its text is unknown.',
+      HINT = 'Send it through the proxy as a separate statement.';
+END
+$function$;
+
+-- As whom, and with which settings, an unannounced statement runs. Must not be SECURITY DEFINER, nor SET anything. It fires just
+-- before the trigger that reads what it leaves, so that nothing made by hand gets there.
+CREATE OR REPLACE FUNCTION multimaster.on_ddl_caller() RETURNS event_trigger
+LANGUAGE plpgsql AS $function$
+BEGIN
+  IF tg_event OPERATOR(pg_catalog.=) 'ddl_command_start' AND {{runs_extension_script}} OR tg_event OPERATOR(pg_catalog.<>) 'ddl_command_start' AND {{is_unannounced}} THEN
+    PERFORM pg_catalog.set_config('multimaster.ddl_caller', pg_catalog.jsonb_build_object(
+      'role', current_user, 'sessionRole', session_user, 'settings', (
+        SELECT pg_catalog.jsonb_object_agg(s.name, s.setting) FROM pg_catalog.pg_settings s
+        WHERE s.name OPERATOR(pg_catalog.=) ANY ('{{STATEMENT_SETTINGS}}'::pg_catalog.text[])
+      ) OPERATOR(pg_catalog.||) pg_catalog.jsonb_build_object(
+        '{{SEQUENCES}}', coalesce(pg_catalog.current_setting('{{SEQUENCES}}', true), '')
+      ))::pg_catalog.text, true);
+  END IF;
+END
+$function$;
+
+-- On its way to the other nodes: the decoder finds it in the WAL.
+CREATE OR REPLACE FUNCTION multimaster.write_statement(body jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  told uuid := gen_random_uuid();
+BEGIN
+  PERFORM multimaster.note_roles((body - 'settings')::text);
+  INSERT INTO multimaster.statement VALUES (told, body);
+  DELETE FROM multimaster.statement WHERE id = told;
+END
+$function$;
+
+-- Tells the other nodes of a statement by the call stack that it stands in. A text with several statements is told once for each of
+-- them, with its number among those that this text has run.
+CREATE OR REPLACE FUNCTION multimaster.tell_statement(tag text, stack text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  called text := substr(stack, strpos(stack, E'\n') + 1);
+  body jsonb := current_setting('multimaster.ddl_caller')::jsonb || jsonb_build_object('tag', tag, 'stack', called);
+  sources text[];
+  texts jsonb := coalesce(nullif(multimaster.get_sealed('ddl_texts', transaction_timestamp()), ''), '{}')::jsonb;
+  -- For a statement that is written here, and not by the client.
+  described jsonb := jsonb_set(body, '{settings,standard_conforming_strings}', '"on"');
+BEGIN
+  IF current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
+    PERFORM multimaster.refuse_nested(tag);
+  END IF;
+  -- It may name a role that the same function has made.
+  IF multimaster.changed_shared_objects(NULL) THEN PERFORM multimaster.tell_shared_objects(); END IF;
+  IF tag = 'IMPORT FOREIGN SCHEMA' THEN
+    PERFORM multimaster.write_statement(described || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', multimaster.describe_foreign_table(c.objid))))
+    FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE FOREIGN TABLE';
+    RETURN;
+  END IF;
+  IF called ~ '^SQL function "[^\n]*" statement \d+(\n|$)' THEN
+    SELECT array_agg(DISTINCT p.prosrc) INTO sources FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
+    WHERE l.lanname = 'sql' AND p.proname = substring(called FROM '^SQL function "([^\n]*)" statement');
+  END IF;
+  -- A table that is made like a temporary one. At the top level it comes without a call stack.
+  IF tag = 'CREATE TABLE' AND (strpos(stack, E'\n') = 0 OR multimaster.copies_temporary(concat(called, sources[1])))
+  THEN
+    PERFORM multimaster.write_statement(
+      described || jsonb_build_object('number', 0, 'stack', format('SQL statement "%s"', p.statement)))
+    FROM multimaster.describe_with_parts(
+      (SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.command_tag = 'CREATE TABLE')) p ORDER BY p.step;
+    RETURN;
+  END IF;
+  IF tag IN ('CREATE TABLE AS', 'SELECT INTO') THEN
+    SELECT described || jsonb_build_object('stack', format('SQL statement "%s"', multimaster.describe_table(c.objid))) INTO body
+    FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table';
+  ELSIF strpos(stack, E'\n') = 0 THEN
+    PERFORM multimaster.refuse_nested(tag);
+  ELSIF cardinality(sources) = 1 THEN
+    body := body || jsonb_build_object('source', sources[1]);
+  ELSIF called !~ '^SQL statement "' THEN
+    PERFORM multimaster.refuse_nested(tag);
+  END IF;
+  -- No command tells whose privileges these were.
+  IF tag IN ('GRANT', 'REVOKE') THEN
+    body := body || jsonb_build_object('temporary', multimaster.temporary_names(concat(called, sources[1])));
+  END IF;
+  IF tag ~ '^(CREATE|ALTER) .*TABLE$' AND concat(called, sources[1]) ~* 'partition' THEN
+    -- The bound becomes a part of the client's text.
+    body := body || jsonb_build_object('bound', replace(multimaster.new_bound(tag), chr(92),
+      repeat(chr(92), CASE body #>> '{settings,standard_conforming_strings}' WHEN 'off' THEN 2 ELSE 1 END)));
+  END IF;
+  PERFORM multimaster.write_statement(body || jsonb_build_object('number', coalesce((texts -> md5(called))::int, 0)));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_ddl_start() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
+DECLARE
+  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
+  state text := 'u';
+  called text;
+  context text := '';
+  is_nested boolean;
+  of_temporary text;
+BEGIN
+  GET DIAGNOSTICS called = PG_CONTEXT;
+  is_nested := {{is_nested}};
+  IF NOT is_nested THEN of_temporary := current_setting('multimaster.of_temporary', true); END IF;
+  IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(true); END IF;
+  IF is_nested AND called ~* '{{creates_temporary}}' THEN PERFORM multimaster.mark_own_kind(); END IF;
+  IF tg_tag = 'IMPORT FOREIGN SCHEMA' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
+  IF NOT is_nested AND current_setting('multimaster.ddl', true) <> '' THEN
+    PERFORM set_config('multimaster.ddl', '', true);
+    state := CASE WHEN {{runs_extension_script}} THEN 'e' ELSE 'a' END;
+  ELSIF right(stack, 1) = 'e' THEN
+    state := 'e';
+  ELSIF NOT multimaster.is_active() OR tg_tag IN ('REINDEX', 'CLUSTER', 'VACUUM', 'ANALYZE') THEN
+    state := 'a';
+  -- No command tells whose privileges, statistics or rules these were.
+  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS', 'DROP RULE') AND of_temporary = 'on' THEN
+    state := 'a';
+  ELSIF tg_tag IN ('GRANT', 'REVOKE', 'DROP STATISTICS') AND of_temporary = 'some' THEN
+    RAISE EXCEPTION 'temporary and permanent tables cannot be named by one % here', tg_tag
+      USING ERRCODE = '0A000', DETAIL = 'The other nodes have no such temporary objects.', HINT = 'Use two statements.';
+  ELSE
+    PERFORM multimaster.tell_owners();
+    -- Nobody could tell any more when they are gone.
+    IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
+      PERFORM multimaster.set_sealed('passing_functions', statement_timestamp(), ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text);
+    END IF;
+    -- For second-run.ts; without the line of this function.
+    context := coalesce(substring(called FROM '\n.*'), '');
+    IF {{runs_extension_script}} THEN
+      state := 'e';
+      PERFORM multimaster.tell_statement(tg_tag, called);
+    END IF;
+  END IF;
+  PERFORM set_config('multimaster.of_temporary', '', true);
+  PERFORM set_config('multimaster.ddl_context', context, true);
+  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), stack || state);
+END
+$function$;
+
+-- Functions that take or give the row type of a temporary table, or name it in a body that PostgreSQL parses at once (BEGIN ATOMIC). They go with it, whatever their schema, so no other node has them.
+CREATE OR REPLACE FUNCTION multimaster.passing_functions() RETURNS TABLE (function oid, relation oid)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT d.objid, t.typrelid FROM pg_depend s JOIN pg_class c ON s.classid = 'pg_class'::regclass AND c.oid = s.objid JOIN pg_type t ON t.oid = c.reltype
+    CROSS JOIN LATERAL (VALUES ('pg_type'::regclass, t.oid), ('pg_type', t.typarray), ('pg_class', c.oid)) used (catalog, object)
+    JOIN pg_depend d ON d.refclassid = used.catalog AND d.refobjid = used.object AND d.classid = 'pg_proc'::regclass
+  WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
+$function$;
+
+-- The schema in which the session is creating a temporary view (temporary-tables.ts), or null.
+CREATE OR REPLACE FUNCTION multimaster.view_workshop() RETURNS oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (SELECT n.oid FROM pg_namespace n JOIN pg_authid r ON r.oid = n.nspowner
+    WHERE n.nspname = ('pgmm_views_' || pg_backend_pid())::name AND r.rolsuper);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.is_temporary(catalog oid, object oid, schema text) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT coalesce(schema = 'pg_temp' OR to_regnamespace(quote_ident(schema)) IN (pg_my_temp_schema(), multimaster.view_workshop()) OR (
+    SELECT c.relpersistence = 't' OR c.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop()) FROM pg_class c
+    WHERE c.oid = CASE catalog
+      WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object)
+      WHEN 'pg_rewrite'::regclass THEN (SELECT ev_class FROM pg_rewrite WHERE oid = object)
+      WHEN 'pg_proc'::regclass THEN (SELECT min(p.relation) FROM multimaster.passing_functions() p WHERE p.function = object)
+      WHEN 'pg_attrdef'::regclass THEN (SELECT adrelid FROM pg_attrdef WHERE oid = object)
+      WHEN 'pg_policy'::regclass THEN (SELECT polrelid FROM pg_policy WHERE oid = object)
+      WHEN 'pg_statistic_ext'::regclass THEN (SELECT stxrelid FROM pg_statistic_ext WHERE oid = object)
+    END
+  ), false)
+$function$;
+
+-- Before anybody else's trigger of this event, which may run statements that build on this one.
+CREATE OR REPLACE FUNCTION multimaster.on_ddl_statement() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $function$
+DECLARE
+  state text;
+  called text;
+BEGIN
+  -- The schema was renamed, which on_own_check() refuses.
+  IF to_regnamespace('multimaster') IS NULL THEN RETURN; END IF;
+  state := right(multimaster.get_sealed('ddl_stack', statement_timestamp()), 1);
+  IF state = 'e' THEN RETURN; END IF;
+  GET DIAGNOSTICS called = PG_CONTEXT;
+  IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(false); END IF;
+  IF state IN ('a', '') THEN
+    -- The statement has run a function that cleared the stack, or restored that of an announced statement.
+    IF (CASE WHEN {{is_nested}} THEN tg_tag <> 'REINDEX' ELSE state = '' AND NOT {{may_lose_stack}} END) THEN
+      IF multimaster.is_active() THEN PERFORM multimaster.refuse_nested(tg_tag); END IF;
+    END IF;
+    RETURN;
+  END IF;
+  -- It has used temporary tables, of which no event trigger hears.
+  IF tg_tag = 'REFRESH MATERIALIZED VIEW' AND called ~* '\mconcurrently\M|\nSQL function' THEN
+    PERFORM multimaster.mark_own_kind();
+  END IF;
+  IF tg_tag IN ('CREATE VIEW', 'CREATE MATERIALIZED VIEW') THEN
+    PERFORM multimaster.place_view(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.object_type IN ('view', 'materialized view');
+  END IF;
+  IF state = 'm' THEN
+    PERFORM multimaster.tell_statement(tg_tag, format(E'\nSQL statement "%s"', current_setting('multimaster.dropped')));
+  -- No command tells what DROP OWNED does beside dropping.
+  ELSIF state = 'd' OR tg_tag = 'DROP OWNED' OR EXISTS (
+    SELECT FROM pg_event_trigger_ddl_commands() c
+    WHERE lower(c.object_type) <> 'large object' AND NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
+  ) THEN
+    PERFORM multimaster.tell_statement(tg_tag, called);
+  ELSIF EXISTS (SELECT FROM pg_event_trigger_ddl_commands() c WHERE lower(c.object_type) = 'large object') THEN
+    PERFORM multimaster.note_large_object(tg_tag, c.objid) FROM pg_event_trigger_ddl_commands() c;
+  ELSE
+    PERFORM set_config('multimaster.has_temporary', 'on', false);
+    IF tg_tag = 'CREATE VIEW' THEN PERFORM set_config('multimaster.made_view', 'on', true); END IF;
+    IF EXISTS (
+      SELECT FROM pg_event_trigger_ddl_commands() c LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
+      WHERE c.schema_name = 'pg_temp' AND coalesce(r.relpersistence, 't') = 't'
+        -- Those of temporary-functions.ts can be prepared.
+        AND called !~ 'multimaster\.create_temporary_function'
+    ) THEN
+      -- See held.ts.
+      PERFORM multimaster.mark_own_kind(), set_config('multimaster.touches_own', 'on', true);
+    END IF;
+    PERFORM multimaster.refuse_mixed(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
+  END IF;
+  PERFORM multimaster.count_statement(called);
+END
+$function$;
+
+-- How many statements a text has run by now in this transaction, where it may have several. What a savepoint takes back is not counted.
+CREATE OR REPLACE FUNCTION multimaster.count_statement(stack text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  called text := substr(stack, strpos(stack, E'\n') + 1);
+  texts jsonb;
+BEGIN
+  IF called !~ '^SQL statement "[^;]*;\s*[^\s"]' THEN RETURN; END IF;
+  texts := coalesce(nullif(multimaster.get_sealed('ddl_texts', transaction_timestamp()), ''), '{}')::jsonb;
+  texts := texts || jsonb_build_object(md5(called), coalesce((texts -> md5(called))::int, 0) + 1);
+  PERFORM multimaster.set_sealed('ddl_texts', transaction_timestamp(), texts::text);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_ddl_check() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
+  relation oid;
+BEGIN
+  PERFORM multimaster.note_owners();
+  -- Empty after a statement that commits on its way, such as CREATE INDEX CONCURRENTLY; those can't be nested.
+  IF stack = '' THEN RETURN; END IF;
+  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), left(stack, -1));
+  IF tg_tag = 'ALTER TABLE' THEN
+    FOR relation IN
+      SELECT DISTINCT c.objid FROM pg_event_trigger_ddl_commands() c
+      WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table' AND c.schema_name <> 'pg_temp'
+    LOOP
+      PERFORM multimaster.check_stored_defaults(relation);
+    END LOOP;
+  ELSIF tg_tag = 'ALTER TYPE' THEN
+    PERFORM multimaster.check_stored_defaults(typed.oid)
+    FROM pg_event_trigger_ddl_commands() c JOIN pg_class t ON t.oid = c.objid JOIN pg_class typed ON typed.reloftype = t.reltype
+    WHERE c.object_type = 'composite type';
+  ELSIF tg_tag IN ('CREATE DOMAIN', 'ALTER DOMAIN') THEN
+    PERFORM multimaster.check_domain_default(c.objid::regtype) FROM pg_event_trigger_ddl_commands() c
+    WHERE c.classid = 'pg_type'::regclass;
+  ELSIF tg_tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
+    PERFORM multimaster.refuse_firing_on_replay(tg_tag);
+    -- The proxy says it of what it announced.
+    PERFORM pg_logical_emit_message(true, 'pgmm:end', '');
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_drop_check() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  stack text := multimaster.get_sealed('ddl_stack', statement_timestamp());
+  permanent text;
+  has_temporary boolean;
+  passing oid[] := coalesce(nullif(multimaster.get_sealed('passing_functions', statement_timestamp()), ''), '{}');
+BEGIN
+  IF pg_my_temp_schema() <> 0 THEN
+    -- Locks the temporary schema, which is how parking_obstacle() learns of the dropped object.
+    PERFORM pg_get_object_address('schema', ARRAY[pg_my_temp_schema()::regnamespace::text], '{}')
+    FROM pg_event_trigger_dropped_objects() d WHERE d.is_temporary LIMIT 1;
+  END IF;
+  IF right(stack, 1) <> 'u' THEN RETURN; END IF;
+  SELECT string_agg(d.object_identity, ', ') FILTER (WHERE NOT t.passes), bool_or(t.passes) INTO permanent, has_temporary
+  FROM pg_event_trigger_dropped_objects() d, LATERAL (SELECT d.is_temporary OR d.classid = 'pg_proc'::regclass
+    AND d.objid = ANY (passing)) t (passes)
+  WHERE d.original;
+  IF has_temporary AND tg_tag !~ '^DROP (TABLE|VIEW|SEQUENCE|INDEX|TRIGGER|POLICY)$' THEN PERFORM set_config('multimaster.touches_own', 'on', true); END IF;
+  IF permanent IS NULL THEN RETURN; END IF;
+  -- DROP OWNED names none of them.
+  IF has_temporary AND tg_tag <> 'DROP OWNED' THEN
+    PERFORM set_config('multimaster.dropped',
+      concat(tg_tag, ' ', permanent, CASE WHEN current_query() ~* '\mcascade\M' THEN ' CASCADE' END), true);
+    stack := left(stack, -1) || 'm';
+  ELSE
+    stack := left(stack, -1) || 'd';
+  END IF;
+  PERFORM multimaster.set_sealed('ddl_stack', statement_timestamp(), stack);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_ddl_end() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  touched record;
+  names jsonb;
+BEGIN
+  -- This comes first, because any role can change the next setting.
+  IF tg_tag IN ('CREATE INDEX', 'CREATE STATISTICS', 'ALTER SCHEMA', 'ALTER TYPE', 'ALTER EXTENSION') THEN
+    PERFORM multimaster.exclude_lockers(tg_tag);
+  END IF;
+  IF current_setting('multimaster.quiet', true) = 'on' THEN
+    IF NOT multimaster.is_origin() THEN RETURN; END IF;
+    -- Any role can set it, so with triggers on it counts for temporary objects only.
+    IF NOT EXISTS (
+      SELECT FROM pg_event_trigger_ddl_commands() c WHERE NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
+    ) THEN RETURN; END IF;
+  END IF;
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
+  -- A client's session that fires no triggers: nobody would tell the other nodes.
+  IF NOT multimaster.is_origin() AND current_setting('multimaster.proxy', true) = 'on' AND coalesce(current_setting('multimaster.ddl', true), '') = '' THEN
+    PERFORM multimaster.refuse_nested(tg_tag);
+  END IF;
+  -- What the script of an extension makes has names that are written there.
+  IF multimaster.is_origin() AND right(current_setting('multimaster.ddl_stack', true), 1) IS DISTINCT FROM 'e' THEN
+    IF {{has_had_temporary}} THEN
+      PERFORM multimaster.refuse_temporary_parent(r.oid) FROM pg_event_trigger_ddl_commands() c
+        JOIN pg_class r ON r.oid = c.objid
+      WHERE c.classid = r.tableoid AND r.relkind = 'r' AND r.relnamespace <> pg_my_temp_schema();
+      PERFORM multimaster.refuse_temporary_use();
+    END IF;
+    IF tg_tag LIKE 'CREATE %' THEN PERFORM multimaster.refuse_repack(); END IF;
+    names := multimaster.names_made();
+    IF names IS NOT NULL THEN
+      PERFORM pg_logical_emit_message(true, 'pgmm:names', multimaster.to_utf8(names::text));
+    END IF;
+  END IF;
+  IF tg_tag ~ '^ALTER .*(TABLE|VIEW)$' THEN
+    PERFORM multimaster.fix_firing(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
+  END IF;
+  -- The decoder of PostgreSQL 15 goes on calling tables by the old name of their schema (pgoutput does not look at pg_namespace before 16),
+  -- until the publication changes: then it describes every table anew.
+  IF tg_tag = 'ALTER SCHEMA' AND current_setting('server_version_num')::int < 160000 THEN
+    UPDATE pg_publication SET pubname = pubname WHERE pubname = 'pgmm';
+    PERFORM multimaster.explain_locks('{pg_publication}');
+  END IF;
+  FOR touched IN
+    -- A subquery for each: the planner takes the commands for hundreds, and would read all of pg_class.
+    SELECT o.objid::regclass AS relation, (
+      SELECT r.relkind FROM pg_class r
+      WHERE r.oid = o.objid AND r.relkind IN ('r', 'p', 'S') AND r.relpersistence <> 't' AND r.relnamespace <> pg_my_temp_schema()
+        -- An upgrade must not alter the proxy's own tables: prepared transactions may hold locks on them.
+        AND r.relnamespace <> 'multimaster'::regnamespace
+    ) AS relkind
+    FROM (
+      SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass
+      UNION
+      SELECT t.relid FROM pg_event_trigger_ddl_commands() c, pg_partition_tree(c.objid) t
+      WHERE c.classid = 'pg_class'::regclass AND c.object_type = 'table' AND t.isleaf
+    ) o
+  LOOP
+    CONTINUE WHEN touched.relkind IS NULL;
+    IF touched.relkind = 'S' THEN
+      PERFORM multimaster.align_sequence(touched.relation);
+    ELSE
+      IF touched.relkind = 'r' THEN
+        PERFORM multimaster.fix_unreadable(touched.relation);
+        PERFORM multimaster.fix_identity(touched.relation), multimaster.fix_deferrable(touched.relation);
+        PERFORM multimaster.fix_generated(touched.relation), multimaster.fix_exact(touched.relation);
+      END IF;
+      PERFORM multimaster.fix_guard(touched.relation);
+    END IF;
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_drop() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  dropped record;
+  relation regclass;
+BEGIN
+  IF NOT multimaster.is_active() THEN RETURN; END IF;
+  -- For catalog-writes.ts: DROP INDEX CONCURRENTLY has begun in an earlier transaction.
+  IF tg_tag = 'DROP INDEX' THEN PERFORM FROM multimaster.begun; END IF;
+  FOR dropped IN
+    SELECT d.classid, d.objid, d.object_type, d.address_names FROM pg_event_trigger_dropped_objects() d
+    WHERE NOT d.is_temporary AND d.object_type IN ('table', 'sequence', 'table constraint')
+  LOOP
+    IF dropped.object_type = 'table' THEN
+      DELETE FROM multimaster.identity k WHERE k.relation = dropped.objid;
+    ELSIF dropped.object_type = 'sequence' THEN
+      DELETE FROM multimaster.sequence k WHERE k.sequence = dropped.objid;
+      DELETE FROM multimaster.sequence_run k WHERE k.sequence = dropped.objid;
+      DELETE FROM multimaster.sequence_block k WHERE k.sequence = dropped.objid;
+    ELSE
+      -- A primary key can go with a type or a function, in which case no command names the table.
+      relation := to_regclass(format('%I.%I', dropped.address_names[1], dropped.address_names[2]));
+      IF relation IS NOT NULL THEN PERFORM multimaster.fix_identity(relation); END IF;
+    END IF;
+  END LOOP;
+  IF tg_tag = 'DROP INDEX' THEN
+    -- It may have been a table's replica identity, and nothing says whose.
+    PERFORM multimaster.fix_identity(c.oid) FROM pg_class c WHERE c.relreplident = 'i' AND c.relpersistence = 'p'
+      AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisreplident);
+  END IF;
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.passing_functions() TO PUBLIC;
+
+-- @define is_unannounced
+-- Of a statement in progress that was not announced: it has to be told to the other nodes when it is done.
+pg_catalog."right"(pg_catalog.current_setting('multimaster.ddl_stack', true), 1) OPERATOR(pg_catalog.~) '[udm]'
+
+-- @define runs_extension_script
+-- These run the script of an extension, which is told before it runs.
+tg_tag OPERATOR(pg_catalog.~) '^(CREATE|ALTER) EXTENSION$'
+
+-- @define is_nested
+-- Whether the call stack `called` of an event trigger has a function or a script in it.
+called ~ '^[^\n]*\n(?!unnamed portal |portal ")'
+
+-- @define creates_temporary
+-- Matches such a call stack if a function runs CREATE TEMPORARY. An SQL function does not show its text there.
+\mcreate\s+(or\s+replace\s+)?((global|local)\s+)?temp(orary)?\M
+
+-- @define may_lose_stack
+-- A statement can lose `multimaster.ddl_stack` by committing on its way, and an extension's script by RESET ALL.
+tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CREATE|ALTER) EXTENSION)$'

@@ -1,0 +1,221 @@
+-- Changes of a table's rows by ALTER TABLE. They are not decoded: every node makes them itself when the statement is
+-- replayed. Where that may come to other values, the origin sends its own behind it (rows.ts).
+
+-- @install
+
+-- Of all that an expression calls, the least predictable: volatile, stable or immutable. Casts by way of text count as what
+-- reads the text: 'now'::text::date is another day tomorrow. What enums read is in the catalogs, the same on every node.
+CREATE OR REPLACE FUNCTION multimaster.expression_volatility(expression text) RETURNS "char"
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  WITH called AS (
+    SELECT CASE WHEN m[1] = 'opno' THEN (SELECT oprcode::oid FROM pg_operator WHERE oid = m[2]::oid) ELSE m[2]::oid END AS oid
+    FROM regexp_matches(expression, ':(funcid|opfuncid|aggfnoid|winfnoid|opno) (\d+)', 'g') m
+    UNION ALL
+    SELECT t.typinput::oid FROM regexp_matches(expression, ':resulttype (\d+) :resultcollid', 'g') m
+    JOIN pg_type t ON t.oid = m[1]::oid AND t.typtype <> 'e'
+  )
+  SELECT CASE
+    WHEN expression ~ '\{NEXTVALUEEXPR' OR bool_or(p.provolatile = 'v') THEN 'v'
+    WHEN expression ~ '\{SQLVALUEFUNCTION|{{oid_constant_pattern}} ' OR bool_or(p.provolatile = 's' OR {{is_user_function}}) THEN 's'
+    ELSE 'i'
+  END::"char"
+  FROM called LEFT JOIN pg_proc p USING (oid)
+$function$;
+
+-- Whether a text of SQL has strings in it that stand for the moment in which they are read, where dates or times are.
+CREATE OR REPLACE FUNCTION multimaster.names_moment(query text) RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT query ~* '[''$]([^''$]*[^[:alpha:]''$])?(now|today|tomorrow|yesterday)([^[:alpha:]''$][^''$]*)?[''$]'
+$function$;
+
+-- Whether an expression has dates or times as constants, also in arrays, ranges or rows. To be asked within CASE: the planner would call it first, and it takes its time.
+CREATE OR REPLACE FUNCTION multimaster.has_moment(expression text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  WITH RECURSIVE part (oid) AS (
+    SELECT m[1]::oid FROM regexp_matches(expression, ':consttype (\d+)', 'g') m
+    UNION
+    SELECT inner_type.oid FROM part JOIN pg_type t USING (oid), LATERAL (
+      SELECT t.typbasetype AS oid
+      UNION ALL SELECT t.typelem
+      UNION ALL SELECT r.rngsubtype FROM pg_range r WHERE t.oid IN (r.rngtypid, r.rngmultitypid)
+      UNION ALL SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = t.typrelid AND a.attnum > 0 AND NOT a.attisdropped
+    ) inner_type
+  )
+  SELECT EXISTS (SELECT FROM part JOIN pg_type t USING (oid) WHERE t.typcategory = 'D')
+$function$;
+
+-- False only if the table has no rows.
+CREATE OR REPLACE FUNCTION multimaster.has_rows(relation regclass) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET row_security = off AS $function$
+DECLARE
+  found_any boolean;
+BEGIN
+  -- The rollback releases the locks.
+  {{begin_rolled_back}}
+    IF multimaster.role_to_read(relation) IS NULL THEN
+      EXECUTE format('SELECT EXISTS (SELECT FROM ONLY %s)', relation) INTO found_any;
+    END IF;
+    {{end_rolled_back}}
+  RETURN coalesce(found_any, pg_relation_size(relation) > 0);
+EXCEPTION WHEN data_corrupted THEN
+  -- In the middle of a rewrite the new indexes are empty files, which the planner can't read. So perhaps there are rows.
+  RETURN pg_relation_size(relation) > 0;
+END
+$function$;
+
+-- Whether a type change may read stored text as a date or a time: 'now' in a row is another moment on each node.
+CREATE OR REPLACE FUNCTION multimaster.may_read_moments(query text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT CASE WHEN query ~* '\musing\M'
+    OR EXISTS (SELECT FROM pg_cast c WHERE c.castmethod = 'i' AND c.oid >= 16384) THEN
+    multimaster.has_moment((
+      SELECT string_agg(':consttype ' || t.oid, ' ')
+      FROM regexp_matches(regexp_replace(query, '\mtime\s+zone\M', '', 'gi'),
+        '([[:alpha:]_][[:alnum:]_$]*)|"((?:[^"]|"")+)"', 'g') m
+      -- Not the row type of the table that the statement names.
+      JOIN pg_type t ON t.typname = coalesce(lower(m[1]), replace(m[2], '""', '"'))::name
+        AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = t.typrelid AND c.relkind <> 'c')
+    )) ELSE false END
+$function$;
+
+-- The USING clause of a type change can't be seen here, so the text has to do: whatever is written like a function
+-- call must be predictable wherever a function of that name exists. In doubt it isn't.
+CREATE OR REPLACE FUNCTION multimaster.text_is_predictable(query text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT query !~* '\m(current_(timestamp|date|time|user|role|catalog|schema)|localtime|localtimestamp|session_user|user)\M'
+    AND query !~* '\m(ctid|[xc]min|[xc]max|tableoid|regclass|regtype|(?<=\n)SQL function)\M'
+    AND NOT multimaster.names_moment(query)
+    AND NOT EXISTS (
+      SELECT FROM regexp_matches(query, '(?:([[:alpha:]_][[:alnum:]_$]*)|"((?:[^"]|"")+)")\s*\(', 'g') m
+      JOIN pg_proc p ON p.proname = coalesce(lower(m[1]), replace(m[2], '""', '"'))
+      WHERE p.provolatile = 'v' OR {{is_user_function}} OR p.provolatile = 's' AND (
+        p.pronamespace <> 'pg_catalog'::regnamespace
+        OR p.proname IN ('now', 'transaction_timestamp', 'statement_timestamp', 'current_setting', 'pg_backend_pid', 'age',
+          'txid_current', 'txid_current_if_assigned', 'pg_current_xact_id', 'pg_current_xact_id_if_assigned', 'pg_current_snapshot')
+        OR p.proname LIKE ANY (ARRAY['inet\_%', 'pg\_%', 'to\_reg%', 'query\_to\_%', 'table\_to\_%', 'schema\_to\_%', 'database\_to\_%'])
+      )
+    )
+    AND NOT EXISTS (
+      SELECT FROM pg_operator o JOIN pg_proc p ON p.oid = o.oprcode
+      WHERE p.provolatile <> 'i' AND o.oid >= 16384 AND strpos(query, o.oprname) > 0
+    )
+    AND NOT EXISTS (
+      SELECT FROM pg_cast c JOIN pg_proc p ON p.oid = c.castfunc WHERE p.provolatile <> 'i' AND c.oid >= 16384
+    )
+$function$;
+
+-- Columns that this transaction added or changed, whose default, or that of its domain, differs from call to call. 'now' as a timestamp is
+-- stored as a constant, which this statement has read on this node.
+CREATE OR REPLACE FUNCTION multimaster.unpredictable_columns(relation regclass, only_stored boolean) RETURNS SETOF pg_attribute
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT a.* FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+  LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum,
+    -- What is stored for a default that the same statement took away again was a constant of the column's type.
+    LATERAL (SELECT concat(coalesce(d.adbin, t.typdefaultbin)::text,
+      CASE WHEN a.atthasmissing AND d.adbin IS NULL THEN format(' :consttype %s', a.atttypid) END) AS expression) e
+  WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
+    AND {{is_own_row(a)}}
+    AND (a.atthasmissing OR NOT only_stored)
+    AND (a.attidentity <> '' OR multimaster.expression_volatility(e.expression) <> 'i'
+      OR CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(e.expression) END
+      -- The same statement may have given it another default than the one that fills it.
+      OR CASE WHEN {{running_text}} ~* '\madd\M.*\mset\s+default\M' THEN NOT multimaster.text_is_predictable({{running_text}}) END)
+$function$;
+
+-- 'now' and 'today' in a default are read when it is defined, and stay what they were then: at another time on every node.
+CREATE OR REPLACE FUNCTION multimaster.send_moments(relation regclass) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
+  SELECT multimaster.run_on_others_as(multimaster.owner_of(relation),
+    format('ALTER TABLE %s ALTER %I SET DEFAULT %s', relation, a.attname, pg_get_expr(d.adbin, d.adrelid)))
+  FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
+  WHERE d.adrelid = relation AND a.attgenerated = '' AND {{is_own_row(d)}}
+    AND CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(d.adbin::text) END
+$function$;
+
+-- A domain keeps the time that 'now' was when it was defined, and gives it to columns that are added later.
+CREATE OR REPLACE FUNCTION multimaster.check_domain_default(domain regtype) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
+  SELECT multimaster.run_on_others_as(pg_get_userbyid(t.typowner),
+    format('ALTER DOMAIN %s SET DEFAULT %s', domain, pg_get_expr(t.typdefaultbin, 0)))
+  FROM pg_type t WHERE t.oid = domain AND CASE WHEN multimaster.names_moment({{running_text}}) THEN multimaster.has_moment(t.typdefaultbin::text) END
+$function$;
+
+-- On replay. Reading a value can run the constraints of domains, so the owner makes it the default of a new column.
+CREATE OR REPLACE FUNCTION multimaster.set_stored_default(relation regclass, column_name name, value text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner name := pg_get_userbyid((multimaster.current_class(relation)).relowner);
+  model_table text := format('multimaster.%I', 'default of ' || relation::oid);
+  model pg_attribute;
+BEGIN
+  {{begin_rolled_back}}
+    EXECUTE format('CREATE UNLOGGED TABLE %s (); ALTER TABLE %1$s OWNER TO %I', model_table, owner);
+    PERFORM multimaster.run_as(owner, session_role => owner, statements => ARRAY[
+      format('ALTER TABLE %s ADD value %s DEFAULT %L', model_table, format_type(a.atttypid, a.atttypmod), value)])
+    FROM pg_attribute a WHERE a.attrelid = relation AND a.attname = column_name;
+    model := (SELECT a FROM pg_attribute a WHERE a.attrelid = model_table::regclass AND a.attnum = 1);
+    {{end_rolled_back}}
+  -- The owner's code can have altered the model.
+  UPDATE pg_attribute a SET attmissingval = model.attmissingval
+  WHERE a.attrelid = relation AND a.attname = column_name AND a.atthasmissing
+    AND model.atthasmissing AND model.atttypid = a.atttypid;
+END
+$function$;
+
+-- A stable default such as now() rewrites nothing: its value is stored beside the column, once.
+CREATE OR REPLACE FUNCTION multimaster.check_stored_defaults(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp {{exact_text_settings}} AS $function$
+DECLARE
+  leaf regclass;
+BEGIN
+  FOR leaf IN
+    WITH RECURSIVE family (oid) AS (
+      SELECT relation::oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.oid
+    ) SELECT f.oid FROM family f JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relnamespace <> pg_my_temp_schema()
+  LOOP
+    PERFORM multimaster.run_on_others(CASE WHEN multimaster.is_user_type(a.atttypid) IS FALSE THEN s.plain
+      ELSE multimaster.call_or_run('set_stored_default',
+        ARRAY[leaf::text, a.attname::text, array_to_string(a.attmissingval, '')], s.plain) END)
+    FROM multimaster.unpredictable_columns(leaf, true) a, format(
+      'UPDATE pg_catalog.pg_attribute SET attmissingval = pg_catalog.array_in(%L, %L::pg_catalog.regtype, %s) '
+        'WHERE attrelid = %L::pg_catalog.regclass AND attname = %L AND atthasmissing',
+      a.attmissingval, format_type(a.atttypid, -1), a.atttypmod, leaf, a.attname
+    ) s (plain) WHERE multimaster.has_rows(leaf);
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.on_table_rewrite() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  relation regclass := pg_event_trigger_table_rewrite_oid();
+  reason integer := pg_event_trigger_table_rewrite_reason();
+  persistence "char";
+BEGIN
+  SELECT c.relpersistence INTO persistence FROM pg_class c WHERE c.oid = relation AND c.relnamespace <> pg_my_temp_schema();
+  IF NOT FOUND OR NOT multimaster.is_active() OR NOT multimaster.has_rows(relation) THEN RETURN; END IF;
+  -- Until now the rows of an unlogged table were each node's own.
+  IF reason & 1 <> 0 AND persistence = 'u'
+    -- Whatever the reason: values that were stored beside new columns go into the rows now.
+    OR reason & 6 <> 0 AND EXISTS (SELECT FROM multimaster.unpredictable_columns(relation, reason & 2 = 0))
+    OR reason & 4 <> 0 AND NOT multimaster.text_is_predictable({{running_text}})
+    OR reason & 4 <> 0 AND multimaster.may_read_moments({{running_text}})
+  THEN
+    PERFORM multimaster.set_sealed('rewritten', statement_timestamp(), ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));
+    -- For second-run.ts; of the first table where the statement rewrites several.
+    PERFORM set_config('multimaster.inserted', coalesce(nullif(current_setting('multimaster.inserted', true), ''), {{inserted_rows}}), true);
+  END IF;
+END
+$function$;
+
+-- @define is_user_function
+-- Function `p` is a user's, and may be declared IMMUTABLE without being so.
+p.oid >= 16384 AND p.probin IS NULL
+
+-- @define exact_text_settings
+-- Values become the text that replay reads them from again, whatever the client has set.
+SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET lc_monetary = 'C'
+
+-- @define oid_constant_pattern
+-- regclass and its relatives, whose numbers are each node's own.
+:consttype (24|220[2-6]|3734|3769|4089|4096|4191)

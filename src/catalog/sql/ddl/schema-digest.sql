@@ -1,0 +1,205 @@
+-- The net under the replay of schema statements. At COMMIT the origin finds the objects whose catalog rows the
+-- transaction has written, by a statement or from C, and sends a digest of each. A node whose object is missing or
+-- different after the replay votes against the commit.
+--
+-- A description has names only, and no text that PostgreSQL prints, so that servers of different versions agree.
+
+-- @install
+
+-- PostgreSQL 17 has added MAINTAIN.
+CREATE OR REPLACE FUNCTION multimaster.describe_privileges(owner oid, privileges aclitem[], kind "char") RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+  SELECT concat('owner ', owner::regrole, ': ', string_agg(DISTINCT concat_ws(' ', x.privilege_type, x.grantee::regrole,
+    CASE WHEN x.is_grantable THEN '*' END) COLLATE "C", ', '))
+  FROM aclexplode(coalesce(nullif(privileges, '{}'), CASE WHEN privileges IS NULL THEN acldefault(kind, owner) END)) x
+  WHERE x.privilege_type <> 'MAINTAIN'
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.describe_relation(relation oid) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+BEGIN
+  RETURN (
+    SELECT concat_ws('; ', c.relkind, c.relrowsecurity, (
+      SELECT string_agg(concat_ws(' ', a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, a.atthasdef,
+        a.attidentity, a.attgenerated, nullif(a.attcollation, 0)::regcollation), ', ' ORDER BY a.attnum)
+      FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
+        AND c.relkind NOT IN ('i', 'I')
+    ), (
+      SELECT string_agg(p.part, ', ' ORDER BY p.part COLLATE "C") FROM (
+        SELECT concat_ws(' ', 'index on', i.indrelid::regclass, i.indnatts, i.indisunique) FROM pg_index i
+          WHERE i.indexrelid = c.oid
+        UNION ALL SELECT concat('child of ', i.inhparent::regclass) FROM pg_inherits i WHERE i.inhrelid = c.oid
+        UNION ALL SELECT concat_ws(' ', 'constraint', k.conname, k.contype, nullif(k.confrelid, 0)::regclass)
+        FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype IN ('c', 'f', 'p', 'u', 'x') AND k.conparentid = 0
+        UNION ALL SELECT concat_ws(' ', 'trigger', t.tgname, t.tgfoid::regprocedure, t.tgtype)
+        FROM pg_trigger t WHERE t.tgrelid = c.oid AND NOT t.tgisinternal
+        UNION ALL SELECT concat_ws(' ', 'policy', p.polname, p.polcmd) FROM pg_policy p WHERE p.polrelid = c.oid
+        UNION ALL SELECT concat('rule ', r.rulename) FROM pg_rewrite r WHERE r.ev_class = c.oid
+      ) p (part)
+    )) FROM pg_class c WHERE c.oid = relation);
+END
+$function$;
+
+-- What the names in the expressions of a relation have meant. Versions of PostgreSQL record that differently.
+CREATE OR REPLACE FUNCTION multimaster.describe_dependencies(relation oid) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+BEGIN
+  RETURN concat((
+    SELECT string_agg(DISTINCT (pg_identify_object(d.refclassid, d.refobjid, 0)).identity COLLATE "C", ', ') FROM (
+      SELECT x.tableoid, x.oid FROM pg_attrdef x WHERE x.adrelid = relation
+      UNION ALL SELECT x.tableoid, x.oid FROM pg_constraint x WHERE x.conrelid = relation AND x.contype = 'c'
+      UNION ALL SELECT x.tableoid, x.oid FROM pg_policy x WHERE x.polrelid = relation
+      UNION ALL SELECT x.tableoid, x.oid FROM pg_rewrite x WHERE x.ev_class = relation
+    ) p (catalog, object), LATERAL (
+      SELECT x.* FROM pg_depend x WHERE x.classid = p.catalog AND x.objid = p.object AND x.deptype = 'n' OFFSET 0
+    ) d));
+END
+$function$;
+
+-- Null if there is no such object.
+CREATE OR REPLACE FUNCTION multimaster.describe_object(kind text, name text) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+BEGIN
+  CASE kind
+    WHEN 'relation' THEN RETURN multimaster.describe_relation(to_regclass(name));
+    WHEN 'dependencies of' THEN RETURN multimaster.describe_dependencies(to_regclass(name));
+    WHEN 'privileges on' THEN RETURN (
+      SELECT multimaster.describe_privileges(c.relowner, c.relacl, CASE c.relkind WHEN 'S' THEN 's'
+        ELSE 'r' END::"char")
+      FROM pg_class c WHERE c.oid = to_regclass(name));
+    WHEN 'function' THEN RETURN (
+      SELECT concat_ws('; ', p.prorettype::regtype, p.prokind, p.provolatile, p.prosecdef, md5(p.prosrc),
+        multimaster.describe_privileges(p.proowner, p.proacl, 'f'))
+      FROM pg_proc p WHERE p.oid = to_regprocedure(name));
+    WHEN 'type' THEN RETURN (
+      SELECT concat_ws('; ', t.typtype, format_type(t.typbasetype, t.typtypmod), t.typnotnull,
+        multimaster.describe_privileges(t.typowner, t.typacl, 'T'))
+      FROM pg_type t WHERE t.oid = to_regtype(name));
+    WHEN 'schema' THEN RETURN (
+      SELECT multimaster.describe_privileges(n.nspowner, n.nspacl, 'n') FROM pg_namespace n
+        WHERE n.oid = to_regnamespace(name));
+  END CASE;
+END
+$function$;
+
+-- Planning would take longer than running. OFFSET 0 keeps the plans from reading whole catalogs.
+CREATE OR REPLACE FUNCTION multimaster.changed_objects() RETURNS TABLE (kind text, name text)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off SET jit = off SET plan_cache_mode = force_generic_plan AS $function$
+DECLARE
+  -- An older snapshot may not show all parts of a relation.
+  sees_all boolean := current_setting('transaction_isolation') = 'read committed';
+  classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE {{may_have_changed(pg_class)}} AND {{is_own_row(c)}});
+  redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY ({{schema_locks}}));
+  swapped regclass;
+BEGIN
+  -- No statement leaves a relation with the file of another one of its shape. Once OIDs have wrapped around, the
+  -- number of a file can be the OID of an unrelated relation.
+  SELECT c.oid INTO swapped FROM {{relations_of(classes)}}
+  WHERE CASE WHEN c.relfilenode <> c.oid AND c.relfilenode IN (SELECT unnest(classes)) THEN EXISTS (
+    SELECT FROM pg_class o WHERE o.oid = c.relfilenode AND (o.relkind, o.relnatts) = (c.relkind, c.relnatts)
+      AND (SELECT count(DISTINCT i.indrelid) FROM pg_index i WHERE i.indexrelid IN (o.oid, c.oid)) < 2 OFFSET 0) END;
+  IF FOUND THEN
+    RAISE feature_not_supported USING
+      MESSAGE = format('this change of the files of relation %s cannot be repeated on the other nodes', swapped),
+      HINT = 'Use VACUUM FULL, CLUSTER or REINDEX CONCURRENTLY.';
+  END IF;
+  IF redefined <> '{}' THEN
+    redefined := ARRAY(SELECT c.oid FROM {{relations_of(redefined)}} WHERE CASE
+      WHEN c.relkind = 'S' THEN false
+      WHEN NOT sees_all THEN EXISTS (
+        SELECT FROM pg_attribute x WHERE x.attrelid = c.oid AND x.attnum = -1 AND {{is_own_row(x)}})
+      ELSE {{is_own_row(c)}} OR {{has_changed_part(pg_attribute, attrelid)}}
+      OR {{has_changed_part(pg_attrdef, adrelid)}}
+      OR {{has_changed_part(pg_constraint, conrelid)}}
+      OR {{has_changed_part(pg_policy, polrelid)}}
+      OR {{has_changed_part(pg_rewrite, ev_class)}}
+      OR {{has_changed_part(pg_trigger, tgrelid)}}
+      OR {{has_changed_part(pg_inherits, inhrelid)}} END);
+  END IF;
+  RETURN QUERY SELECT o.kind, o.name FROM (
+    SELECT 'privileges on', c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
+    FROM {{relations_of(classes)}} WHERE c.relkind NOT IN ('i', 'I')
+    UNION ALL
+    SELECT unnest('{relation,dependencies of}'::text[]), c.oid::regclass::text, c.tableoid, c.oid, c.relnamespace
+    FROM {{relations_of(redefined)}}
+    UNION ALL
+    SELECT 'function', p.oid::regprocedure::text, p.tableoid, p.oid, p.pronamespace FROM pg_proc p
+    WHERE {{may_have_changed(pg_proc)}} AND {{is_own_row(p)}} AND p.oid NOT IN (SELECT t.function
+      FROM multimaster.passing_functions() t)
+      -- A signature with a shell type cannot be looked up.
+      AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = ANY (p.proargtypes) AND NOT t.typisdefined)
+    UNION ALL
+    SELECT 'type', t.oid::regtype::text, t.tableoid, t.oid, t.typnamespace FROM pg_type t
+    WHERE {{may_have_changed(pg_type)}} AND t.typtype <> 'c' AND t.typelem = 0 AND t.typisdefined AND {{is_own_row(t)}}
+    UNION ALL
+    SELECT 'schema', quote_ident(n.nspname), n.tableoid, n.oid, n.oid FROM pg_namespace n
+    WHERE {{may_have_changed(pg_namespace)}} AND {{is_own_row(n)}}
+  ) o (kind, name, catalog, object, schema)
+  WHERE o.object >= 16384 AND (SELECT n.nspname !~ '^(pg_|multimaster$)' FROM pg_namespace n WHERE n.oid = o.schema)
+    AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = o.catalog AND d.objid = o.object AND d.deptype = 'e'
+      OFFSET 0);
+END
+$function$;
+
+-- The last such message of a transaction counts.
+CREATE OR REPLACE FUNCTION multimaster.tell_digest() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+DECLARE
+  objects json;
+BEGIN
+  -- The next transaction must not find this one's counts.
+  PERFORM pg_stat_force_next_flush();
+  -- The script of an extension runs on every node, perhaps in another version.
+  IF {{changedRows('pg_extension'::regclass)}} > 0 OR NOT multimaster.is_active() THEN RETURN; END IF;
+  SELECT json_agg(json_build_array(o.kind, o.name, md5(multimaster.describe_object(o.kind, o.name)))) INTO objects
+  FROM multimaster.changed_objects() o;
+  IF objects IS NULL THEN RETURN; END IF;
+  {{mark_message}};
+  PERFORM pg_logical_emit_message(true, '{{DIGEST_PREFIX}}',
+    multimaster.to_utf8(json_build_object('version', current_setting('server_version_num'), 'objects', objects)::text));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.compare_digest(message bytea) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+DECLARE
+  digest json := multimaster.from_utf8(message);
+  is_same_version boolean := digest ->> 'version' = current_setting('server_version_num');
+  one record;
+  here text;
+BEGIN
+  FOR one IN SELECT o ->> 0 AS kind, o ->> 1 AS name, o ->> 2 AS hash
+    FROM json_array_elements(digest -> 'objects') o LOOP
+    CONTINUE WHEN one.kind = 'dependencies of' AND NOT is_same_version;
+    here := multimaster.describe_object(one.kind, one.name);
+    CONTINUE WHEN md5(here) IS NOT DISTINCT FROM one.hash;
+    RAISE data_corrupted USING
+      MESSAGE = format('could not replay a schema change: %s %s would differ between the nodes', one.kind, one.name),
+      DETAIL = CASE WHEN here IS NULL THEN 'Another node does not have the object.'
+        ELSE 'Another node has another definition.' END,
+      HINT = 'Either a function has changed the system catalogs without a schema statement, or a name meant a '
+        'temporary object, or the nodes were different before. "pgmm verify" compares them.';
+  END LOOP;
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.tell_digest() TO PUBLIC;
+
+-- @define may_have_changed(catalog)
+-- A catalog is scanned only if its count of changed rows says so. The subquery makes that a one-time filter.
+(SELECT {{changedRows('{{catalog}}'::regclass)}} > 0 OR current_setting('track_counts') <> 'on')
+
+-- @define has_changed_part(catalog, column)
+-- `catalog` has parts of relation `c`, and its `column` names the relation.
+EXISTS (SELECT FROM {{catalog}} x WHERE x.{{column}} = c.oid AND {{is_own_row(x)}} OFFSET 0)
+
+-- @define relations_of(oids)
+-- The rows `c` of pg_class for an array of OIDs.
+unnest({{oids}}) u (oid), LATERAL (SELECT tableoid, ctid, xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c
+
+-- @define schema_locks
+-- Each of these conflicts with itself, so no other transaction changes the relation's parts meanwhile.
+'{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'

@@ -1,0 +1,70 @@
+-- Schema statements that would come to something else when the other nodes run them, beside the rows and defaults that
+-- rewrite.ts sends. Bounds of partitions are sent along (sql/partition-bounds.ts); the rest is refused.
+
+-- @install
+
+-- Of the partition that the statement has made or attached.
+CREATE OR REPLACE FUNCTION multimaster.new_bound(tag text) RETURNS text
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO SET extra_float_digits = 3 AS $function$
+  SELECT pg_get_expr(c.relpartbound, c.oid) FROM pg_class c WHERE c.oid = (
+    -- OFFSET 0 avoids a test of each partition that the transaction has made before.
+    SELECT p.inhrelid FROM (
+      SELECT x.tableoid, x.ctid, x.xmin, x.inhrelid, x.cmin::text::bigint AS command
+      FROM pg_event_trigger_ddl_commands() d JOIN pg_inherits x
+        ON tag = 'ALTER TABLE' AND x.inhparent = d.objid OR tag <> 'ALTER TABLE' AND x.inhrelid = d.objid
+      WHERE d.object_type IN ('table', 'foreign table') ORDER BY command DESC OFFSET 0
+    ) p WHERE {{is_own_row(p)}} ORDER BY p.command DESC LIMIT 1)
+$function$;
+
+-- The expressions that the transaction has stored with an object, but for the defaults of columns and domains.
+CREATE OR REPLACE FUNCTION multimaster.new_definitions(object oid) RETURNS SETOF text
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET datestyle = ISO AS $function$
+  SELECT pg_get_ruledef(x.oid) FROM pg_rewrite x WHERE object IN (x.oid, x.ev_class) AND {{is_own_row(x)}}
+  UNION ALL SELECT pg_get_constraintdef(x.oid) FROM pg_constraint x WHERE object IN (x.conrelid, x.contypid) AND {{is_own_row(x)}}
+  UNION ALL SELECT pg_get_indexdef(x.indexrelid) FROM pg_index x WHERE x.indexrelid = object AND {{is_own_row(x)}}
+  UNION ALL SELECT pg_get_triggerdef(x.oid) FROM pg_trigger x WHERE x.oid = object AND {{is_own_row(x)}}
+  UNION ALL SELECT concat(pg_get_expr(x.polqual, x.polrelid), pg_get_expr(x.polwithcheck, x.polrelid))
+    FROM pg_policy x WHERE x.oid = object AND {{is_own_row(x)}}
+  UNION ALL SELECT concat(pg_get_function_arguments(x.oid), pg_get_function_sqlbody(x.oid))
+    FROM pg_proc x WHERE x.oid = object AND {{is_own_row(x)}}
+  UNION ALL SELECT pg_get_expr(x.adbin, x.adrelid) FROM pg_attrdef x JOIN pg_attribute a ON a.attrelid = x.adrelid AND a.attnum = x.adnum
+    WHERE x.adrelid = object AND a.attgenerated <> '' AND {{is_own_row(x)}}
+$function$;
+
+-- Before the event triggers of users, which may insert rows of their own.
+CREATE OR REPLACE FUNCTION multimaster.on_second_run() RETURNS event_trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  inserted text := current_setting('multimaster.inserted', true);
+  written text := {{running_text}};
+BEGIN
+  IF inserted <> '' THEN
+    PERFORM set_config('multimaster.inserted', '', true);
+    IF inserted <> {{inserted_rows}} THEN
+      RAISE EXCEPTION 'a table cannot be rewritten by a function that inserts rows' USING ERRCODE = 'feature_not_supported',
+        DETAIL = 'The other nodes would insert them again.', HINT = 'Add the column without a default, and fill it by UPDATE.';
+    END IF;
+  END IF;
+  IF written !~* '[''{[(,]\s*(now|today|tomorrow|yesterday)\M(?!\s*\()' THEN RETURN; END IF;
+  -- Such a word has become a date or a time that the text does not have.
+  IF multimaster.is_active() AND EXISTS (
+    SELECT FROM pg_event_trigger_ddl_commands() c, multimaster.new_definitions(c.objid) definition,
+      (SELECT to_char(current_date + days, 'YYYY-MM-DD') FROM generate_series(-1, 1) days UNION ALL SELECT localtime::text) m (moment)
+    WHERE NOT c.in_extension AND NOT multimaster.is_temporary(c.classid, c.objid, c.schema_name)
+      AND strpos(definition, m.moment) > 0 AND strpos(written, m.moment) = 0
+  ) THEN
+    RAISE EXCEPTION '''now'', ''today'' and the like are not supported as constants of a definition' USING ERRCODE = 'feature_not_supported',
+      DETAIL = 'They denote the time of the statement, which differs between nodes.',
+      HINT = 'Write the date itself, or now() or current_date for the moment of each use.';
+  END IF;
+END
+$function$;
+
+-- @define running_text
+-- The client's text, and the call stack where a function runs the schema statement.
+concat(current_query(), current_setting('multimaster.ddl_context', true))
+
+-- @define inserted_rows
+-- Rows that this backend has inserted into tables of users.
+(SELECT sum(pg_stat_get_xact_tuples_inserted(c.oid))::text FROM pg_class c
+  WHERE c.oid >= 16384 AND c.relkind = 'r' AND c.relnamespace NOT IN ('multimaster'::regnamespace, pg_my_temp_schema()))

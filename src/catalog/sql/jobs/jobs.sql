@@ -1,0 +1,167 @@
+-- Jobs: what every node runs for itself, as it takes no transaction (src/jobs). That one was ordered, what came of it
+-- on each node, and what follows from that, is written by coordinated transactions that call these functions; so all
+-- nodes have it, in log order, one that was away when it returns.
+--
+-- `job_state` is this node's own. A job's end is written only when all members have come to its goal, and waits, on a
+-- node that catches up, until that one has, too: whatever the log holds behind it may need what the job has made.
+
+-- @install
+
+CREATE TABLE IF NOT EXISTS multimaster.job_count (
+  only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
+  last bigint NOT NULL
+);
+INSERT INTO multimaster.job_count (last) VALUES (0) ON CONFLICT DO NOTHING;
+
+CREATE TABLE IF NOT EXISTS multimaster.job (
+  id text PRIMARY KEY,
+  number bigint NOT NULL,
+  queue text NOT NULL,
+  origin integer NOT NULL,
+  command text NOT NULL,
+  goal text NOT NULL DEFAULT 'do',
+  outcome text,
+  ended boolean NOT NULL DEFAULT false
+);
+COMMENT ON TABLE multimaster.job IS 'Statements that every node runs for itself; see "pgmm status".';
+
+CREATE TABLE IF NOT EXISTS multimaster.job_report (
+  job text,
+  node integer,
+  goal text,
+  failure text,
+  PRIMARY KEY (job, node, goal)
+);
+
+CREATE TABLE IF NOT EXISTS multimaster.job_state (
+  job text PRIMARY KEY,
+  note text,
+  goal text,
+  failure text
+);
+
+-- This node's own as well: the table that a job detaches a partition from, until its end.
+CREATE TABLE IF NOT EXISTS multimaster.job_parent (
+  job text PRIMARY KEY,
+  relation regclass NOT NULL,
+  name text NOT NULL
+);
+
+-- The table that a job's target is for its client.
+CREATE OR REPLACE FUNCTION multimaster.target_of_job(command jsonb) RETURNS regclass
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  target text := command #>> '{job,target}';
+BEGIN
+  PERFORM set_config('search_path',
+    regexp_replace(command #>> '{settings,search_path}', '"?\$user"?', replace(quote_ident(command ->> 'role'), '\', '\\'), 'g'), true);
+  RETURN pg_catalog.to_regclass(target);
+END
+$function$;
+
+-- Behind a replayed schema statement. Each node detaches when its own readers let it, so a change of the parent would reach
+-- the partition on some nodes only; nothing could take that back.
+CREATE OR REPLACE FUNCTION multimaster.refuse_beside_detach() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  parent multimaster.job_parent;
+BEGIN
+  FOR parent IN SELECT p.* FROM multimaster.job_parent p JOIN multimaster.job j ON j.id = p.job LOOP
+    IF EXISTS (
+      SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = parent.relation
+        AND l.mode NOT IN ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')
+    ) THEN
+      RAISE object_in_use USING MESSAGE = format('cannot change table "%s" while a partition is being detached from it', parent.name),
+        HINT = 'Run the transaction again when DETACH PARTITION CONCURRENTLY has ended on all nodes.';
+    END IF;
+  END LOOP;
+END
+$function$;
+
+-- One after the other in the whole cluster, as each waits for the row that the one before has changed: every node has them in the same order.
+CREATE OR REPLACE FUNCTION multimaster.order_job(id text, queue text, origin integer, command text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  place bigint;
+BEGIN
+  UPDATE multimaster.job_count c SET last = c.last + 1 RETURNING c.last INTO place;
+  INSERT INTO multimaster.job (id, number, queue, origin, command) VALUES (id, place, queue, origin, command);
+  IF command LIKE '%"action":"detach-partition"%' THEN
+    INSERT INTO multimaster.job_parent SELECT id, c.oid, c.relname FROM pg_class c
+    WHERE c.oid = (SELECT multimaster.target_of_job(command::jsonb));
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.report_job(job text, node integer, goal text, failure text) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  INSERT INTO multimaster.job_report VALUES (job, node, goal, failure) ON CONFLICT DO NOTHING
+$function$;
+
+-- Whoever finds the job elsewhere than at goal 'before' comes too late.
+CREATE OR REPLACE FUNCTION multimaster.lead_job(job text, before text, next text, outcome text) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  UPDATE multimaster.job j SET goal = next, outcome = coalesce(j.outcome, lead_job.outcome)
+  WHERE j.id = job AND j.goal = before AND NOT j.ended
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.end_job(job text, last text, outcome text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  found multimaster.job;
+BEGIN
+  SELECT * INTO found FROM multimaster.job j WHERE j.id = job AND j.goal = last AND NOT j.ended FOR UPDATE;
+  IF found.id IS NULL THEN RETURN; END IF;
+  IF (last <> 'do' OR outcome IS NULL) AND NOT EXISTS (
+    SELECT FROM multimaster.job_state s WHERE s.job = end_job.job AND s.goal = last AND s.failure IS NULL
+  ) THEN
+    RAISE EXCEPTION 'job % is still pending on this node', found.number USING ERRCODE = '55000';
+  END IF;
+  UPDATE multimaster.job j SET ended = true, outcome = coalesce(j.outcome, end_job.outcome) WHERE j.id = job;
+  DELETE FROM multimaster.job_report r WHERE r.job = end_job.job;
+  DELETE FROM multimaster.job_parent p WHERE p.job = end_job.job;
+END
+$function$;
+
+-- What a client's backend runs while it waits for a job, until it is cancelled. "statement" is for pg_stat_activity, and
+-- the lock for pg_blocking_pids(). In short transactions, as a concurrent build waits for every older snapshot.
+CREATE OR REPLACE PROCEDURE multimaster.await_job(statement text, is_of_database boolean)
+LANGUAGE plpgsql AS $function$
+BEGIN
+  LOOP
+    FOR round IN 1..5 LOOP
+      COMMIT;
+      BEGIN
+        BEGIN
+          SET LOCAL lock_timeout = '50ms';
+          IF is_of_database THEN PERFORM pg_catalog.pg_advisory_xact_lock_shared({{job_lock_key}}); END IF;
+          -- Nobody works here now. This gives the lock back.
+          RAISE no_data_found;
+        EXCEPTION
+          WHEN no_data_found THEN PERFORM pg_catalog.pg_sleep(0.05);
+          WHEN lock_not_available OR deadlock_detected THEN CONTINUE;
+        END;
+      EXCEPTION WHEN query_canceled THEN RETURN;
+      END;
+    END LOOP;
+    -- A backend notices that its proxy is gone only when it says something.
+    RAISE INFO 'waiting for a job';
+  END LOOP;
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON PROCEDURE multimaster.await_job(text, boolean) TO PUBLIC;
+
+-- @define job_lock_key
+-- An advisory lock of this server only, which the backend has that works on a job of the database.
+1885826413, 6975330
+
+-- @export take_job_lock
+-- It is only there to be seen, so a job goes on without it where somebody else has taken it.
+DO $do$ BEGIN
+  SET LOCAL lock_timeout = '100ms';
+  PERFORM pg_catalog.pg_advisory_lock({{job_lock_key}});
+EXCEPTION WHEN lock_not_available THEN RETURN;
+END $do$

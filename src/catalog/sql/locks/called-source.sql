@@ -1,0 +1,57 @@
+-- Reads functions as the transaction sees them, which side-effect analysis (safety.ts) cannot.
+
+-- @install
+
+-- Returns the source of the users' functions of this name, and of all that they name, directly or through others.
+CREATE OR REPLACE FUNCTION multimaster.reached_source(root name) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  names name[] := ARRAY[root];
+  seen name[] := '{}';
+  level text;
+  source text := '';
+BEGIN
+  LOOP
+    SELECT string_agg(concat({{called_names}}, ' ', p.prosrc, chr(10)), ' ') INTO level
+    FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
+    WHERE p.proname = ANY (names) AND {{not_built_in}} AND NOT pg_is_other_temp_schema(n.oid);
+    IF level IS NULL THEN RETURN source; END IF;
+    source := concat(source, ' ', level);
+    seen := seen || names;
+    names := ARRAY(
+      SELECT unnest(ARRAY[word, lower(word)])::name
+      FROM regexp_split_to_table(level, '(?:(?![[:alnum:]_$])[[:ascii:]])+') word
+      EXCEPT SELECT unnest(seen));
+  END LOOP;
+END
+$function$;
+
+-- Fails if one of the functions may take an advisory lock for the session and release it. Its value is null.
+CREATE OR REPLACE FUNCTION multimaster.refuse_releasing(functions name[]) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  releasing name := (
+    SELECT f FROM unnest(functions) f, multimaster.reached_source(f) source
+    WHERE source ~* '{{SESSION_LOCK}}' AND source ~* '{{UNLOCK}}' LIMIT 1);
+BEGIN
+  IF releasing IS NULL THEN RETURN NULL; END IF;
+  RAISE feature_not_supported USING
+    MESSAGE = {{RELEASED_REASON}},
+    DETAIL = format('The transaction called function %I.', releasing),
+    HINT = {{RELEASED_HINT}};
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.reached_source(name) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_releasing(name[]) TO PUBLIC;
+
+-- @export not_built_in
+n.nspname NOT IN ('pg_catalog', 'information_schema', 'multimaster')
+
+-- @export called_names
+-- Names of what a body calls that is kept as a tree. PostgreSQL's own functions that turn it, or a view, into text lock
+-- every relation in it, and a client that changes the schema just then could lose a deadlock to this look.
+(SELECT pg_catalog.string_agg(f.proname, ' ') FROM pg_catalog.regexp_matches(p.prosqlbody::text,
+    ':(?:funcid|opfuncid|aggfnoid|winfnoid) (\d+)', 'g') m JOIN pg_catalog.pg_proc f ON f.oid = m[1]::pg_catalog.oid)

@@ -1,0 +1,55 @@
+-- A deferred trigger whose source shows no advisory lock fires after the probe, when the proxy can no longer claim a
+-- lock from the cluster. The trigger of last-look.ts fails the transaction if it has taken one nevertheless.
+--
+-- The parameter multimaster.probed_locks has the array of advisory locks that the probe has seen. It is empty if such
+-- locks are local.
+
+-- @install
+
+-- Its value is null.
+CREATE OR REPLACE FUNCTION multimaster.record_advisory_locks() RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.probed_locks', ARRAY(
+    SELECT {{advisory_lock_id}} FROM {{own_advisory_locks}})::text, true);
+  RETURN NULL;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_late_locks() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = error AS $function$
+DECLARE
+  probed text[] := nullif(current_setting('multimaster.probed_locks', true), '');
+  late record;
+BEGIN
+  IF probed IS NULL THEN RETURN; END IF;
+  FOR late IN
+    SELECT l.classid::int AS high, l.objid::int AS low, (l.classid::bigint << 32) | l.objid::bigint AS key,
+      l.objsubid = 2 AS is_pair, l.mode = 'ShareLock' AS is_shared
+    FROM {{own_advisory_locks}} AND {{advisory_lock_id}} NOT IN (SELECT unnest(probed))
+  LOOP
+    -- A session lock would survive the rollback, and the next attempt would take it for a claimed one.
+    WHILE (CASE
+      WHEN late.is_pair AND late.is_shared THEN pg_advisory_unlock_shared(late.high, late.low)
+      WHEN late.is_pair THEN pg_advisory_unlock(late.high, late.low)
+      WHEN late.is_shared THEN pg_advisory_unlock_shared(late.key)
+      ELSE pg_advisory_unlock(late.key)
+    END) LOOP END LOOP;
+  END LOOP;
+  IF FOUND THEN
+    RAISE EXCEPTION 'a deferred trigger took an advisory lock that the proxy could not coordinate'
+      USING ERRCODE = 'feature_not_supported', DETAIL = 'The lock would be valid only on this node.',
+        HINT = 'Name the lock function in the source of the trigger function, or take the same lock before COMMIT.';
+  END IF;
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.record_advisory_locks() TO PUBLIC;
+
+-- @define own_advisory_locks
+pg_locks l WHERE l.locktype = 'advisory' AND l.pid = pg_backend_pid()
+
+-- @define advisory_lock_id
+concat_ws(' ', l.classid, l.objid, l.objsubid, l.mode)

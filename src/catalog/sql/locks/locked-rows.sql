@@ -1,0 +1,101 @@
+-- Reads the keys of locked rows for replication/row-locks/row-keys.ts. Under FOR KEY SHARE, other transactions may
+-- have updated a row since, so `currtid2` finds its current version.
+--
+-- A query of the table queues behind an ALTER TABLE that waits for the holder of the rows. PostgreSQL lets only that
+-- holder pass, and a prepared transaction runs no queries. The rows are then read through an _alias_: a copy of the
+-- table's catalog rows, which has another OID and so another lock, but the same file and shared buffers. The alias is
+-- always rolled back, so no other session sees it. It has no index, constraint or policy, and thus no code of a user.
+--
+-- CREATE TABLE must not make the alias: PostgreSQL prunes a new table without regard to other sessions' snapshots.
+
+-- @install
+
+CREATE OR REPLACE FUNCTION multimaster.open_locked_rows(relation regclass, columns name[], places tid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  locked refcursor := '{{LOCKED_ROWS_CURSOR}}';
+  owner name := multimaster.role_to_read(relation);
+  list text := array_to_string(ARRAY(SELECT quote_ident(c) FROM unnest(columns) c), ', ');
+  texts text;
+  fields text;
+  moved tid[];
+  answer json;
+BEGIN
+  IF owner IS NULL THEN
+    OPEN locked NO SCROLL FOR EXECUTE format(
+      'SELECT %s FROM ONLY %s WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', list, relation)
+      USING relation::text, places;
+    RETURN;
+  END IF;
+  {{assign_column_texts}}
+  -- The owner may lack the privilege for currtid2(), so a row can move between that call and the query.
+  FOR attempt IN 1..{{locked_row_attempts}} LOOP
+    moved := ARRAY(SELECT currtid2(relation::text, p) FROM unnest(places) p);
+    IF answer IS NULL OR moved <> places AND json_array_length(answer) < cardinality(places) THEN
+      places := moved;
+      answer := multimaster.ask_owner(owner, relation, format('t.ctid AS place, ARRAY[%s]::text[] AS texts', texts),
+        format('SELECT coalesce(json_agg(texts), ''[]'') FROM source WHERE place = ANY (%L::tid[])', places), 'survey');
+    ELSE
+      -- The owner's code may have taken some, and no rollback releases them.
+      PERFORM pg_advisory_unlock_all();
+      OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
+      RETURN;
+    END IF;
+  END LOOP;
+  RAISE EXCEPTION 'could not serialize access due to concurrent updates of locked rows of table %', relation
+    USING ERRCODE = 'serialization_failure';
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.open_locked_rows_by_alias(relation regclass, columns name[], places tid[],
+  holder xid) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  locked refcursor := '{{LOCKED_ROWS_CURSOR}}';
+  alias regclass := pg_nextoid('pg_class', 'oid', 'pg_class_oid_index');
+  texts text;
+  fields text;
+  answer json;
+BEGIN
+  -- The owner's code may have taken some before open_locked_rows() failed.
+  PERFORM pg_advisory_unlock_all();
+  {{assign_column_texts}}
+  {{begin_rolled_back}}
+    -- The holder's lock protects the file, but the holder may end at any time. Whoever then drops or
+    -- replaces the file has to change this row first.
+    PERFORM FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' FOR SHARE;
+    IF NOT FOUND OR NOT EXISTS (
+      SELECT FROM pg_locks l WHERE l.granted GROUP BY l.virtualtransaction
+      HAVING bool_or(l.transactionid = holder AND l.mode = 'ExclusiveLock')
+        AND bool_and(l.mode <> 'AccessExclusiveLock') FILTER (
+          WHERE l.locktype = 'relation' AND l.relation = open_locked_rows_by_alias.relation))
+    THEN
+      RAISE EXCEPTION 'could not obtain lock on relation %', relation USING ERRCODE = '55P03';
+    END IF;
+    {{ALIAS_CLASS}}
+    {{ALIAS_COLUMNS}}
+    -- Nothing would remove the statistics of the alias. A scan by ctid prunes no page.
+    SET LOCAL track_counts = off;
+    SET LOCAL enable_seqscan = off;
+    SET LOCAL enable_tidscan = on;
+    EXECUTE format('SELECT json_agg(ARRAY[%s]::text[]) FROM ONLY %s '
+      'WHERE ctid = ANY (ARRAY(SELECT currtid2($1, p) FROM unnest($2) p))', texts, alias)
+      INTO answer USING alias::text, places;
+    {{end_rolled_back}}
+  -- The transaction has an ID now, but nothing to keep.
+  SET LOCAL synchronous_commit = off;
+  OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
+END
+$function$;
+
+-- @define locked_row_attempts
+-- How often the owner is asked for rows that other transactions keep updating.
+100
+
+-- @define assign_column_texts
+-- Assigns `texts`, the expressions for the columns as text, and `fields`, which read those from a JSON array. concat()
+-- calls the type's output function, whereas a cast to text can be the owner's.
+SELECT
+    string_agg(format('CASE num_nulls(%1$I) WHEN 0 THEN concat(%1$I) END', c.name), ', ' ORDER BY c.n),
+    string_agg(format('r ->> %s', c.n - 1), ', ' ORDER BY c.n)
+  INTO texts, fields FROM unnest(columns) WITH ORDINALITY c (name, n);

@@ -1,0 +1,25 @@
+/** Copies the rows of `relation` in a catalog, whose columns depend on the release. `$2` is the OID of the alias. */
+const copyRows = (catalog: string, key: string, changes: Readonly<Record<string, string>>): string => `EXECUTE (
+      SELECT format('INSERT INTO ${catalog} SELECT %s FROM ${catalog} WHERE ${key} = $1',
+        string_agg(coalesce(changes ->> a.attname, a.attname), ', ' ORDER BY a.attnum))
+      FROM pg_attribute a, CAST($json$${JSON.stringify({ [key]: '$2', ...changes })}$json$ AS json) changes
+      WHERE a.attrelid = '${catalog}'::regclass AND a.attnum > 0) USING relation, alias;`;
+
+export const ALIAS_CLASS = copyRows('pg_class', 'oid', {
+  relname: `concat('alias ', $2)`,
+  relnamespace: `'multimaster'::regnamespace`,
+  reltype: '0',
+  relchecks: '0',
+  relhasindex: 'false',
+  relhasrules: 'false',
+  relhastriggers: 'false',
+  relhassubclass: 'false',
+  relrowsecurity: 'false',
+  relispartition: 'false',
+});
+
+export const ALIAS_COLUMNS = copyRows('pg_attribute', 'attrelid', {
+  atthasdef: 'false',
+  attnotnull: 'false',
+  attgenerated: `''`,
+});

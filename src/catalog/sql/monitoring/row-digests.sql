@@ -1,0 +1,102 @@
+-- What the comparison in the background reads (src/comparison). A _chunk_ is the part of a table whose keys lie above
+-- `after` and up to `through`, where null is no bound. If `most` is given, the function chooses `through` so that the
+-- chunk has that many rows. The result is a Chunk of comparison/chunk.ts, or null if there is no such table.
+
+-- @install
+
+CREATE OR REPLACE FUNCTION multimaster.compared_tables() RETURNS SETOF text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT c.oid::regclass::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+  WHERE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND c.relispopulated
+    AND ({{is_user_schema}} OR c.oid = 'pg_largeobject'::regclass)
+  ORDER BY 1
+$function$;
+
+-- The transaction may write catalog rows, and must be rolled back.
+CREATE OR REPLACE FUNCTION multimaster.digest_rows(name text, after text[], through text[], most int) RETURNS json
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET row_security = off SET constraint_exclusion = off
+SET max_parallel_workers_per_gather = 0 AS $function$
+DECLARE
+  relation regclass := to_regclass(name);
+  owner name;
+  key record;
+  columns text;
+BEGIN
+  IF relation IS NULL THEN RETURN NULL; END IF;
+  owner := multimaster.role_to_read(relation);
+  -- A constant of a built-in type runs no code of a user's.
+  SELECT string_agg(format('t.%I AS k%s, ', a.attname, u.n), '' ORDER BY u.n) AS columns,
+    string_agg('k' || u.n, ', ' ORDER BY u.n) AS names,
+    string_agg(format('k%s::text', u.n), ', ' ORDER BY u.n) AS texts,
+    array_agg(format_type(a.atttypid, a.atttypmod) ORDER BY u.n) AS types
+  INTO key FROM pg_index i, unnest(i.indkey[0:i.indnkeyatts - 1]) WITH ORDINALITY u (attnum, n), pg_attribute a
+  WHERE i.indrelid = relation AND (i.indisprimary OR i.indexrelid = 'pg_largeobject_loid_pn_index'::regclass)
+    AND a.attrelid = relation AND a.attnum = u.attnum
+  HAVING bool_and(a.atttypid < 16384 AND a.atttypid::regtype::text !~ '^reg');
+  columns := format('%s(%s)::text COLLATE "C" AS content, t.xmin::text AS version', key.columns,
+    {{compared_row(relation)}});
+  IF most IS NOT NULL AND key.names IS NOT NULL THEN
+    through := multimaster.ask_owner(owner, relation, columns,
+      format('SELECT ARRAY[%s] FROM (SELECT %s FROM source WHERE %s ORDER BY %2$s OFFSET %4$s LIMIT 1) last',
+        key.texts, key.names, multimaster.key_condition(key.names, key.types, '>', after), most - 1));
+  END IF;
+  RETURN json_build_object('through', through, 'buckets', multimaster.ask_owner(owner, relation, columns, format($query$
+    SELECT coalesce(json_object_agg(b.number, json_build_array(b.content, b.version)), '{}') FROM (
+      SELECT hashtextextended(r.content, 0) & {{last_bucket}}, sum(hashtextextended(r.content, 1))::text,
+        sum(hashtextextended(r.version, 0))::text
+      FROM (SELECT content, version FROM source WHERE %s AND %s OFFSET 0) r GROUP BY 1
+    ) b (number, content, version)$query$,
+    multimaster.key_condition(key.names, key.types, '>', after),
+    multimaster.key_condition(key.names, key.types, '<=', through)))::json);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.key_condition(names text, types text[], operator text, bound text[]) RETURNS text
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT coalesce('(' || names || ') ' || operator || ' ('
+    || string_agg(format('%L::%s', b.value, b.type), ', ' ORDER BY b.n) || ')', 'true')
+  FROM unnest(bound, types) WITH ORDINALITY b (value, type, n) WHERE bound IS NOT NULL
+$function$;
+
+-- The same for the definitions of the database's objects. Each has a bucket under its name. Null while a job runs,
+-- which each node does at its own pace.
+CREATE OR REPLACE FUNCTION multimaster.digest_schema(after text[], through text[], most int) RETURNS json
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off AS $function$
+BEGIN
+  IF EXISTS (SELECT FROM multimaster.job WHERE NOT ended) THEN RETURN NULL; END IF;
+  RETURN (
+    SELECT json_build_object('through', CASE WHEN most IS NULL THEN through WHEN count(*) = most
+      THEN ARRAY[max(o.label)] END,
+      'buckets', coalesce(json_object_agg(o.label,
+        json_build_array(md5(concat(multimaster.describe_object(o.kind, o.name),
+        CASE o.kind WHEN 'relation' THEN multimaster.describe_object('privileges on', o.name) END)), o.version)), '{}'))
+    FROM (
+      SELECT o.*, concat(o.kind, ' ', o.name) COLLATE "C" AS label FROM (
+        SELECT 'relation', c.oid::regclass::text, c.xmin::text FROM pg_class c
+          JOIN pg_namespace n ON n.oid = c.relnamespace
+        WHERE {{is_user_schema}} AND {{is_plain_object(c)}} AND NOT EXISTS (
+          SELECT FROM pg_index i JOIN pg_depend d ON d.classid = c.tableoid AND d.objid = i.indrelid
+            WHERE i.indexrelid = c.oid AND d.deptype = 'e')
+        UNION ALL
+        SELECT 'function', p.oid::regprocedure::text, p.xmin::text FROM pg_proc p
+          JOIN pg_namespace n ON n.oid = p.pronamespace
+        WHERE {{is_user_schema}} AND {{is_plain_object(p)}}
+      ) o (kind, name, version)
+      WHERE coalesce(concat(o.kind, ' ', o.name) COLLATE "C" > after[1], true)
+        AND coalesce(concat(o.kind, ' ', o.name) COLLATE "C" <= through[1], true)
+      ORDER BY label LIMIT most
+    ) o);
+END
+$function$;
+
+-- @define last_bucket
+-- There are 64 buckets. A change of one row leaves the digests of the other buckets as they are.
+63
+
+-- @define is_user_schema
+n.nspname !~ '^(pg_|multimaster$|information_schema$)'
+
+-- @define is_plain_object(row)
+{{row}}.oid >= 16384 AND NOT EXISTS (
+      SELECT FROM pg_depend d WHERE d.classid = {{row}}.tableoid AND d.objid = {{row}}.oid
+        AND (d.deptype = 'e' OR (pg_identify_object(d.refclassid, d.refobjid, 0)).schema ~ '^pg_temp'))

@@ -1,0 +1,60 @@
+-- A transaction that has notified can't be prepared. So for the proxy's sessions pg_notify() writes a message into the
+-- WAL instead, which takes part in savepoints as a notification does, and every node notifies its own listeners when
+-- the transaction is committed there (replication/notifications.ts). PostgreSQL's own function is what other sessions
+-- get.
+--
+-- For those the wrappers need nothing of schema multimaster, because a user's view or function may outlive it.
+
+-- @install
+
+{{rename_built_in(pg_notify, (text, text))}}
+
+{{rename_built_in(pg_listening_channels, ())}}
+
+CREATE OR REPLACE FUNCTION pg_catalog.pg_listening_channels() RETURNS SETOF text
+LANGUAGE sql STABLE STRICT PARALLEL RESTRICTED ROWS 10 AS $function$
+  SELECT c FROM pg_catalog.pg_listening_channels_here() c WHERE c OPERATOR(pg_catalog.<>) '{{SENDER_CHANNEL}}'
+$function$;
+
+CREATE OR REPLACE FUNCTION pg_catalog.pg_notify(text, text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  channel text := coalesce($1, '');
+  payload text := coalesce($2, '');
+BEGIN
+  IF pg_catalog.current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on' THEN
+    PERFORM pg_catalog.pg_notify_here(channel, payload);
+    RETURN;
+  END IF;
+  -- PostgreSQL's own checks: nobody could be told of an error after the commit.
+  IF channel OPERATOR(pg_catalog.=) '' THEN
+    RAISE EXCEPTION 'channel name cannot be empty' USING ERRCODE = 'invalid_parameter_value';
+  ELSIF pg_catalog.octet_length(channel) OPERATOR(pg_catalog.>=) 64 THEN
+    RAISE EXCEPTION 'channel name too long' USING ERRCODE = 'invalid_parameter_value';
+  ELSIF pg_catalog.octet_length(payload) OPERATOR(pg_catalog.>=) 8000 THEN
+    RAISE EXCEPTION 'payload string too long' USING ERRCODE = 'invalid_parameter_value';
+  END IF;
+  IF pg_catalog.current_setting('multimaster.notifies', true) IS DISTINCT FROM 'on' THEN
+    PERFORM pg_catalog.set_config('multimaster.notifies', 'on', true);
+    {{mark_notification}};
+    PERFORM pg_catalog.pg_logical_emit_message(true, '{{NOTIFY_PREFIX}}',
+      pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||)
+      pg_catalog.convert_to(pg_catalog.pg_backend_pid()::pg_catalog.text, 'SQL_ASCII'));
+  END IF;
+  PERFORM pg_catalog.pg_logical_emit_message(true, '{{NOTIFY_PREFIX}}',
+    {{to_utf8(channel)}}
+      OPERATOR(pg_catalog.||) pg_catalog.decode('00', 'hex') OPERATOR(pg_catalog.||)
+      {{to_utf8(payload)}});
+END
+$function$;
+
+-- @uninstall
+
+{{restore_built_in(pg_notify, (text, text))}}
+
+{{restore_built_in(pg_listening_channels, ())}}
+
+-- @define to_utf8(text)
+-- A trigger may notify for each row, so a UTF8 database avoids the call.
+CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'UTF8'
+      THEN pg_catalog.convert_to({{text}}, 'UTF8') ELSE multimaster.to_utf8({{text}}) END

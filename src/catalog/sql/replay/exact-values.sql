@@ -1,0 +1,88 @@
+-- Rows travel as text. Where the text of an extension's type may drop digits, a trigger compares the binary form of
+-- each value with that of its text, and refuses a value that the other nodes would get differently. The trigger is
+-- marked as internal, like the guard's. Other tables have none.
+
+-- @install
+
+CREATE OR REPLACE FUNCTION multimaster.on_inexact() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET extra_float_digits = 3 SET jit = off AS $function$
+DECLARE
+  one record;
+  differs boolean;
+BEGIN
+  FOR one IN
+    SELECT a.attname, a.atttypid::regtype AS type, {{binary_form(a.atttypid, format('($1).%I', a.attname))}} AS stored,
+      {{binary_form(a.atttypid, format('%s::text::%s', format('($1).%I', a.attname), a.atttypid::regtype))}} AS sent
+    FROM pg_attribute a WHERE a.attrelid = tg_relid AND a.attnum > 0 AND NOT a.attisdropped AND a.atttypid >= 16384 AND a.attgenerated = ''
+  LOOP
+    CONTINUE WHEN one.stored IS NULL;
+    EXECUTE format('SELECT %s IS DISTINCT FROM %s', one.stored, one.sent) INTO differs USING new;
+    CONTINUE WHEN NOT differs;
+    RAISE feature_not_supported USING
+      MESSAGE = format('the value of column "%s" of table "%s" cannot be sent to the other nodes exactly', one.attname,
+        tg_table_name),
+      DETAIL = format('The text of type %s is less precise than the value.', one.type),
+      HINT = format('Round the value by writing it as value::text::%s, or give the column another type.', one.type);
+  END LOOP;
+  RETURN NULL;
+END
+$function$;
+
+-- Puts the trigger on a table and its heirs, or takes it off.
+CREATE OR REPLACE FUNCTION multimaster.fix_exact(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $function$
+DECLARE
+  is_needed boolean := false;
+BEGIN
+  PERFORM multimaster.fix_exact(i.inhrelid) FROM pg_inherits i WHERE i.inhparent = relation
+    AND (SELECT c.relkind = 'r' AND c.relpersistence = 'p' FROM pg_class c WHERE c.oid = i.inhrelid);
+  -- Most tables have built-in types only, and are spared the planning of the second query.
+  IF EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = relation AND a.atttypid >= 16384) THEN
+    is_needed := {{has_inexact_column(relation)}};
+  END IF;
+  IF is_needed = EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND {{checks_exactness}}) THEN
+    RETURN; END IF;
+  IF NOT is_needed THEN
+    {{drop_triggers({{checks_exactness}})}}
+    RETURN;
+  END IF;
+  PERFORM multimaster.execute_quietly(format(
+    'CREATE TRIGGER %I AFTER INSERT OR UPDATE ON %s FOR EACH ROW '
+    'EXECUTE FUNCTION multimaster.on_inexact()', {{free_trigger_name(multimaster_exact)}}, relation));
+  UPDATE pg_trigger t SET tgisinternal = true WHERE t.tgrelid = relation AND {{checks_exactness}};
+  PERFORM multimaster.explain_locks('{pg_trigger}');
+END
+$function$;
+
+-- @define exact_output
+-- The output functions of extensions whose text is known to be exact, by their names in C.
+'{LWGEOM_out,geography_out,RASTER_out,vector_out,halfvec_out,sparsevec_out,hstore_out,textout,ltree_out,cube_out}'
+
+-- @define binary_form(type, value)
+-- The text of an expression for the binary form of a value, or null where the value's text will do. `type` and
+-- `value` are SQL for the type's OID and for the text of the value. A type without a binary form, such as box2d, may
+-- have a cast to one with it. Only functions written in C are called, and nothing of schema multimaster.
+CASE WHEN {{type}} >= 16384 THEN (
+  WITH RECURSIVE part (oid, in_array) AS (
+    SELECT {{type}}, false
+    UNION ALL SELECT CASE t.typtype WHEN 'd' THEN t.typbasetype ELSE t.typelem END, p.in_array OR t.typtype <> 'd'
+    FROM part p JOIN pg_type t USING (oid) WHERE t.typtype = 'd' OR t.typcategory = 'A' AND NOT p.in_array
+  )
+  SELECT CASE WHEN p.in_array THEN format('ARRAY(SELECT %s FROM unnest(%s) e)', format(f.form, 'e'), {{value}})
+    ELSE format(f.form, {{value}}) END
+  FROM part p JOIN pg_type t USING (oid) JOIN pg_proc o ON o.oid = t.typoutput, LATERAL (
+    SELECT replace(t.typsend::text, '%', '%%') || '(%s)' WHERE t.typsend <> 0
+    UNION ALL
+    SELECT replace(format('%s(%s(', b.typsend, k.castfunc::regproc), '%', '%%') || '%s))'
+    FROM pg_cast k JOIN pg_type b ON b.oid = k.casttarget JOIN pg_proc c ON c.oid = k.castfunc
+    WHERE k.castsource = t.oid AND t.typsend = 0 AND b.typsend <> 0 AND b.typcategory = 'U' AND c.probin IS NOT NULL
+      AND c.pronargs = 1
+  ) f (form)
+  WHERE t.oid >= 16384 AND t.typtype = 'b' AND t.typcategory <> 'A' AND o.prosrc <> ALL ({{exact_output}})
+  ORDER BY f.form COLLATE "C" LIMIT 1) END
+
+-- @export has_inexact_column(relation)
+-- Whether the table has a column whose text may be less exact than its value.
+EXISTS (
+    SELECT FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attnum > 0 AND NOT a.attisdropped
+      AND {{binary_form(a.atttypid, 'v')}} IS NOT NULL)

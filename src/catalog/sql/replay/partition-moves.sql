@@ -1,0 +1,73 @@
+-- The functions for replication/apply/partition-moves.ts. Only the last one locks a table of a user.
+
+-- @install
+
+-- Returns the lowest table above both partitions, or null if its owner cannot move a row by an UPDATE of it.
+CREATE OR REPLACE FUNCTION multimaster.table_to_move(source regclass, target regclass) RETURNS oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  above oid[] := ARRAY(SELECT pg_partition_ancestors(source));
+  level integer := (SELECT min(array_position(above, a.relid::oid)) FROM pg_partition_ancestors(target) a);
+  ancestor oid := above[level];
+  owner oid := (SELECT c.relowner FROM pg_class c WHERE c.oid = ancestor);
+BEGIN
+  -- The UPDATE can run the code of every partition.
+  IF EXISTS (
+    WITH RECURSIVE below (relation) AS (
+      SELECT ancestor UNION ALL SELECT i.inhrelid FROM below b JOIN pg_inherits i ON i.inhparent = b.relation)
+    SELECT FROM below b JOIN pg_class c ON c.oid = b.relation
+    WHERE c.relkind = 'f' OR c.relowner <> owner AND NOT multimaster.is_superuser(c.relowner)
+  ) OR EXISTS (
+    SELECT FROM unnest(ARRAY[source, target]) p (relation)
+    WHERE {{generated_columns(p.relation)}} <> {{generated_columns(ancestor)}}
+  -- PostgreSQL refuses to move a row out of a referenced table that lies in between.
+  ) OR level > 2 AND EXISTS (
+    SELECT FROM pg_constraint k WHERE k.confrelid = ANY (above[2:level - 1]) AND k.conparentid = 0
+  ) THEN RETURN NULL; END IF;
+  RETURN ancestor;
+END
+$function$;
+
+-- Returns the columns of the partition keys above a partition, with the equality operators that prune the others.
+CREATE OR REPLACE FUNCTION multimaster.partition_keys(relation regclass) RETURNS TABLE (name name, equals text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT a.attname, format('OPERATOR(%s.%s)', o.oprnamespace::regnamespace, o.oprname)
+  FROM pg_partition_ancestors(relation) above
+  JOIN pg_partitioned_table p ON p.partrelid = above.relid
+  CROSS JOIN unnest(p.partattrs::int2[], p.partclass::oid[]) k (attnum, opclass)
+  JOIN pg_attribute a ON a.attrelid = p.partrelid AND a.attnum = k.attnum
+  JOIN pg_opclass c ON c.oid = k.opclass
+  JOIN pg_amop m ON m.amopfamily = c.opcfamily AND m.amoplefttype = c.opcintype AND m.amoprighttype = c.opcintype
+    AND m.amopstrategy = CASE p.partstrat WHEN 'h' THEN 1 ELSE 3 END
+  JOIN pg_operator o ON o.oid = m.amopopr
+$function$;
+
+-- Locks the partitions whose deleted rows may have moved to "target", if its triggers or checks can write in between.
+CREATE OR REPLACE FUNCTION multimaster.lock_move_sources(sources oid[], target oid, check_writes boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  source regclass;
+BEGIN
+  IF NOT check_writes AND NOT EXISTS (
+    SELECT FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
+    WHERE t.tgrelid = target AND t.tgtype & {{before_insert_of_row}} = {{before_insert_of_row}} AND t.tgenabled <> 'D'
+      AND (p.probin IS NOT NULL
+        OR regexp_replace(multimaster.reached_source(p.proname), {{prose_pattern}}, '', 'gin') ~* '{{may_write_pattern}}')
+  ) THEN RETURN; END IF;
+  FOR source IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY (sources) ORDER BY c.relname LOOP
+    EXECUTE format('LOCK TABLE ONLY %s IN EXCLUSIVE MODE', source);
+  END LOOP;
+END
+$function$;
+
+-- @define generated_columns(relation)
+ARRAY(
+        SELECT a.attname FROM pg_attribute a WHERE a.attrelid = {{relation}} AND a.attgenerated <> '' ORDER BY 1)
+
+-- @define may_write_pattern
+-- Matches the source of a function that may write something that logical decoding shows.
+[[:<:]]((insert|update|delete|merge|truncate|execute|create|alter|drop)[[:space:]("]|lo_|lowrite|pg_logical_emit_message)
+
+-- @define prose_pattern
+-- Matches a line of comment, and the message of RAISE, in a string constant of SQL.
+E'^[ \t]*--.*|[[:<:]]raise( +[a-z]+)? +''[^'']*'''

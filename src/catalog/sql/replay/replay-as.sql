@@ -1,0 +1,90 @@
+-- What replication/apply/role-pipeline.ts calls for a table that reaches a user's code.
+
+-- @install
+
+-- Keeps the schemas in which only the role, or one with all its privileges, can create objects.
+CREATE OR REPLACE FUNCTION multimaster.trusted_path(role name, path text) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+BEGIN
+  RETURN (
+    SELECT string_agg(p.name[1], ', ' ORDER BY p.position)
+    FROM regexp_matches(path, {{schema_name_pattern}}, 'g') WITH ORDINALITY p (name, position)
+    WHERE (
+      SELECT bool_and(c.creator <> 0 AND pg_has_role(multimaster.true_owner(c.creator), role, 'USAGE'))
+      FROM pg_namespace n, LATERAL (
+        SELECT n.nspowner UNION ALL SELECT x.grantee FROM aclexplode(n.nspacl) x WHERE x.privilege_type = 'CREATE'
+      ) c (creator)
+      WHERE n.oid = to_regnamespace(p.name[1])));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.may_write(role name, relation regclass, privileges text[]) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM pg_class c, pg_authid r WHERE c.oid = relation AND r.rolname = role
+      AND (r.rolsuper OR r.rolbypassrls OR NOT c.relrowsecurity OR c.relowner = r.oid AND NOT c.relforcerowsecurity)
+      AND has_schema_privilege(r.oid, c.relnamespace, 'USAGE')
+      AND (SELECT bool_and(has_table_privilege(r.oid, c.oid, p)) FROM unnest(privileges) p));
+END
+$function$;
+
+DROP FUNCTION IF EXISTS multimaster.replay_as(name, text[], text, name, name, regclass, text[]);
+
+-- Runs statements about an owner's tables, and returns their numbers of rows. Given a question instead, it returns the
+-- answer, which is an array of numbers.
+--
+-- "path" is the search path of the client, whose role is "writer". The owner uses a schema of it only if that cannot
+-- give the writer the owner's rights. If "relation" is given, a superuser owns it, so its code is safe for the writer.
+-- The writer then runs the statements if it has the privileges; if not, it wrote through a function or view.
+CREATE OR REPLACE FUNCTION multimaster.replay_as(owner name, statements text[], path text, writer name,
+  session_role name, relation regclass, privileges text[], question text) RETURNS bigint[]
+LANGUAGE plpgsql AS $function$
+DECLARE
+  result record;
+  nothing text;
+BEGIN
+  IF relation IS NOT NULL AND multimaster.may_write(writer, relation, privileges) THEN
+    owner := writer;
+  ELSE
+    session_role := owner;
+    IF path IS NOT NULL AND NOT coalesce(pg_has_role(to_regrole(quote_ident(writer)), owner, 'USAGE'), false) THEN
+      path := multimaster.trusted_path(owner, path);
+    END IF;
+  END IF;
+  result := multimaster.run_as(owner, statements,
+    coalesce(question, $$SELECT pg_catalog.current_setting('multimaster.checksums', true)$$),
+    current_setting('{{SLOT}}'), session_role, concat(coalesce(nullif(path, ''), 'pg_catalog'), ', pg_temp'));
+  -- The operation has restored the settings, but not the advisory locks.
+  nothing := pg_advisory_unlock_all();
+  IF question IS NOT NULL THEN RETURN result.answer; END IF;
+  nothing := set_config('multimaster.checksums', coalesce(result.answer, ''), true);
+  RETURN result.counts;
+END
+$function$;
+
+-- Lets an owner reach all rows of its table, although it has revoked its own privileges or forced row security.
+CREATE OR REPLACE FUNCTION multimaster.create_owner_view(view text, relation regclass, owner name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.execute_quietly(format('CREATE VIEW %s AS SELECT t.ctid, t.tableoid, t.* FROM %s %s t', view,
+    (SELECT CASE WHEN c.relkind <> 'p' THEN 'ONLY' END FROM pg_class c WHERE c.oid = relation), relation));
+  PERFORM multimaster.execute_quietly(format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO %I', view, owner));
+END
+$function$;
+
+-- A security-restricted operation cannot defer the check of a key, so this disables it until fix_deferrable(). The
+-- origin has checked the key against every transaction but those of other nodes, and the lock conflicts with those.
+CREATE OR REPLACE FUNCTION multimaster.waive_keys(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
+  PERFORM multimaster.execute_quietly(format('ALTER TABLE %s ENABLE TRIGGER %I', relation, t.tgname))
+  FROM pg_trigger t
+  WHERE t.tgrelid = relation AND t.tgenabled = 'A' AND t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc;
+END
+$function$;
+
+-- @define schema_name_pattern
+-- A schema in the text of a search path, as quote_ident() writes it.
+'"(?:[^"]|"")*"|[^ ,]+'

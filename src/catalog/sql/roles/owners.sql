@@ -1,0 +1,65 @@
+-- REASSIGN OWNED inside a function or a DO block fires no event trigger. What it changes is who owns what: the other
+-- nodes are told that of everything the transaction has touched, before the next schema statement, which may be DROP
+-- OWNED, and before its end.
+--
+-- `multimaster.owners`: how many rows of pg_shdepend had changed after the last schema statement, which has told its
+-- own.
+
+-- @install
+
+CREATE OR REPLACE FUNCTION multimaster.note_owners() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.owners', (pg_stat_get_xact_tuples_updated(1214) + pg_stat_get_xact_tuples_deleted(1214))::text, true);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.owners_changed() RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN pg_stat_get_xact_tuples_updated(1214) + pg_stat_get_xact_tuples_deleted(1214)
+    <> coalesce(nullif(current_setting('multimaster.owners', true), ''), '0')::bigint;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.tell_owners() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  catalog record;
+  one record;
+BEGIN
+  -- The counters may stem from an earlier transaction, or a savepoint that was taken back: without such locks there is nothing to look for.
+  IF pg_current_xact_id_if_assigned() IS NULL OR NOT multimaster.owners_changed()
+    OR NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.database <> 0
+      AND (l.mode = 'AccessExclusiveLock' OR l.mode = 'RowExclusiveLock' AND l.relation < 16384))
+    OR NOT multimaster.is_active()
+  THEN RETURN; END IF;
+  FOR catalog IN
+    SELECT c.oid::regclass AS name, a.attname AS owner FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
+    WHERE c.relnamespace = 'pg_catalog'::regnamespace AND c.relkind = 'r' AND NOT c.relisshared AND a.attname ~ 'owner$'
+      AND c.relname NOT IN ('pg_extension', 'pg_language', 'pg_largeobject_metadata')
+  LOOP
+    FOR one IN EXECUTE format($query$
+      SELECT CASE i.type WHEN 'statistics object' THEN 'statistics' ELSE replace(i.type, '-', ' ') END AS type, i.identity, pg_get_userbyid(o.%I) AS owner
+      FROM %s o, pg_identify_object(%L::regclass, o.oid, 0) i
+      WHERE o.oid >= 16384 AND {{is_own_row(o)}} AND i.type !~ 'toast|index|composite'
+        -- The other nodes have none of the session's temporary objects, nor their schemas.
+        AND coalesce(i.schema, i.identity) !~ '^pg_(toast_)?temp(_[0-9]+)?$'
+        AND NOT multimaster.is_temporary(%3$L::regclass, o.oid, CASE i.type WHEN 'schema' THEN i.name ELSE i.schema END)
+        AND NOT EXISTS (
+        SELECT FROM pg_depend d WHERE d.classid = %3$L::regclass AND d.objid = o.oid
+          AND (d.deptype IN ('i', 'e') OR d.deptype = 'a' AND i.type = 'sequence'))
+    $query$, catalog.owner, catalog.name, catalog.name)
+    LOOP
+      PERFORM multimaster.run_on_others(format('ALTER %s %s OWNER TO %I', one.type, one.identity, one.owner));
+    END LOOP;
+  END LOOP;
+  PERFORM multimaster.note_owners();
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.note_owners() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.owners_changed() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.tell_owners() TO PUBLIC;

@@ -1,0 +1,86 @@
+-- Refuses a transaction that would lock the proxies out of their servers. It would do so on all nodes at once, and no
+-- node could replay the statement that undoes it. What the proxies' configuration can follow, a new password, passes
+-- with a warning.
+
+-- @install
+
+CREATE TABLE IF NOT EXISTS multimaster.own_role (name name PRIMARY KEY);
+COMMENT ON TABLE multimaster.own_role IS 'The role that the proxy connects as.';
+-- Only once: a prepared transaction that has read the table can end only after the installation.
+DO $do$
+BEGIN
+  IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'multimaster.own_role'::regclass AND attname = 'password') THEN
+    ALTER TABLE multimaster.own_role ADD COLUMN password bytea;
+  END IF;
+END
+$do$;
+COMMENT ON COLUMN multimaster.own_role.password IS 'A hash of its entry in pg_authid when the proxy connected; null where the proxy has no password.';
+
+CREATE OR REPLACE FUNCTION multimaster.judge_own_password() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  role record;
+BEGIN
+  SELECT o.name, o.password <> {{password_hash}} AS is_new, r.rolvaliduntil AS until INTO role
+  FROM multimaster.own_role o JOIN pg_authid r ON r.rolname = o.name
+  WHERE CASE WHEN o.password IS NOT NULL THEN {{is_own_row(r)}} END;
+  IF NOT FOUND THEN RETURN; END IF;
+  IF role.is_new IS NULL OR role.until <= clock_timestamp() THEN
+    RAISE EXCEPTION 'role "%" must keep a valid password', role.name
+      USING ERRCODE = 'feature_not_supported', DETAIL = 'The proxy connects as that role.',
+        HINT = 'First set postgres.user to another superuser on every node, and restart the proxies one by one.';
+  END IF;
+  -- A transaction may be looked at more than once.
+  IF current_setting('multimaster.password_judged', true) = 'on' THEN RETURN; END IF;
+  PERFORM set_config('multimaster.password_judged', 'on', true);
+  IF role.is_new THEN
+    RAISE WARNING 'the proxies connect as role "%", whose password has changed', role.name
+      USING DETAIL = 'A proxy with the old password cannot open new connections, and its node leaves the cluster.',
+        HINT = 'Put the new one into postgres.password or postgres.password_file on every node now, and restart the proxies one by one.';
+  END IF;
+  IF isfinite(role.until) THEN
+    RAISE WARNING 'the proxies connect as role "%", whose password expires at %', role.name, role.until
+      USING DETAIL = 'From then on no proxy can make a new connection.', HINT = 'Use VALID UNTIL ''infinity''.';
+  END IF;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_lockout() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  locked name;
+BEGIN
+  SELECT o.name INTO locked FROM multimaster.own_role o
+  WHERE NOT EXISTS (SELECT FROM pg_authid r WHERE r.rolname = o.name AND r.rolsuper AND r.rolcanlogin);
+  IF FOUND THEN
+    RAISE EXCEPTION 'role "%" must remain a superuser of that name who may log in', locked
+      USING ERRCODE = 'feature_not_supported', DETAIL = 'The proxy connects as that role.',
+        HINT = 'First set postgres.user to another superuser on every node, and restart the proxies one by one.';
+  END IF;
+  PERFORM multimaster.judge_own_password();
+  SELECT d.datname INTO locked FROM pg_database d
+  WHERE CASE WHEN NOT d.datallowconn THEN {{is_own_row(d)}} END
+    AND EXISTS (SELECT FROM pg_replication_slots s WHERE s.slot_name = 'pgmm_live_' || d.oid);
+  IF FOUND THEN
+    RAISE EXCEPTION 'database "%" must allow connections', locked
+      USING ERRCODE = 'feature_not_supported', DETAIL = 'The proxies connect to every database of the cluster.',
+        HINT = 'Use CONNECTION LIMIT 0, or DROP DATABASE ... WITH (FORCE).';
+  END IF;
+END
+$function$;
+
+-- @grants
+
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.refuse_lockout() TO PUBLIC;
+
+-- @export password_hash
+-- Of role `r`.
+sha256(convert_to(r.rolpassword, getdatabaseencoding()))
+
+-- @export record_own_role(password)
+-- At every start of a proxy.
+DELETE FROM multimaster.own_role WHERE name <> session_user;
+INSERT INTO multimaster.own_role AS o
+SELECT r.rolname, {{password}} FROM pg_authid r WHERE r.rolname = session_user
+ON CONFLICT (name) DO UPDATE SET password = excluded.password WHERE o.password IS DISTINCT FROM excluded.password

@@ -1,0 +1,50 @@
+-- Keeps the code of ordinary roles from running while a logical copy is restored. These objects exist only during the
+-- restore; reclone/logical-copy/restore-guard.ts explains them.
+
+-- @define unblock_functions(condition)
+UPDATE pg_proc p SET proconfig = nullif(trim_array(p.proconfig, 1), '{}')
+  WHERE p.oid >= 16384 AND starts_with(p.proconfig[cardinality(p.proconfig)], 'statement_timeout={{COPY_BLOCKED}}') AND {{condition}}
+
+-- @export install_restore_guard(trusts_roles)
+-- With `trusts_roles`, functions are not blocked. A dump gives a function its owner right after creating it.
+CREATE FUNCTION multimaster.copy_block(function oid DEFAULT NULL) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF {{trusts_roles}} THEN RETURN; END IF;
+  
+  UPDATE pg_proc p SET proconfig = p.proconfig || ('statement_timeout={{COPY_BLOCKED}}' || p.oid::regprocedure::text)
+  WHERE p.oid BETWEEN coalesce(function, 16384) AND coalesce(function, 4294967295) AND p.prokind = 'f' AND NOT EXISTS (
+      SELECT FROM unnest(p.proconfig) c WHERE starts_with(c, 'statement_timeout={{COPY_BLOCKED}}'))
+    AND p.prolang NOT IN (SELECT l.oid FROM pg_language l WHERE l.lanname IN ('c', 'internal'))
+    AND NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.oid = p.proowner);
+END
+$function$;
+-- Reading a constant of a range type runs its canonical function.
+CREATE FUNCTION multimaster.copy_unblock() RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  
+  {{unblock_functions(p.oid NOT IN (SELECT r.rngcanonical::oid FROM pg_range r))}}
+$function$;
+CREATE FUNCTION multimaster.on_copy_statement() RETURNS event_trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.rolname = current_user) THEN
+    RAISE insufficient_privilege USING
+      MESSAGE = format('a function of role %I cannot run %s during a logical copy', current_user, tg_tag);
+  END IF;
+  IF tg_event = 'ddl_command_start' THEN RETURN; END IF;
+  IF tg_tag = 'ALTER FUNCTION' THEN
+    PERFORM multimaster.copy_block(c.objid) FROM pg_event_trigger_ddl_commands() c;
+  ELSIF tg_tag IN ('CREATE DOMAIN', 'ALTER DOMAIN') THEN
+    PERFORM multimaster.waive_domain_checks();
+  END IF;
+END
+$function$;
+CREATE EVENT TRIGGER pgmm_copy_start ON ddl_command_start EXECUTE FUNCTION multimaster.on_copy_statement();
+CREATE EVENT TRIGGER pgmm_copy_end ON ddl_command_end EXECUTE FUNCTION multimaster.on_copy_statement();
+ALTER EVENT TRIGGER pgmm_copy_start ENABLE ALWAYS;
+ALTER EVENT TRIGGER pgmm_copy_end ENABLE ALWAYS
+
+-- @export remove_restore_guard
+{{unblock_functions(true)}};
+SELECT multimaster.restore_domain_checks();
+DROP EVENT TRIGGER pgmm_copy_start;
+DROP EVENT TRIGGER pgmm_copy_end;
+DROP FUNCTION multimaster.on_copy_statement, multimaster.copy_block, multimaster.copy_unblock

@@ -1,0 +1,476 @@
+-- Sequences in blocks: a sequence is what its owner declared, and which node hands out which of its values stands in a
+-- table that all nodes have alike.
+--
+-- A node's nextval() asks nobody. At COMMIT the session looks at the sequences that its transaction has used
+-- (`claim_values`): as long as their values lie in what the node holds, that is all. With its first value a block
+-- becomes *used*: the transaction writes that down here, and tells the others in its own changes. Blocks that are not
+-- used are in nobody's way: who needs their values takes them, and their nodes get others further ahead. So a sequence
+-- that one node uses counts on without a gap; and who holds what is decided as conflicts over a row are, one row a
+-- node.
+--
+-- Near the end of a block the proxy takes the next one in a separate transaction (sequence-renewal.ts). If another
+-- node uses the values that follow, the sequence continues behind all blocks.
+--
+-- To have one direction only, positions are values times the sign of the increment, as numeric, in ranges without their
+-- upper bound: neighbours merge, and nothing overflows.
+
+-- @install
+
+CREATE TABLE IF NOT EXISTS multimaster.sequence_block (
+  sequence regclass,
+  node integer,
+  held nummultirange NOT NULL,
+  used boolean NOT NULL,
+  PRIMARY KEY (sequence, node)
+);
+COMMENT ON TABLE multimaster.sequence_block IS 'Which node hands out which values of a sequence, the same on all nodes. Node 0 has what nobody may hand out.';
+
+CREATE TABLE IF NOT EXISTS multimaster.sequence_run (
+  sequence regclass PRIMARY KEY,
+  filenode oid NOT NULL,
+  ascending boolean NOT NULL,
+  first numeric NOT NULL,
+  quiet_low bigint,
+  quiet_high bigint
+);
+COMMENT ON TABLE multimaster.sequence_run IS 'What this server hands out without a gap: from "first" on.';
+COMMENT ON COLUMN multimaster.sequence_run.filenode IS 'Another one now: the sequence was restarted, and all that is said of it is void.';
+COMMENT ON COLUMN multimaster.sequence_run.quiet_low IS 'Up to quiet_high nothing has to be done about what this server hands out.';
+
+-- "next" is what nextval() would answer, bounds or not.
+CREATE OR REPLACE FUNCTION multimaster.sequence_now(
+  relation regclass, OUT sign integer, OUT step numeric, OUT start numeric, OUT low numeric, OUT high numeric, OUT next numeric, OUT called boolean
+) LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  last bigint;
+BEGIN
+  SELECT sign(s.seqincrement), abs(s.seqincrement::numeric), s.seqstart::numeric * sign(s.seqincrement::numeric),
+    CASE WHEN s.seqincrement > 0 THEN s.seqmin ELSE -s.seqmax::numeric END,
+    CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END
+  INTO STRICT sign, step, start, low, high FROM pg_sequence s WHERE s.seqrelid = relation;
+  SELECT s.last_value, s.is_called INTO last, called FROM multimaster.read_sequence(relation) s;
+  next := last::numeric * sign + CASE WHEN called THEN step ELSE 0 END;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.own_node() RETURNS integer
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 'SELECT i.node_id FROM multimaster.installation i';
+
+-- How many values a node takes at once that has used so many without a gap: enough that it seldom happens, few of what there is.
+CREATE OR REPLACE FUNCTION multimaster.block_length(relation regclass, used numeric) RETURNS numeric
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  s pg_sequence;
+  step numeric;
+  values numeric;
+  first numeric;
+BEGIN
+  SELECT * INTO STRICT s FROM pg_sequence WHERE seqrelid = relation;
+  step := abs(s.seqincrement::numeric);
+  values := div(CASE WHEN s.seqcycle THEN s.seqmax::numeric - s.seqmin
+    WHEN s.seqincrement > 0 THEN s.seqmax::numeric - s.seqstart ELSE s.seqstart::numeric - s.seqmin END, step);
+  first := least(greatest(div({{first_span}}, step), {{first_values}}), div(values, 512));
+  RETURN greatest(1, least(greatest(2 * used, first), div(values, 64)));
+END
+$function$;
+
+-- Where this server's sequence stands, after a change of what it holds or of its definition. In the last quarter of a block the next one is due.
+CREATE OR REPLACE FUNCTION multimaster.note_run(relation regclass, first numeric) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  until numeric := (
+    SELECT upper(r) - 1 FROM multimaster.sequence_block b, unnest(b.held) r
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used AND r @> first
+  );
+  -- The position of an exhausted sequence may not fit into bigint.
+  since numeric := CASE WHEN first <= now.high THEN first END;
+BEGIN
+  IF until < now.high THEN
+    until := until - now.step * div(multimaster.block_length(relation, div(greatest(now.next - first, 0), now.step)), 4);
+  END IF;
+  INSERT INTO multimaster.sequence_run AS k VALUES (relation, pg_relation_filenode(relation), now.sign > 0, first,
+    CASE WHEN now.sign > 0 THEN since ELSE -until END, CASE WHEN now.sign > 0 THEN until ELSE -since END)
+  ON CONFLICT (sequence) DO UPDATE SET (filenode, ascending, first, quiet_low, quiet_high)
+    = (excluded.filenode, excluded.ascending, excluded.first, excluded.quiet_low, excluded.quiet_high);
+END
+$function$;
+
+-- Lets this server's sequence go on at "place", or have no more values where that is null. A sequence that was put somewhere counts as called wherever
+-- possible, which tells it from one that was restarted. Unless nobody but this session uses the server ("is_alone"), it waits for all transactions that have used it, and
+-- takes effect with the one that it is a part of; what sessions have in their caches is forgotten.
+CREATE OR REPLACE FUNCTION multimaster.put_sequence_to(relation regclass, place numeric, is_alone boolean) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  next numeric := coalesce(place, now.high + now.step);
+  called boolean := next - now.step >= now.low;
+  last bigint := now.sign * least(CASE WHEN called THEN next - now.step ELSE next END, now.high);
+BEGIN
+  IF NOT is_alone THEN
+    PERFORM multimaster.execute_keeping_plans(format('ALTER SEQUENCE %s RESTART WITH %s', relation, last));
+  END IF;
+  IF called OR is_alone THEN PERFORM multimaster.set_position(relation, last, called); END IF;
+  PERFORM multimaster.note_run(relation, next);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.put_sequence_to(relation regclass, place numeric) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.put_sequence_to(relation, place, false)
+$function$;
+
+-- Room for so many values that nobody holds: behind all others, or else in the widest gap; null if there is none.
+CREATE OR REPLACE FUNCTION multimaster.free_values(relation regclass, length numeric) RETURNS numrange
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  held nummultirange := (SELECT coalesce(range_agg(r), '{}') FROM multimaster.sequence_block b, unnest(b.held) r WHERE b.sequence = relation);
+  free nummultirange := nummultirange(numrange(now.low, now.high + 1)) - held;
+  place numeric := multimaster.next_in_class(coalesce(upper(held), now.start), now.next, now.step);
+BEGIN
+  IF place > now.high THEN
+    SELECT p INTO place FROM unnest(free) r, multimaster.next_in_class(lower(r), now.next, now.step) p
+    WHERE r @> p ORDER BY upper(r) - p DESC LIMIT 1;
+  END IF;
+  RETURN (SELECT r * numrange(place, place + now.step * length) FROM unnest(free) r WHERE r @> place);
+END
+$function$;
+
+-- Fails if a used block has some of the wanted values, unless it is that of one of "nodes".
+CREATE OR REPLACE FUNCTION multimaster.refuse_used(relation regclass, wanted nummultirange, nodes integer[])
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF EXISTS (
+    SELECT FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node <> ALL (nodes) AND b.used AND b.held && wanted
+  ) THEN
+    RAISE EXCEPTION 'could not serialize access due to concurrent use of a sequence'
+      USING ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.',
+        DETAIL = format('Another node has taken the same values of sequence %s.', relation);
+  END IF;
+END
+$function$;
+
+-- Replay, before the vote: a proxy older than protocol version 10 can allocate values that another node has just taken.
+CREATE OR REPLACE FUNCTION multimaster.check_blocks(relation regclass, blocks jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  told integer[] := ARRAY(SELECT (b ->> 0)::integer FROM jsonb_array_elements(blocks) b);
+BEGIN
+  -- Where the nodes count in steps, their ranges overlap.
+  IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN RETURN; END IF;
+  PERFORM multimaster.refuse_used(relation, (t ->> 1)::nummultirange - coalesce(b.held, '{}'), told || 0)
+  FROM jsonb_array_elements(blocks) t
+    LEFT JOIN multimaster.sequence_block b ON b.sequence = relation AND b.node = (t ->> 0)::integer
+  WHERE (t ->> 0)::integer <> 0 AND (t ->> 2)::boolean;
+END
+$function$;
+
+-- Gives this node values, and those other nodes new ones that lose theirs by it, or have none. Answers what the other nodes have to be told. The row of
+-- node 0 is written in any case: two that share out values at once must be in each other's way.
+CREATE OR REPLACE FUNCTION multimaster.take_values(relation regclass, taken numrange, is_used boolean, nodes integer[], is_fresh boolean) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  low numeric := (multimaster.sequence_now(relation)).low;
+  length numeric := multimaster.block_length(relation, 0);
+  changed integer[] := ARRAY[0, own];
+  other integer;
+BEGIN
+  IF is_fresh THEN DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation; END IF;
+  INSERT INTO multimaster.sequence_block AS b VALUES (relation, 0, nummultirange(numrange(least(low, lower(taken)), lower(taken))), true)
+  ON CONFLICT (sequence, node) DO UPDATE SET used = true;
+  -- The caller may have chosen the values before another node's allocation or first use committed.
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.held && taken FOR UPDATE;
+  PERFORM multimaster.refuse_used(relation, nummultirange(taken), ARRAY[own]);
+  INSERT INTO multimaster.sequence_block AS b VALUES (relation, own, nummultirange(taken), is_used)
+  ON CONFLICT (sequence, node) DO UPDATE SET held = b.held + excluded.held, used = b.used OR is_used;
+  FOREACH other IN ARRAY nodes LOOP
+    CONTINUE WHEN other = own OR EXISTS (
+      SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = other AND (b.used OR NOT isempty(b.held) AND NOT b.held && taken)
+    );
+    changed := changed || other;
+    DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = other;
+    INSERT INTO multimaster.sequence_block
+    VALUES (relation, other, coalesce(nummultirange(multimaster.free_values(relation, length)), '{}'), false);
+  END LOOP;
+  RETURN multimaster.told_values(relation, changed, is_fresh);
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.told_values(relation regclass, nodes integer[], is_fresh boolean) RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT jsonb_build_object('sequence', relation::text, 'fresh', is_fresh,
+    'blocks', jsonb_agg(jsonb_build_array(b.node, b.held::text, b.used) ORDER BY b.node))
+  FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (nodes)
+$function$;
+
+-- What has to be done about the values that a transaction has used of one sequence: null for nothing. Either it has taken them now, or put the sequence
+-- somewhere, and the other nodes must be told; or another node uses them ("lost"); or the next block is due.
+CREATE OR REPLACE FUNCTION multimaster.claim(relation regclass, moved boolean, nodes integer[]) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own multimaster.sequence_block;
+  run multimaster.sequence_run;
+  now record;
+  gone numrange;
+  was_set boolean := moved;
+  is_taken boolean;
+  settled jsonb;
+BEGIN
+  PERFORM FROM multimaster.sequence_run k
+  WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND NOT moved
+    AND pg_sequence_last_value(relation) BETWEEN k.quiet_low AND k.quiet_high;
+  IF FOUND OR (SELECT c.relpersistence = 't' OR c.relnamespace = pg_my_temp_schema() FROM pg_class c WHERE c.oid = relation) THEN RETURN NULL; END IF;
+  IF EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) THEN
+    RETURN CASE WHEN EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation)
+      AND pg_sequence_last_value(relation) IS NOT NULL THEN multimaster.claim_steps(relation) END;
+  END IF;
+  -- This takes the lock, so that the sequence cannot be moved from here on.
+  PERFORM pg_sequence_last_value(relation);
+  -- The transaction's snapshot may be older than the node's block, so the proxy must claim the values for it.
+  -- That includes setval(), which no rollback undoes.
+  IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+    IF NOT EXISTS (
+      SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation = claim.relation
+        AND l.mode IN ('ShareRowExclusiveLock', 'AccessExclusiveLock')
+    ) THEN RETURN jsonb_build_object('apart', relation::oid::bigint, 'sequence', relation::text, 'set', moved); END IF;
+  END IF;
+  -- Mostly one that this transaction has made, perhaps with hundreds of others. The end of the block below takes the longer the more locks the transaction holds.
+  IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
+    PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
+    now := multimaster.sequence_now(relation);
+    IF NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation) THEN
+      RETURN multimaster.begin_values(relation, CASE WHEN now.called THEN least(now.start, now.next) ELSE now.next END, nodes);
+    END IF;
+  END IF;
+  -- The lock on the row is given back where there is nothing to write: others wait for it.
+  BEGIN
+    SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
+    SELECT * INTO run FROM multimaster.sequence_run k WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation);
+    now := multimaster.sequence_now(relation);
+    IF run.first IS NULL THEN
+      RETURN multimaster.begin_values(relation, CASE WHEN now.called THEN least(now.start, now.next) ELSE now.next END, nodes);
+    END IF;
+    settled := multimaster.share_anew(relation, run.first, nodes);
+    IF settled IS NOT NULL THEN RETURN settled; END IF;
+    -- A sequence goes backwards if it was set, or begins its next cycle.
+    IF now.next < run.first THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
+    gone := numrange(run.first, now.next);
+    is_taken := (own.held @> gone) IS NOT TRUE AND EXISTS (SELECT FROM multimaster.sequence_block b
+      WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && gone);
+    IF moved AND is_taken THEN RETURN multimaster.begin_values(relation, now.next, nodes); END IF;
+    IF moved THEN moved := multimaster.retire_blocks(relation, now.next); END IF;
+    IF isempty(gone) AND NOT moved THEN RAISE SQLSTATE 'MM000'; END IF;
+    IF own.held @> gone AND NOT moved THEN
+      IF own.used THEN
+        IF pg_sequence_last_value(relation) NOT BETWEEN run.quiet_low AND run.quiet_high THEN
+          settled := jsonb_build_object('due', relation::oid::bigint);
+        END IF;
+        RAISE SQLSTATE 'MM000';
+      END IF;
+      UPDATE multimaster.sequence_block b SET used = true WHERE b.sequence = relation AND b.node = own.node;
+      PERFORM multimaster.note_run(relation, run.first);
+      RETURN multimaster.told_values(relation, ARRAY[own.node], false);
+    END IF;
+    IF is_taken THEN
+      settled := jsonb_build_object('lost', relation::oid::bigint, 'sequence', relation::text);
+      RAISE SQLSTATE 'MM000';
+    END IF;
+    IF was_set THEN RETURN multimaster.begin_run(relation, run.first, now.next, nodes, false); END IF;
+    settled := multimaster.take_values(relation, multimaster.room_after(relation, run.first, now.next),
+      NOT isempty(gone), nodes, false);
+    PERFORM multimaster.note_run(relation, run.first);
+    RETURN settled;
+  EXCEPTION WHEN SQLSTATE 'MM000' THEN
+    RETURN settled;
+  END;
+END
+$function$;
+
+-- After setval(): the other nodes give up their blocks if these begin before "next", or are out of step with it.
+-- Returns true if one did.
+CREATE OR REPLACE FUNCTION multimaster.retire_blocks(relation regclass, next numeric) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  step numeric := (multimaster.sequence_now(relation)).step;
+  other multimaster.sequence_block;
+BEGIN
+  FOR other IN
+    SELECT * FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node NOT IN (0, multimaster.own_node())
+      AND (lower(b.held) < next OR mod(lower(b.held) - next, step) <> 0) FOR UPDATE
+  LOOP
+    UPDATE multimaster.sequence_block b SET held = b.held + other.held
+    WHERE b.sequence = relation AND b.node = 0 AND other.used;
+    UPDATE multimaster.sequence_block b SET (held, used) = ('{}', false)
+    WHERE b.sequence = relation AND b.node = other.node;
+  END LOOP;
+  RETURN FOUND;
+END
+$function$;
+
+-- The sequence was created or restarted, or put somewhere: this node goes on with it, the others get values behind.
+CREATE OR REPLACE FUNCTION multimaster.begin_values(relation regclass, first numeric, nodes integer[]) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
+  RETURN multimaster.begin_run(relation, first, (multimaster.sequence_now(relation)).next, nodes, true);
+END
+$function$;
+
+-- Takes the values from "first" to "next", and a first block after them. The sequence may have jumped over those
+-- values, so they must not make this block or the next one larger.
+CREATE OR REPLACE FUNCTION multimaster.begin_run(
+  relation regclass, first numeric, next numeric, nodes integer[], is_fresh boolean
+) RETURNS jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  last numeric := greatest(first, next - (multimaster.sequence_now(relation)).step);
+  taken numrange := numrange(first, last) + multimaster.room_after(relation, last, next);
+  told jsonb := multimaster.take_values(relation, taken, next > first, nodes, is_fresh);
+BEGIN
+  PERFORM multimaster.note_run(relation, last);
+  RETURN told;
+END
+$function$;
+
+-- From "first" on, with all that is gone up to "next" and a new block, as far as nobody else uses what follows.
+CREATE OR REPLACE FUNCTION multimaster.room_after(relation regclass, first numeric, next numeric) RETURNS numrange
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  used numeric := div(next - first, now.step);
+  length numeric := multimaster.block_length(relation, used);
+  until numeric := least(now.high + 1, first + now.step * CASE WHEN length > used THEN length ELSE used + length END, (
+    SELECT min(lower(r)) FROM multimaster.sequence_block b, unnest(b.held) r
+    WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND lower(r) >= next
+  ));
+BEGIN
+  RETURN numrange(first, greatest(until, first));
+END
+$function$;
+
+-- To be asked before a transaction is prepared: a JSON array of what the session has to attend to, null for nothing. The backend's own counters
+-- tell which sequences it has read lately, except for values that it had cached. "nodes": all with data.
+-- "claimed": by claim_apart(), which the transaction's snapshot may not show.
+DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[]);
+DROP FUNCTION IF EXISTS multimaster.claim_values(boolean, integer[], oid[]);
+CREATE OR REPLACE FUNCTION multimaster.claim_values(nodes integer[], claimed oid[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  uncounted boolean := current_setting('track_counts') <> 'on';
+  touched regclass[] := (
+    SELECT array_agg(s.seqrelid) FROM pg_sequence s
+    WHERE pg_stat_get_xact_blocks_fetched(s.seqrelid) > 0
+      OR (s.seqcache > 1 OR uncounted) AND s.seqrelid IN (
+        SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')
+  );
+  relation regclass;
+  claim jsonb;
+  claims jsonb[];
+BEGIN
+  IF touched IS NULL OR current_setting('transaction_read_only') = 'on' THEN RETURN NULL; END IF;
+  {{require_proxy(claim_values)}}
+  -- The counters go back beyond this transaction for up to a second. A look at a sequence locks it, and PREPARE TRANSACTION refuses one with PostgreSQL's own temporary objects.
+  IF multimaster.changes_only_temporary() THEN RETURN NULL; END IF;
+  FOREACH relation IN ARRAY touched LOOP
+    CONTINUE WHEN relation::oid = ANY (claimed);
+    claim := multimaster.claim(relation, {{was_set(relation)}}, nodes);
+    IF claim IS NOT NULL THEN claims := array_append(claims, claim); END IF;
+  END LOOP;
+  -- The answer must be the same in every client_encoding.
+  IF claims::text COLLATE "C" ~ '[^ -~]' THEN
+    RETURN jsonb_build_array(encode(multimaster.to_utf8(to_jsonb(claims)::text), 'hex'))::text;
+  END IF;
+  RETURN to_jsonb(claims)::text;
+END
+$function$;
+
+-- Replay: a transaction of another node says who holds which values from here on.
+CREATE OR REPLACE FUNCTION multimaster.divide_values(relation regclass, blocks jsonb, is_fresh boolean) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  own multimaster.sequence_block;
+  before multimaster.sequence_block;
+  told integer[] := ARRAY(SELECT (b ->> 0)::integer FROM jsonb_array_elements(blocks) b);
+  now record;
+BEGIN
+  SELECT * INTO before FROM multimaster.sequence_block b
+  WHERE b.sequence = relation AND b.node = multimaster.own_node();
+  IF is_fresh THEN
+    DELETE FROM multimaster.sequence_block b WHERE b.sequence = relation;
+    PERFORM multimaster.leave_steps(relation);
+  END IF;
+  INSERT INTO multimaster.sequence_block SELECT relation, (b ->> 0)::integer, (b ->> 1)::nummultirange, (b ->> 2)::boolean
+  FROM jsonb_array_elements(blocks) b
+  ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
+  SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
+  -- This node may be moving at the same time (sequence-order.ts), so only the rows that were just written count.
+  IF own.used AND NOT is_fresh
+    AND (own.node = ANY (told) OR NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation))
+  THEN PERFORM multimaster.keep_used(relation, before.held, own.held); END IF;
+  -- A node that keeps its block does not read the sequence, which a move may have locked.
+  IF NOT is_fresh AND (own.used OR own.node <> ALL (told) AND NOT isempty(own.held)) THEN RETURN; END IF;
+  now := multimaster.sequence_now(relation);
+  IF is_fresh OR lower(own.held) <> lower(before.held) OR EXISTS (
+    SELECT FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = ANY (told)
+      AND CASE WHEN b.node = own.node THEN NOT isempty(b.held) AND NOT b.held @> now.next ELSE b.held @> now.next END
+  ) THEN
+    -- A new block begins in step with the origin's sequence, which setval() may have shifted.
+    PERFORM multimaster.vacate_block(relation, CASE WHEN before.used THEN before.held END,
+      coalesce(CASE WHEN NOT own.used THEN lower(own.held) END, multimaster.own_place(relation)));
+  END IF;
+END
+$function$;
+
+-- Where this node's values begin that it has not used; or nobody's, for a node that has none yet.
+CREATE OR REPLACE FUNCTION multimaster.own_place(relation regclass) RETURNS numeric
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+BEGIN
+  RETURN coalesce((
+    SELECT min(p) FROM multimaster.sequence_block b, unnest(b.held) r, multimaster.next_in_class(lower(r), now.next, now.step) p
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND NOT b.used AND r @> p
+  ), lower(multimaster.free_values(relation, 1)));
+END
+$function$;
+
+-- This server's data are a copy of another node's, which had come to where the sequence stands. Unless it was put where this node had come to. Prepared transactions may have
+-- come with the copy that have used the sequence: they can't end before this node is back.
+CREATE OR REPLACE FUNCTION multimaster.adopt_sequence(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  first numeric := (
+    SELECT lower(r) FROM multimaster.sequence_block b, unnest(b.held) r
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used AND r @> (now.next - now.step)
+  );
+BEGIN
+  IF first IS NULL THEN PERFORM multimaster.put_sequence_to(relation, multimaster.own_place(relation), true);
+  ELSE PERFORM multimaster.note_run(relation, first);
+  END IF;
+END
+$function$;
+
+-- Not those that were made before all nodes could read of blocks. The session that makes one says how, also for the other nodes.
+CREATE OR REPLACE FUNCTION multimaster.is_in_blocks(relation regclass) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT NOT EXISTS (SELECT FROM multimaster.sequence k WHERE k.sequence = relation) AND (
+    coalesce(current_setting('multimaster.sequences', true), '') = 'blocks'
+    OR EXISTS (SELECT FROM multimaster.sequence_run v WHERE v.sequence = relation))
+$function$;
+
+-- @grants
+
+-- Every session calls this at COMMIT.
+GRANT EXECUTE ON FUNCTION multimaster.claim_values(integer[], oid[]) TO PUBLIC;
+
+-- @define first_span
+-- The numbers that a first block spans.
+32768
+
+-- @define first_values
+-- The values that a first block has at least, if the increment is large.
+2048

@@ -1,0 +1,175 @@
+-- Moves this server's sequence to another block (sequence-blocks.ts) without disturbing other transactions.
+--
+-- Only a _rewrite_ by ALTER SEQUENCE can be rolled back. PostgreSQL does not protect others from it: a concurrent scan
+-- of the sequence finds no row, and a concurrent GRANT fails. A _skip_ by setval() needs no lock, but it outlives a
+-- rollback. A skip therefore only goes forward, where the check at COMMIT treats it as values that were taken.
+--
+-- The lock on table multimaster.sequence_move keeps changes of privileges and moves of sequences apart.
+
+-- @install
+
+CREATE TABLE IF NOT EXISTS multimaster.sequence_move ();
+COMMENT ON TABLE multimaster.sequence_move IS 'Always empty. Its lock keeps GRANT and moves of sequences apart.';
+
+-- Waits for the transactions that take values, and keeps others from doing so. The sequence gets a new file, so
+-- its next move is transactional, and the caller must call note_run() or roll back.
+CREATE OR REPLACE FUNCTION multimaster.lock_sequence(relation regclass) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multimaster.execute_quietly(format('ALTER SEQUENCE %s START WITH %s', relation, s.seqstart))
+  FROM pg_sequence s WHERE s.seqrelid = relation
+$function$;
+
+-- Like lock_sequence(), and also excludes readers and changes of privileges. Returns false after lock_timeout.
+CREATE OR REPLACE FUNCTION multimaster.try_lock_sequence(relation regclass) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  file oid := pg_relation_filenode(relation);
+BEGIN
+  -- LOCK TABLE refuses a sequence. This statement takes ACCESS EXCLUSIVE, and changes nothing.
+  PERFORM multimaster.execute_quietly(
+    format('ALTER SEQUENCE %s SET %s', relation, CASE c.relpersistence WHEN 'u' THEN 'UNLOGGED' ELSE 'LOGGED' END))
+  FROM pg_class c WHERE c.oid = relation;
+  -- The sequence was altered or dropped during the wait.
+  IF (file = pg_relation_filenode(relation)) IS NOT TRUE THEN RAISE lock_not_available; END IF;
+  LOCK TABLE multimaster.sequence_move IN SHARE MODE NOWAIT;
+  PERFORM multimaster.lock_sequence(relation);
+  RETURN true;
+EXCEPTION WHEN lock_not_available THEN
+  RETURN false;
+END
+$function$;
+
+-- try_lock_sequence() without waiting. A replay that waits would abort the transaction that holds the lock.
+CREATE OR REPLACE FUNCTION multimaster.lock_idle_sequence(sequence_oid regclass) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $function$
+BEGIN
+  IF EXISTS (SELECT FROM {{others_locks}}) THEN RETURN false; END IF;
+  RETURN multimaster.try_lock_sequence(sequence_oid);
+END
+$function$;
+
+-- Moves a sequence that is in use from "block" to "place", or returns false if it is too near the block's end.
+-- Others take values until setval() returns, so the node must keep the whole block. If they can have passed its end,
+-- this fails, and so do their transactions at COMMIT.
+CREATE OR REPLACE FUNCTION multimaster.skip_to(relation regclass, block numrange, place numeric) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  now record;
+  cache bigint := (SELECT s.seqcache FROM pg_sequence s WHERE s.seqrelid = relation);
+  target bigint;
+  seen record;
+  most numeric;
+BEGIN
+  -- Others see the new position at once, but the new run only after the commit. The lock makes claim() wait for that.
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node() FOR UPDATE;
+  now := multimaster.sequence_now(relation);
+  IF (place > now.next AND block @> now.next AND {{has_margin(block, cache)}}) IS NOT TRUE THEN
+    RAISE SQLSTATE 'MM000';
+  END IF;
+  target := now.sign * (place - now.step);
+  SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began, pg_sequence_last_value(relation) AS last,
+    setval_here(relation, target), pg_current_wal_insert_lsn() AS wal_ended, clock_timestamp() AS ended INTO seen;
+  SELECT least(extract(epoch FROM seen.ended - seen.began) * 1e6 * {{values_per_microsecond}},
+    CASE WHEN c.relpersistence = 'p' THEN (seen.wal_ended - seen.wal_began) * {{values_per_wal_byte}} END)
+  INTO most FROM pg_class c WHERE c.oid = relation;
+  IF seen.last * now.sign + most * now.step * cache >= upper(block) THEN
+    RAISE EXCEPTION 'sequence % may have passed the end of its block', relation USING ERRCODE = '55P03';
+  END IF;
+  RETURN true;
+-- This releases the lock, because the caller may now wait for transactions that need it.
+EXCEPTION WHEN SQLSTATE 'MM000' THEN
+  RETURN false;
+END
+$function$;
+
+-- Skips from "first" to "place". Returns false unless it is certain that nobody has taken the value "first".
+CREATE OR REPLACE FUNCTION multimaster.skip_unused(sequence_oid regclass, first numeric, place numeric) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  last bigint := pg_sequence_last_value(sequence_oid);
+  now record := multimaster.sequence_now(sequence_oid);
+  target bigint;
+  must_log boolean;
+  seen record;
+BEGIN
+  IF (now.next = first AND place - now.step >= now.low AND place > first) IS NOT TRUE THEN RETURN false; END IF;
+  target := now.sign * (place - now.step);
+  SELECT s.log_cnt = 0 AND c.relpersistence = 'p' INTO must_log
+  FROM multimaster.read_sequence(sequence_oid) s, pg_class c WHERE c.oid = sequence_oid;
+  SELECT clock_timestamp() AS began, pg_current_wal_insert_lsn() AS wal_began,
+    pg_sequence_last_value(sequence_oid) AS last, setval_here(sequence_oid, target),
+    pg_current_wal_insert_lsn() AS wal_ended INTO seen;
+  IF seen.last IS DISTINCT FROM last THEN RETURN false; END IF;
+  -- A nextval() just before setval() would have written a record too.
+  IF must_log AND seen.wal_ended - seen.wal_began < {{two_wal_records}} THEN RETURN true; END IF;
+  -- Its transaction cannot have committed, because it needs the row of the block. It can have left values in a cache.
+  PERFORM pg_stat_clear_snapshot();
+  RETURN (SELECT s.seqcache = 1 FROM pg_sequence s WHERE s.seqrelid = sequence_oid) AND NOT EXISTS (
+    SELECT FROM {{others_locks}} AND l.mode <> 'AccessShareLock' AND NOT EXISTS (
+      SELECT FROM pg_stat_get_activity(l.pid) a
+      WHERE a.pid = l.pid AND a.state = 'idle in transaction' AND a.state_change < seen.began));
+END
+$function$;
+
+-- Replay: another node has taken this node's block, so the sequence must continue at "place". Open transactions
+-- may keep the values in "spent".
+CREATE OR REPLACE FUNCTION multimaster.vacate_block(relation regclass, spent nummultirange, place numeric) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  first numeric := (
+    SELECT k.first FROM multimaster.sequence_run k
+    WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation));
+  -- After a skip within the old block, a transaction that still sees the old run would not claim its values.
+  block numrange := (SELECT r FROM unnest(spent) r WHERE r @> first AND upper(r) <= place);
+  is_locked boolean := false;
+  has_skipped boolean := false;
+BEGIN
+  -- A sequence without a run was created or restarted by this transaction.
+  IF first IS NOT NULL THEN is_locked := multimaster.lock_idle_sequence(relation); END IF;
+  IF first IS NOT NULL AND NOT is_locked THEN
+    BEGIN
+      has_skipped := multimaster.skip_to(relation, block, place) OR multimaster.skip_unused(relation, first, place);
+    -- The rewrite below waits for the transactions that may have another node's values, and so aborts them.
+    EXCEPTION WHEN lock_not_available THEN has_skipped := false;
+    END;
+  END IF;
+  IF has_skipped THEN PERFORM multimaster.note_run(relation, place);
+  ELSE PERFORM multimaster.put_sequence_to(relation, place, is_locked);
+  END IF;
+END
+$function$;
+
+-- @define values_per_microsecond
+-- No server takes more values of one sequence in a microsecond, because each takes an exclusive buffer lock.
+20
+
+-- @define values_per_wal_byte
+-- A logged sequence writes a WAL record of some 100 bytes for every 33 values.
+0.5
+
+-- @define two_wal_records
+-- Fewer bytes of WAL than these cannot contain two such records.
+192
+
+-- @define least_margin
+-- With fewer values left in its block, a sequence is moved only while nobody uses it.
+2000
+
+-- @define least_margin_in_steps
+-- The margin shrinks to this with a larger increment, as the blocks do.
+250
+
+-- @define has_margin(block, cache)
+-- True if the sequence, whose state is in the variable `now`, can leave this block while it is in use.
+upper({{block}}) - now.next >= greatest({{least_margin}}, {{least_margin_in_steps}} * now.step) * {{cache}}
+
+-- @define others_locks
+-- The locks of other transactions on the variable `sequence_oid`. Those of prepared transactions have no pid.
+pg_locks l WHERE l.relation = sequence_oid AND l.pid IS DISTINCT FROM pg_backend_pid()
+      AND l.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
+
+-- @define await_moves
+-- For an event trigger at the start of a statement. These statements update pg_class without locking the relation.
+IF tg_tag IN ('GRANT', 'REVOKE', 'DROP OWNED') AND tg_event = 'ddl_command_start'
+    AND current_setting('{{INSTALLING}}', true) IS DISTINCT FROM 'on'
+  THEN LOCK TABLE multimaster.sequence_move IN ROW EXCLUSIVE MODE; END IF;

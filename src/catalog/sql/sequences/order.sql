@@ -1,0 +1,244 @@
+-- Keeps the values of a sequence in time order, by moving the blocks of sequence-blocks.ts. Uniqueness does not depend
+-- on it. The _front_ is the node with the highest used block, and a _reserve_ is another node's unused block.
+--
+-- Before a node takes a value, the front hands over the rest of its block in exchange for the reserve, which skips no
+-- value. Otherwise the node uses its own block. A node below the front is _overtaken_, and moves to a new block when
+-- enough values were taken to justify those that it skips (docs/internals/sequences.md). The proxy calls these
+-- functions in transactions of its own (sequences/sequence-order.ts).
+
+-- @install
+
+-- The front, if "asker" has a block to give in exchange. Before the first use, the front has the lowest block.
+CREATE OR REPLACE FUNCTION multimaster.front_for(relation regclass, asker integer) RETURNS integer
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN (
+    SELECT f.node FROM multimaster.sequence_block a, (
+      SELECT b.node, b.held FROM multimaster.sequence_block b
+      WHERE b.sequence = relation AND b.node <> 0 AND NOT isempty(b.held)
+      ORDER BY b.used DESC, CASE WHEN b.used THEN -upper(b.held) ELSE lower(b.held) END LIMIT 1
+    ) f
+    WHERE a.sequence = relation AND a.node = asker AND f.node <> asker AND NOT isempty(a.held)
+      AND {{is_ordered(relation)}});
+END
+$function$;
+
+-- The sequences of the table or sequence that a statement names, as far as another node could hand them over.
+CREATE OR REPLACE FUNCTION multimaster.find_fronts(target text) RETURNS TABLE (sequence text, node integer)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $function$
+DECLARE
+  parts name[] := parse_ident(target);
+  relations oid[] := ARRAY(
+    SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relname = parts[cardinality(parts)] AND c.relpersistence <> 't'
+      AND n.nspname = coalesce(parts[cardinality(parts) - 1], n.nspname) LIMIT 4);
+  relation regclass;
+BEGIN
+  -- The client's search_path is not known here, and a schema for each tenant would make too many candidates.
+  IF cardinality(relations) > 3 THEN RETURN; END IF;
+  relations := relations || ARRAY(SELECT a.relid::oid FROM unnest(relations) r, pg_partition_ancestors(r) a);
+  FOR relation IN
+    SELECT unnest(relations)
+    UNION SELECT d.objid FROM pg_depend d
+    WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = ANY (relations) AND d.deptype = 'i'
+      AND d.classid = 'pg_class'::regclass
+    UNION SELECT d.refobjid FROM pg_attrdef a, LATERAL (
+      SELECT * FROM pg_depend d WHERE d.classid = a.tableoid AND d.objid = a.oid OFFSET 0) d
+    WHERE a.adrelid = ANY (relations) AND d.refclassid = 'pg_class'::regclass
+  LOOP
+    node := multimaster.front_for(relation, multimaster.own_node());
+    CONTINUE WHEN node IS NULL;
+    -- A deferred trigger's values are claimed after the commit, when the reserve could be another node's.
+    IF {{defers_triggers}} THEN RETURN; END IF;
+    sequence := relation::text;
+    RETURN NEXT;
+  END LOOP;
+END
+$function$;
+
+-- The values that this node has left, or null if its sequence is not in its highest block. The caller has locked the
+-- sequence, which had "file" until then.
+CREATE OR REPLACE FUNCTION multimaster.rest_of_block(relation regclass, file oid) RETURNS nummultirange
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT multirange(numrange(now.next, upper(b.held)))
+  FROM multimaster.sequence_block b JOIN multimaster.sequence_run k USING (sequence),
+    multimaster.sequence_now(relation) now
+  WHERE b.sequence = relation AND b.node = multimaster.own_node() AND k.filenode = file
+    AND CASE WHEN k.first <= now.next AND now.next < upper(b.held) THEN b.held @> numrange(k.first, upper(b.held)) END
+$function$;
+
+-- Turns the rest of this node's used block into a reserve. Returns the claims, or null if the sequence is in use.
+CREATE OR REPLACE FUNCTION multimaster.make_reserve(relation regclass) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  file oid := pg_relation_filenode(relation);
+  block nummultirange;
+  rest nummultirange;
+BEGIN
+  IF NOT multimaster.lock_idle_sequence(relation) THEN RETURN NULL; END IF;
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node IN (0, own) FOR UPDATE;
+  rest := multimaster.rest_of_block(relation, file);
+  IF rest IS NULL OR multimaster.front_for(relation, own) IS NULL THEN RETURN NULL; END IF;
+  SELECT b.held INTO block FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = own;
+  UPDATE multimaster.sequence_block b
+  SET used = b.node = 0, held = CASE b.node WHEN 0 THEN b.held + (block - rest) ELSE rest END
+  WHERE b.sequence = relation AND b.node IN (0, own);
+  PERFORM multimaster.put_sequence_to(relation, lower(rest), true);
+  RETURN jsonb_build_array(multimaster.told_values(relation, ARRAY[0, own], false))::text;
+END
+$function$;
+
+-- Exchanges the rest of the front's block for the recipient's reserve. Returns the claims, or null if it declines.
+CREATE OR REPLACE FUNCTION multimaster.hand_over(sequence_oid regclass, recipient integer) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  file oid := pg_relation_filenode(sequence_oid);
+  block nummultirange;
+  reserve nummultirange;
+  rest nummultirange;
+BEGIN
+  IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
+  -- Every nextval() would queue behind the lock, so a sequence in concurrent or long use stays here.
+  IF (SELECT count(*) FILTER (WHERE l.mode <> 'AccessShareLock') > 2 OR bool_or(
+      (SELECT a.xact_start FROM pg_stat_get_activity(l.pid) a WHERE l.pid IS NOT NULL)
+        < now() - current_setting('lock_timeout')::interval)
+    FROM {{others_locks}})
+  THEN RETURN NULL; END IF;
+  IF NOT multimaster.try_lock_sequence(sequence_oid) THEN RETURN NULL; END IF;
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient)
+  FOR UPDATE;
+  IF multimaster.front_for(sequence_oid, recipient) IS DISTINCT FROM own THEN RETURN NULL; END IF;
+  rest := multimaster.rest_of_block(sequence_oid, file);
+  SELECT b.held INTO block FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node = own;
+  SELECT b.held INTO reserve FROM multimaster.sequence_block b
+  WHERE b.sequence = sequence_oid AND b.node = recipient AND NOT b.used;
+  IF rest IS NULL OR reserve IS NULL THEN RETURN NULL; END IF;
+  UPDATE multimaster.sequence_block b SET used = b.node <> own,
+    held = CASE b.node WHEN 0 THEN b.held + (block - rest) WHEN own THEN reserve ELSE rest END
+  WHERE b.sequence = sequence_oid AND b.node IN (0, own, recipient);
+  PERFORM multimaster.put_sequence_to(sequence_oid, multimaster.own_place(sequence_oid), true);
+  RETURN jsonb_build_array(multimaster.told_values(sequence_oid, ARRAY[0, own, recipient], false)
+    || jsonb_build_object('recipient', recipient))::text;
+END
+$function$;
+
+-- Replay of hand_over(), before divide_values(). It fails rather than conflict with a client's transaction.
+CREATE OR REPLACE FUNCTION multimaster.receive_values(sequence_oid regclass, recipient integer, blocks jsonb)
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF recipient <> multimaster.own_node() THEN RETURN; END IF;
+  IF NOT multimaster.lock_idle_sequence(sequence_oid) THEN
+    RAISE EXCEPTION 'could not move sequence % because it is in use', sequence_oid
+      USING ERRCODE = 'serialization_failure';
+  END IF;
+  PERFORM multimaster.put_sequence_to(sequence_oid, lower((b ->> 1)::nummultirange), true)
+  FROM jsonb_array_elements(blocks) b WHERE (b ->> 0)::integer = recipient;
+END
+$function$;
+
+-- The sequences that this node should move ahead: it has no block, or it is overtaken and may abandon its block.
+DROP FUNCTION IF EXISTS multimaster.overtaken_sequences();
+CREATE OR REPLACE FUNCTION multimaster.lagging_sequences() RETURNS SETOF oid
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET lock_timeout = '250ms' AS $function$
+  SELECT k.sequence::oid
+  FROM multimaster.sequence_run k JOIN pg_sequence s ON s.seqrelid = k.sequence, multimaster.own_node() own,
+  LATERAL (
+    SELECT max(upper(b.held)) AS top, count(*) FILTER (WHERE b.node <> 0) AS nodes,
+      range_agg(b.held) FILTER (WHERE b.node = own) AS held, bool_or(b.node = own AND b.used) AS used,
+      max(upper(b.held)) FILTER (WHERE b.node NOT IN (0, own) AND b.used) AS front
+    FROM multimaster.sequence_block b WHERE b.sequence = k.sequence
+  ) b, LATERAL (
+    SELECT CASE WHEN s.seqincrement > 0 THEN s.seqmax ELSE -s.seqmin::numeric END AS high,
+      abs(s.seqincrement::numeric) * multimaster.block_length(k.sequence, 0) AS length
+    -- Most sequences end here, before the call above.
+    WHERE (b.held @> k.first) IS NOT TRUE OR b.front > upper(b.held)
+  ) p
+  WHERE CASE
+      WHEN (p.high - b.top > 64 * p.length) IS NOT TRUE THEN false
+      WHEN (b.held @> k.first) IS NOT TRUE OR b.front - upper(b.held) > {{longest_lag}} * b.nodes * p.length THEN true
+      -- A node that has not entered its newest block gets no further one.
+      WHEN b.used AND b.held @> numrange(k.first, upper(b.held)) THEN p.length
+        <= {{values_per_taken}} * (pg_sequence_last_value(k.sequence) * sign(s.seqincrement::numeric) - k.first)
+    END AND k.filenode = pg_relation_filenode(k.sequence) AND {{is_ordered(k.sequence)}}
+$function$;
+
+-- Gives this node a block above all others. An idle sequence gets a reserve, and moves there with this transaction.
+-- One in use cannot be locked, and gets a used block for enter_block(). Returns the claims.
+CREATE OR REPLACE FUNCTION multimaster.move_ahead(relations oid[]) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $function$
+DECLARE
+  own integer := multimaster.own_node();
+  sequence_oid regclass;
+  file oid;
+  first numeric;
+  now record;
+  block nummultirange;
+  kept numrange;
+  room numrange;
+  is_idle boolean;
+  told jsonb;
+BEGIN
+  FOREACH sequence_oid IN ARRAY relations LOOP
+    BEGIN
+      file := pg_relation_filenode(sequence_oid);
+      is_idle := multimaster.lock_idle_sequence(sequence_oid);
+      PERFORM FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node IN (0, own) FOR UPDATE;
+      now := multimaster.sequence_now(sequence_oid);
+      first := (SELECT k.first FROM multimaster.sequence_run k WHERE k.sequence = sequence_oid AND k.filenode = file);
+      block := (SELECT b.held FROM multimaster.sequence_block b WHERE b.sequence = sequence_oid AND b.node = own);
+      kept := (SELECT r FROM unnest(block) r WHERE r @> first AND NOT is_idle);
+      room := multimaster.free_values(sequence_oid,
+        multimaster.block_length(sequence_oid, CASE WHEN is_idle THEN 0 ELSE div(now.next - first, now.step) END));
+      IF first IS NULL OR room IS NULL OR (is_idle OR now.next > first AND {{has_margin(kept, 1)}}) IS NOT TRUE THEN
+        RAISE lock_not_available;
+      END IF;
+      kept := coalesce(kept, 'empty');
+      UPDATE multimaster.sequence_block b SET held = b.held + (coalesce(block, '{}') - multirange(kept))
+      WHERE b.sequence = sequence_oid AND b.node = 0;
+      INSERT INTO multimaster.sequence_block VALUES (sequence_oid, own, nummultirange(kept, room), NOT is_idle)
+      ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
+      IF is_idle THEN PERFORM multimaster.put_sequence_to(sequence_oid, lower(room), true); END IF;
+      told := coalesce(told, '[]') || multimaster.told_values(sequence_oid, ARRAY[0, own], false);
+    -- The next round finds it again.
+    EXCEPTION WHEN lock_not_available THEN NULL;
+    END;
+  END LOOP;
+  RETURN told::text;
+END
+$function$;
+
+-- After move_ahead() has committed: continues in the new block. This concerns no other node.
+CREATE OR REPLACE FUNCTION multimaster.enter_block(relation regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '100ms' AS $function$
+DECLARE
+  held nummultirange;
+  first numeric;
+  block numrange;
+  place numeric;
+BEGIN
+  PERFORM pg_sequence_last_value(relation);
+  SELECT b.held, k.first INTO held, first
+  FROM multimaster.sequence_block b JOIN multimaster.sequence_run k USING (sequence)
+  WHERE b.sequence = relation AND b.node = multimaster.own_node() AND b.used
+    AND k.filenode = pg_relation_filenode(relation) FOR UPDATE;
+  block := (SELECT r FROM unnest(held) r WHERE r @> first);
+  place := (SELECT max(lower(r)) FROM unnest(held) r WHERE r >> block);
+  IF multimaster.skip_to(relation, block, place) THEN PERFORM multimaster.note_run(relation, place); END IF;
+END
+$function$;
+
+-- @define values_per_taken
+-- A node abandons its block only after it has taken one in so many values of a first block.
+3
+
+-- @define longest_lag
+-- A node that is so many first blocks for each node behind moves in any case, at the expense of the other nodes.
+32
+
+-- @define is_ordered(sequence)
+-- True if the sequence counts in blocks, and would return its values in order on one server.
+EXISTS (
+    SELECT FROM pg_sequence o WHERE o.seqrelid = {{sequence}} AND o.seqcache = 1 AND NOT o.seqcycle
+      AND NOT EXISTS (SELECT FROM multimaster.sequence steps WHERE steps.sequence = o.seqrelid))

@@ -1,0 +1,114 @@
+-- New blocks for a node whose sequence nears or has passed the end of its block (sequence-blocks.ts). The proxy calls
+-- these functions in transactions of its own (sequences/sequence-keeper.ts). They return the claims for the other
+-- nodes, or null if there is nothing to do.
+
+-- @install
+
+-- Extends the block. If another node uses the values that follow, the sequence continues behind all blocks.
+CREATE OR REPLACE FUNCTION multimaster.extend_values(relation regclass, nodes integer[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
+DECLARE
+  own multimaster.sequence_block;
+  run multimaster.sequence_run;
+  now record;
+  room numrange;
+  told jsonb;
+BEGIN
+  -- One session is enough.
+  SELECT * INTO run FROM multimaster.sequence_run k
+  WHERE k.sequence = relation AND k.filenode = pg_relation_filenode(relation) AND {{has_unallocated_values(k)}}
+  FOR UPDATE SKIP LOCKED;
+  IF NOT FOUND THEN RETURN NULL; END IF;
+  -- No other node may allocate the chosen values while the sequence moves there.
+  PERFORM FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = 0 FOR UPDATE;
+  now := multimaster.sequence_now(relation);
+  SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
+  IF now.next <= run.first OR NOT own.used AND own.held @> numrange(run.first, now.next, '[]') THEN RETURN NULL; END IF;
+  room := multimaster.room_after(relation, run.first, now.next);
+  IF own.held @> room OR EXISTS (
+    SELECT FROM multimaster.sequence_block b
+    WHERE b.sequence = relation AND b.node <> multimaster.own_node() AND b.used AND b.held && room
+  ) THEN
+    -- The position is far beyond the block after a skip that was rolled back, so only values of the block count.
+    room := multimaster.free_values(relation, multimaster.block_length(relation,
+      div(least(now.next, upper(own.held)) - run.first, now.step)));
+    IF room IS NULL THEN RETURN NULL; END IF;
+    PERFORM multimaster.leave_block(relation, run.first, lower(room));
+    run.first := lower(room);
+  END IF;
+  told := multimaster.take_values(relation, room, true, nodes, false);
+  PERFORM multimaster.note_run(relation, run.first);
+  RETURN jsonb_build_array(told)::text;
+END
+$function$;
+
+-- Moves the sequence from the block that contains "first" to "place".
+CREATE OR REPLACE FUNCTION multimaster.leave_block(relation regclass, first numeric, place numeric) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
+DECLARE
+  now record := multimaster.sequence_now(relation);
+  block numrange := (
+    SELECT r FROM multimaster.sequence_block b, unnest(b.held) r
+    WHERE b.sequence = relation AND b.node = multimaster.own_node() AND r @> first
+  );
+BEGIN
+  -- Every nextval() queues behind the lock, so the wait is short while values are left.
+  IF block @> now.next THEN PERFORM set_config('lock_timeout', '100ms', true); END IF;
+  IF NOT multimaster.try_lock_sequence(relation) THEN
+    IF multimaster.skip_to(relation, block, place) THEN RETURN; END IF;
+    PERFORM multimaster.lock_sequence(relation);
+  END IF;
+  now := multimaster.sequence_now(relation);
+  PERFORM multimaster.put_sequence_to(relation, place, true);
+  -- The rest of the block is free again.
+  UPDATE multimaster.sequence_block b SET held = b.held - nummultirange(block * numrange(now.next, NULL))
+  WHERE b.sequence = relation AND b.node = multimaster.own_node() AND block @> now.next;
+END
+$function$;
+
+-- extend_values() after a duplicate key, for every sequence that may supply values to the table.
+CREATE OR REPLACE FUNCTION multimaster.extend_owned(schema text, name text, nodes integer[]) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  owner regclass := to_regclass(format('%I.%I', schema, name));
+  tables oid[] := owner::oid || ARRAY(SELECT relid::oid FROM pg_partition_ancestors(owner));
+  relation regclass;
+  told jsonb;
+BEGIN
+  FOR relation IN
+    SELECT k.sequence FROM multimaster.sequence_run k
+    WHERE coalesce((
+      SELECT bool_or(d.refobjid = ANY (tables)) FROM pg_depend d
+      WHERE d.classid = 'pg_class'::regclass AND d.objid = k.sequence AND d.refclassid = 'pg_class'::regclass
+    ), true)
+    UNION
+    SELECT k.sequence FROM pg_attrdef a
+      JOIN pg_depend d ON d.classid = a.tableoid AND d.objid = a.oid AND d.refclassid = 'pg_class'::regclass
+      JOIN multimaster.sequence_run k ON k.sequence = d.refobjid
+    WHERE a.adrelid = ANY (tables)
+  LOOP
+    told := coalesce(told, '[]') || coalesce(multimaster.extend_values(relation, nodes)::jsonb, '[]');
+  END LOOP;
+  RETURN nullif(told, '[]')::text;
+END
+$function$;
+
+-- True if a transaction without an ID may have taken values that need a claim. nextval() assigns an ID only now and
+-- then. "candidates" is null if the transaction can have used any sequence.
+CREATE OR REPLACE FUNCTION multimaster.has_unclaimed_values(candidates oid[]) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM multimaster.sequence_run k
+    WHERE CASE WHEN pg_stat_get_xact_blocks_fetched(k.sequence) > 0 AND coalesce(k.sequence = ANY (candidates), true)
+      THEN CASE WHEN k.filenode <> pg_relation_filenode(k.sequence) THEN true ELSE {{has_unallocated_values(k)}} END END
+  );
+END
+$function$;
+
+-- @define has_unallocated_values(run)
+-- True if the sequence of this row of multimaster.sequence_run has returned values beyond its quiet range.
+(
+    SELECT CASE WHEN {{run}}.ascending THEN v ELSE -v::numeric END >= {{run}}.first
+      AND (v BETWEEN {{run}}.quiet_low AND {{run}}.quiet_high) IS NOT TRUE
+    FROM pg_sequence_last_value({{run}}.sequence) v)

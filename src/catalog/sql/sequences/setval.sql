@@ -1,0 +1,68 @@
+-- The position of a sequence does not show whether setval() or nextval() has moved it. A wrapper therefore records each
+-- call of setval() for the check at COMMIT (sequence-blocks.ts). It runs with the caller's privileges.
+--
+-- The parameter multimaster.set_sequences lists the OIDs of the sequences that the transaction has set, each between
+-- spaces.
+
+-- @install
+
+{{wrap_setval((regclass, bigint), ($1, $2))}}
+
+{{wrap_setval((regclass, bigint, boolean), ($1, $2, $3))}}
+
+-- setval() for the proxy's own purposes, which is not recorded. A client keeps its currval() and lastval().
+CREATE OR REPLACE FUNCTION multimaster.set_position(relation regclass, value bigint, is_called boolean) RETURNS bigint
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  latest bigint;
+BEGIN
+  IF current_setting('multimaster.proxy', true) = 'on' THEN
+    BEGIN
+      latest := currval(relation);
+    EXCEPTION WHEN object_not_in_prerequisite_state THEN latest := NULL;
+    END;
+  END IF;
+  PERFORM setval_here(relation, value, is_called);
+  IF latest IS NULL THEN RETURN value; END IF;
+  -- Only setval() can restore currval(). It writes to a new file of the sequence, which the rollback discards.
+  BEGIN
+    PERFORM multimaster.execute_quietly(format('ALTER SEQUENCE %s AS bigint MINVALUE %s MAXVALUE %s RESTART',
+      relation, least(s.seqmin, latest), greatest(s.seqmax, latest)))
+    FROM pg_sequence s WHERE s.seqrelid = relation;
+    PERFORM setval_here(relation, latest);
+    RAISE SQLSTATE 'MM000';
+  EXCEPTION WHEN SQLSTATE 'MM000' THEN
+    RETURN value;
+  END;
+END
+$function$;
+
+-- @uninstall
+
+{{restore_built_in(setval, (regclass, bigint))}}
+
+{{restore_built_in(setval, (regclass, bigint, boolean))}}
+
+-- @define has_set_sequences
+-- True if the transaction has called setval().
+pg_catalog.current_setting('multimaster.set_sequences', true) OPERATOR(pg_catalog.<>) ''
+
+-- @define was_set(sequence)
+-- True if the transaction has called setval() for the sequence.
+pg_catalog.strpos(coalesce(pg_catalog.current_setting('multimaster.set_sequences', true), ''), {{setval_entry({{sequence}})}}) OPERATOR(pg_catalog.>) 0
+
+-- @define setval_entry(sequence)
+pg_catalog.concat(' ', {{sequence}}::pg_catalog.oid, ' ')
+
+-- @define wrap_setval(parameters, values)
+{{rename_built_in(setval, {{parameters}})}}
+
+CREATE OR REPLACE FUNCTION pg_catalog.setval{{parameters}} RETURNS bigint
+LANGUAGE plpgsql STRICT AS $function$
+BEGIN
+  IF NOT {{was_set($1)}} THEN
+    PERFORM pg_catalog.set_config('multimaster.set_sequences', pg_catalog.concat(pg_catalog.current_setting('multimaster.set_sequences', true), {{setval_entry($1)}}), true);
+  END IF;
+  RETURN pg_catalog.setval_here{{values}};
+END
+$function$;

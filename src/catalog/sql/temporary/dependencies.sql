@@ -1,0 +1,57 @@
+-- Schema statements travel as text, and the other nodes lack the session's temporary objects. So a permanent object
+-- must not depend on one, and a statement that only reads one is described, or sent with the names that were temporary.
+
+-- @install
+
+-- Functions that depend on a temporary table stay on this node instead; see passing_functions().
+CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_use() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  use record;
+BEGIN
+  SELECT pg_describe_object(d.classid, d.objid, d.objsubid) AS object,
+    pg_describe_object(d.refclassid, d.refobjid, 0) AS used INTO use
+  FROM pg_depend s, LATERAL (
+    SELECT s.classid, s.objid
+    UNION ALL SELECT 'pg_type'::regclass, unnest(ARRAY[t.oid, t.typarray]) FROM pg_class c
+      JOIN pg_type t ON t.oid = c.reltype
+    WHERE s.classid = 'pg_class'::regclass AND c.oid = s.objid
+  ) o (catalog, object), LATERAL (
+    SELECT x.* FROM pg_depend x
+    WHERE x.refclassid = o.catalog AND x.refobjid = o.object AND x.deptype = 'n' AND {{is_own_row(x)}}
+      AND x.classid = ANY (
+        '{pg_class,pg_type,pg_attrdef,pg_constraint,pg_policy,pg_rewrite,pg_trigger}'::regclass[]::oid[])
+    OFFSET 0
+  ) d
+  WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
+    AND NOT multimaster.is_temporary(d.classid, d.objid, (pg_identify_object(d.classid, d.objid, 0)).schema);
+  IF FOUND THEN
+    RAISE feature_not_supported USING
+      MESSAGE = 'a permanent object cannot depend on a temporary one in a coordinated database',
+      DETAIL = format('%s would depend on %s, which the other nodes do not have.', use.object, use.used),
+      HINT = 'Create both as permanent objects, or both as temporary ones.';
+  END IF;
+END
+$function$;
+
+-- The names of the session's temporary relations that occur in a text; null if there are none.
+CREATE OR REPLACE FUNCTION multimaster.temporary_names(source text) RETURNS name[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT array_agg(c.relname) FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+  WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = pg_my_temp_schema()
+    AND d.classid = 'pg_class'::regclass
+    AND strpos(lower(source), lower(replace(c.relname, '"', '""'))) > 0
+$function$;
+
+-- Whether a text has LIKE with the name of a temporary table.
+CREATE OR REPLACE FUNCTION multimaster.copies_temporary(source text) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (
+    SELECT FROM unnest(multimaster.temporary_names(source)) t (name),
+      regexp_matches(source, '[(,]\s*like\s+(?:pg_temp\w*\.)?({{name_pattern}})(?=[\s,)])', 'gi') m
+    WHERE lower(m[1]) = t.name OR m[1] = '"' || replace(t.name, '"', '""') || '"')
+$function$;
+
+-- @define name_pattern
+-- A name in a statement, as a regular expression.
+(?:"(?:[^"]|"")*"|[^\s."(),;]+)

@@ -1,0 +1,330 @@
+-- Temporary tables, and the views and sequences beside them. PostgreSQL prepares no transaction that has touched one of
+-- its own, as they are kept in the backend's memory. An unlogged table in the session's temporary schema is found by
+-- the same names, is the session's alone, goes with it, and can be a part of a prepared transaction; neither its rows
+-- nor, since nobody announces it, itself reach any other node.
+--
+-- PostgreSQL tells temporary schemas by their names, and makes nothing else there. So the schema has another name while
+-- the table is made: nobody else sees that, as it has its own again when the transaction ends. A backend whose client
+-- is gone waits until the transaction that it has prepared is decided, and then removes what is in its schema; after a
+-- crash the next one that gets the schema does.
+
+-- @install
+
+-- To be called in a transaction of its own: one in which the schema comes about can't be prepared.
+CREATE OR REPLACE FUNCTION multimaster.open_temporary_schema() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET session_replication_role = replica SET multimaster.quiet = on AS $function$
+BEGIN
+  IF pg_my_temp_schema() <> 0 THEN RETURN; END IF;
+  -- It is gone after a crash in any case.
+  PERFORM set_config('synchronous_commit', 'off', true);
+  CREATE TYPE pg_temp.multimaster;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.enter_temporary_schema() RETURNS name
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  entered name;
+BEGIN
+  UPDATE pg_namespace SET nspname = 'pgmm_' || nspname WHERE oid = pg_my_temp_schema() RETURNING nspname INTO entered;
+  PERFORM multimaster.explain_locks('{pg_namespace}');
+  IF entered IS NULL THEN
+    RAISE EXCEPTION 'cannot create temporary tables in this transaction' USING ERRCODE = 'feature_not_supported',
+      HINT = 'Retry the transaction: the temporary schema now exists.';
+  END IF;
+  PERFORM set_config('multimaster.has_temporary', 'on', false);
+  -- Triggers stay on: whoever may call this may not switch them off.
+  PERFORM set_config('multimaster.quiet', 'on', true);
+  RETURN entered;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.leave_temporary_schema() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF multimaster.view_workshop() IS NOT NULL THEN
+    RAISE insufficient_privilege USING MESSAGE = 'cannot leave the temporary schema while a temporary view is being created';
+  END IF;
+  UPDATE pg_namespace SET nspname = substr(nspname, 6) WHERE oid = pg_my_temp_schema() AND nspname LIKE 'pgmm\_%';
+  PERFORM multimaster.explain_locks('{pg_namespace}'), set_config('multimaster.quiet', '', true);
+END
+$function$;
+
+-- PostgreSQL keeps permanent tables apart from its own kind of temporary ones. Here a permanent one would go with the session, on this node only, or show its rows to all.
+CREATE OR REPLACE FUNCTION multimaster.refuse_mixed(relation oid) RETURNS void
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF EXISTS (
+    SELECT FROM (
+      SELECT i.inhparent FROM pg_inherits i WHERE i.inhrelid = relation
+      UNION ALL SELECT i.inhrelid FROM pg_inherits i WHERE i.inhparent = relation
+      UNION ALL SELECT k.confrelid FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'f'
+    ) o (oid) JOIN pg_class c ON c.oid = o.oid
+    WHERE c.relnamespace <> pg_my_temp_schema() AND (SELECT r.relpersistence = 'u' FROM pg_class r WHERE r.oid = relation)
+  ) THEN
+    RAISE EXCEPTION 'temporary tables cannot inherit from permanent ones, hold them as partitions or refer to them in a coordinated database'
+      USING ERRCODE = 'feature_not_supported', HINT = 'Use LIKE for the columns.';
+  END IF;
+END
+$function$;
+
+-- Whether one of the tables is permanent, or of PostgreSQL's own temporary kind.
+CREATE OR REPLACE FUNCTION multimaster.has_other_kind(tables regclass[]) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (
+    SELECT FROM pg_class c WHERE c.oid = ANY (tables::oid[]) AND (c.relnamespace <> pg_my_temp_schema() OR c.relpersistence = 't'))
+$function$;
+
+-- The other nodes would find no parent of that name, or another one.
+CREATE OR REPLACE FUNCTION multimaster.refuse_temporary_parent(relation oid) RETURNS void
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  parent name;
+BEGIN
+  SELECT p.relname INTO parent FROM pg_inherits i JOIN pg_class p ON p.oid = i.inhparent
+  WHERE i.inhrelid = relation AND p.relnamespace = pg_my_temp_schema();
+  IF FOUND THEN RAISE EXCEPTION 'cannot inherit from temporary relation "%"', parent USING ERRCODE = 'wrong_object_type'; END IF;
+END
+$function$;
+
+-- A view of temporary tables is temporary, whatever it was made as.
+CREATE OR REPLACE FUNCTION multimaster.place_view(made oid) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  found_view pg_class;
+  place name;
+BEGIN
+  SELECT * INTO found_view FROM pg_class WHERE oid = made;
+  IF found_view.relnamespace IN (pg_my_temp_schema(), multimaster.view_workshop()) OR NOT EXISTS (
+    SELECT FROM pg_rewrite r JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid
+      JOIN pg_class c ON d.refclassid = 'pg_class'::regclass AND c.oid = d.refobjid
+    WHERE r.ev_class = made AND c.relnamespace = pg_my_temp_schema()
+  ) THEN RETURN; END IF;
+  IF found_view.relkind = 'm' THEN
+    RAISE EXCEPTION 'materialized views must not use temporary tables or views' USING ERRCODE = 'feature_not_supported';
+  ELSIF NOT (SELECT {{is_own_row(t)}} FROM pg_type t WHERE t.oid = found_view.reltype) THEN
+    RAISE EXCEPTION 'permanent view "%" cannot be replaced by one of temporary tables in a coordinated database', found_view.relname
+      USING ERRCODE = 'feature_not_supported', HINT = 'Use CREATE TEMPORARY VIEW.';
+  END IF;
+  RAISE NOTICE 'view "%" will be a temporary view', found_view.relname;
+  IF parse_ident((regexp_match(current_query(), '^\s*create\s+(?:or\s+replace\s+)?(?:recursive\s+)?view\s+{{name_pattern}}\s*\.\s*({{name_pattern}})', 'i'))[1]) = ARRAY[found_view.relname::text] THEN
+    RAISE EXCEPTION 'cannot create temporary relation in non-temporary schema' USING ERRCODE = 'invalid_table_definition';
+  END IF;
+  place := multimaster.enter_temporary_schema();
+  IF current_query() ~* '\mor\s+replace\M' THEN
+    PERFORM multimaster.execute_quietly(format('DROP VIEW IF EXISTS %I.%I', place, found_view.relname));
+  END IF;
+  PERFORM multimaster.execute_quietly(format('ALTER VIEW %s SET SCHEMA %I', made::regclass, place));
+  PERFORM multimaster.leave_temporary_schema();
+END
+$function$;
+
+-- The tag with which PostgreSQL answers CREATE TABLE AS, for sql/temporary-tables.ts.
+CREATE OR REPLACE FUNCTION multimaster.note_filled(is_new boolean, filled bigint) RETURNS text
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT set_config('multimaster.tag_of_filled', CASE WHEN is_new THEN 'SELECT ' || filled ELSE 'CREATE TABLE AS' END, true)
+$function$;
+
+-- As the client, whose names and rights the text is read with. "definition" is "as_written" without ON COMMIT.
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_table(name text, if_not_exists text, at_commit text,
+  before text,
+  as_written text, definition text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  is_own_kind boolean;
+  own text;
+  is_new boolean := pg_catalog.to_regclass(pg_catalog.concat('pg_temp.', pg_catalog.quote_ident(name))) IS NULL;
+  filled bigint;
+BEGIN
+  is_own_kind := NOT {{has_temporary_schema}};
+  -- It may be meant as a partition, which has to be of its parent's kind.
+  IF NOT is_own_kind AND at_commit OPERATOR(pg_catalog.=) '' AND {{has_had_own_kind}} THEN
+    is_own_kind := multimaster.has_temporary_parent();
+  END IF;
+  IF is_own_kind THEN
+    EXECUTE pg_catalog.concat('CREATE TEMPORARY TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ', before,
+      as_written);
+    GET DIAGNOSTICS filled = ROW_COUNT;
+    PERFORM multimaster.note_filled(is_new, filled);
+    RETURN;
+  END IF;
+  own := pg_catalog.concat(multimaster.enter_temporary_schema(), '.', pg_catalog.quote_ident(name));
+  EXECUTE pg_catalog.concat('CREATE UNLOGGED TABLE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, own, ' ', before, definition);
+  GET DIAGNOSTICS filled = ROW_COUNT;
+  PERFORM multimaster.note_filled(is_new, filled);
+  PERFORM multimaster.refuse_mixed(own::pg_catalog.regclass);
+  IF is_new AND at_commit OPERATOR(pg_catalog.<>) '' THEN
+    PERFORM multimaster.set_on_commit(own::pg_catalog.regclass, at_commit);
+  END IF;
+  PERFORM multimaster.leave_temporary_schema();
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_sequence(name text, if_not_exists text, definition text) RETURNS void
+LANGUAGE plpgsql AS $function$
+BEGIN
+  IF NOT {{has_temporary_schema}} THEN
+    EXECUTE pg_catalog.concat('CREATE TEMPORARY SEQUENCE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END, pg_catalog.quote_ident(name), ' ',
+      definition);
+    RETURN;
+  END IF;
+  EXECUTE pg_catalog.concat('CREATE UNLOGGED SEQUENCE ', CASE if_not_exists WHEN 'true' THEN 'IF NOT EXISTS ' END,
+    multimaster.enter_temporary_schema(), '.', pg_catalog.quote_ident(name), ' ', definition);
+  PERFORM multimaster.leave_temporary_schema();
+END
+$function$;
+
+-- Views can't be unlogged, and every other one that is made in a temporary schema is of PostgreSQL's own kind: so it is made elsewhere, and moved. One of tables that are of that kind
+-- can't be of another, and only a query could tell which tables it is of.
+CREATE OR REPLACE FUNCTION multimaster.create_temporary_view(name text, or_replace text, kind text, definition text) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  command text := CASE or_replace WHEN 'true' THEN 'CREATE OR REPLACE ' ELSE 'CREATE ' END;
+  workshop text;
+BEGIN
+  IF multimaster.has_own_temporary() OR NOT {{has_temporary_schema}} THEN
+    EXECUTE pg_catalog.concat(command, 'TEMPORARY ', kind, ' ', pg_catalog.quote_ident(name), ' ', definition);
+    RETURN;
+  END IF;
+  workshop := multimaster.open_view_workshop(name, or_replace OPERATOR(pg_catalog.=) 'true');
+  EXECUTE pg_catalog.concat(command, kind, ' ', workshop, '.', pg_catalog.quote_ident(name), ' ', definition);
+  PERFORM multimaster.close_view_workshop(name);
+END
+$function$;
+
+-- A schema that nobody else ever sees. A view that is to be replaced is taken there.
+CREATE OR REPLACE FUNCTION multimaster.open_view_workshop(name text, replaces boolean) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  place text := multimaster.enter_temporary_schema();
+  workshop text := 'pgmm_views_' || pg_backend_pid();
+  kind "char" := (SELECT c.relkind FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relname = name);
+  caller name := CASE current_setting('role') WHEN 'none' THEN session_user ELSE current_setting('role') END;
+BEGIN
+  IF NOT has_database_privilege(caller, current_database(), 'TEMPORARY') THEN
+    RAISE insufficient_privilege USING MESSAGE = format('permission denied to create temporary tables in database "%s"', current_database());
+  ELSIF kind IS NOT NULL AND NOT replaces THEN
+    RAISE EXCEPTION 'relation "%" already exists', name USING ERRCODE = 'duplicate_table';
+  ELSIF kind <> 'v' THEN
+    RAISE EXCEPTION '"%" is not a view', name USING ERRCODE = 'wrong_object_type';
+  END IF;
+  PERFORM multimaster.execute_quietly(format('CREATE SCHEMA %I; GRANT USAGE ON SCHEMA %1$I TO PUBLIC', workshop));
+  -- No event trigger would do it.
+  IF NOT multimaster.is_origin() THEN PERFORM multimaster.allow_in_view_workshop(true); END IF;
+  IF kind = 'v' THEN PERFORM multimaster.execute_quietly(format('ALTER VIEW %I.%I SET SCHEMA %I', place, name, workshop)); END IF;
+  RETURN workshop;
+END
+$function$;
+
+-- The event triggers allow CREATE in that schema for the duration of CREATE VIEW.
+CREATE OR REPLACE FUNCTION multimaster.allow_in_view_workshop(is_allowed boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  workshop regnamespace := multimaster.view_workshop();
+BEGIN
+  IF workshop IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.execute_quietly(format(
+    CASE WHEN is_allowed THEN 'GRANT CREATE ON SCHEMA %s TO PUBLIC' ELSE 'REVOKE CREATE ON SCHEMA %s FROM PUBLIC' END, workshop));
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.close_view_workshop(name text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  workshop text := 'pgmm_views_' || pg_backend_pid();
+  place name := (SELECT n.nspname FROM pg_namespace n WHERE n.oid = pg_my_temp_schema());
+BEGIN
+  PERFORM multimaster.execute_quietly(format('ALTER VIEW %I.%I SET SCHEMA %I; DROP SCHEMA %1$I', workshop, name, place));
+  PERFORM multimaster.leave_temporary_schema();
+END
+$function$;
+
+-- Tables and views of PostgreSQL's own kind.
+CREATE OR REPLACE FUNCTION multimaster.has_own_temporary() RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (SELECT FROM pg_class c WHERE c.relnamespace = pg_my_temp_schema() AND c.relpersistence = 't' AND c.relkind IN ('r', 'p', 'v'))
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.has_temporary_parent() RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT EXISTS (SELECT FROM pg_partitioned_table p JOIN pg_class c ON c.oid = p.partrelid WHERE c.relnamespace = pg_my_temp_schema())
+$function$;
+
+-- Whether triggers may run at COMMIT: those of users, and those of the keys of temporary tables.
+CREATE OR REPLACE FUNCTION multimaster.has_pending_triggers() RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN EXISTS (
+    SELECT FROM pg_trigger t
+    WHERE t.tgrelid = ANY (ARRAY(SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid()
+      AND l.mode = 'RowExclusiveLock'))
+      AND t.tgdeferrable AND NOT {{is_final_check}}
+      AND (NOT t.tgisinternal OR (SELECT c.relnamespace FROM pg_class c
+        WHERE c.oid = t.tgrelid) = pg_my_temp_schema()));
+END
+$function$;
+
+-- Whether the transaction concerns nobody but its session, by the locks that it has kept. PostgreSQL's own temporary
+-- tables, which functions make, count as well. What was dropped was temporary if nobody was told of it, and telling
+-- takes a lock on a table too. The catalog may be seen as it was before: only what the backend itself finds gone is
+-- gone.
+CREATE OR REPLACE FUNCTION multimaster.changes_only_temporary() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT {{has_had_temporary}} AND {{LARGE_OBJECT_ROWS}} = 0 AND NOT EXISTS (
+    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation LEFT JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (l.relation = '{{message_mark}}'::regclass
+      OR l.mode NOT IN ('AccessShareLock', 'SIReadLock') AND l.relation >= 16384
+        AND l.relation <> 'multimaster.sequence_move'::regclass
+        AND pg_table_is_visible(l.relation) IS NOT NULL
+        AND (n.oid IS NULL OR n.oid <> pg_my_temp_schema() AND n.nspname NOT LIKE 'pg\_toast\_temp\_%'))
+  ) AND NOT multimaster.has_pending_triggers()
+$function$;
+
+-- For session/features/parallel-vacuum.ts. Workers are of use from the second index on.
+CREATE OR REPLACE FUNCTION multimaster.vacuums_without_workers(relation regclass) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  found_name name := (SELECT c.relname FROM pg_class c
+    WHERE c.oid = relation AND c.relnamespace = pg_my_temp_schema() AND c.relpersistence = 'u'
+      AND (SELECT count(*) FROM pg_index i WHERE i.indrelid = c.oid) > 1);
+BEGIN
+  IF found_name IS NULL THEN RETURN false; END IF;
+  RAISE WARNING 'disabling parallel option of vacuum on "%" --- cannot vacuum temporary tables in parallel', found_name;
+  RETURN true;
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.open_temporary_schema() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.enter_temporary_schema() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.leave_temporary_schema() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_other_kind(regclass[]) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.note_filled(boolean, bigint) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.vacuums_without_workers(regclass) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_table(text, text, text, text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_sequence(text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.create_temporary_view(text, text, text, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_own_temporary() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_temporary_parent() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.open_view_workshop(text, boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.close_view_workshop(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_mixed(oid) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.has_pending_triggers() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.changes_only_temporary() TO PUBLIC;
+
+-- @define refuse_entered_schema
+-- A statement for the probe at COMMIT, under any search_path. Under another name, the temporary schema would outlive
+-- its session, on this node only.
+IF EXISTS (
+    SELECT FROM pg_catalog.pg_namespace n
+    WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema() AND NOT pg_catalog.starts_with(n.nspname::pg_catalog.text, 'pg_temp_')
+  ) THEN
+    RAISE insufficient_privilege USING MESSAGE = 'cannot commit while the temporary schema is renamed';
+  END IF;
+
+-- @define has_temporary_schema
+-- The schema is there for the transaction's snapshot. Without it an object is made of PostgreSQL's own kind.
+EXISTS (
+    SELECT FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())

@@ -1,0 +1,124 @@
+-- A client's own two-phase commit (docs/reference/two-phase.md). Past the proxy, pg_prepared_xacts shows what it always
+-- does.
+
+-- @install
+
+-- Only once: a prepared transaction that has read the view keeps a lock on it.
+DO $do$
+BEGIN
+  IF strpos(pg_get_viewdef('pg_catalog.pg_prepared_xacts'::regclass), '{{PREPARED_SETTING}}') > 0 THEN RETURN; END IF;
+  CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS 
+  {{server_prepared_xacts}} WHERE NOT {{has_client_prepared_json}}
+  UNION ALL
+  SELECT (SELECT p.transaction FROM pg_prepared_xact() p WHERE p.gid = a.gid), a.name, to_timestamp(a.time / 1000),
+    a.owner, a.database
+  FROM jsonb_to_recordset({{client_prepared_json}}::jsonb) a (gid text, name text, time float8, owner name, database name)
+  WHERE {{has_client_prepared_json}};
+END
+$do$;
+
+-- Why PostgreSQL would refuse to prepare the transaction, had it seen its notifications and temporary tables; or null.
+CREATE OR REPLACE FUNCTION multimaster.parking_obstacle(listens boolean) RETURNS text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT CASE WHEN current_setting('multimaster.temporary_function', true) = 'on' OR pg_my_temp_schema() <> 0
+    AND EXISTS (
+    SELECT FROM pg_locks l LEFT JOIN pg_class c ON c.oid = l.relation
+    WHERE l.pid = pg_backend_pid() AND (
+      c.relnamespace = pg_my_temp_schema()
+      -- CREATE and DROP leave this lock. DISCARD TEMP takes a stronger one, even if it drops nothing.
+      OR l.classid = 'pg_namespace'::regclass AND l.objid = pg_my_temp_schema() AND (l.mode = 'AccessShareLock'
+        OR EXISTS (SELECT FROM pg_locks d WHERE d.pid = l.pid AND d.locktype = 'relation'
+          AND pg_table_is_visible(d.relation) IS NULL)))
+  ) THEN 'cannot PREPARE a transaction that has operated on temporary objects'
+  WHEN listens OR EXISTS (
+    SELECT FROM pg_locks l
+    WHERE l.pid = pg_backend_pid() AND l.relation = '{{message_mark}}'::regclass AND l.mode = '{{notification_mode}}'
+  ) THEN 'cannot PREPARE a transaction that has executed LISTEN, UNLISTEN, or NOTIFY' END
+$function$;
+
+-- As the client: PostgreSQL runs the deferred triggers first, whose error is then the answer.
+CREATE OR REPLACE FUNCTION multimaster.refuse_parking(listens boolean) RETURNS void
+LANGUAGE plpgsql AS $function$
+DECLARE
+  obstacle pg_catalog.text := multimaster.parking_obstacle(listens);
+BEGIN
+  IF obstacle IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.fire_deferred();
+  RAISE feature_not_supported USING MESSAGE = obstacle;
+END
+$function$;
+
+-- Refuses what PostgreSQL would, had it seen the client's name, and gives the transaction an id, so that it is
+-- coordinated. Answers whether it had one. "parked": how many there are.
+CREATE OR REPLACE FUNCTION multimaster.ready_to_park(name text, parked integer) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  wrote boolean := pg_current_xact_id_if_assigned() IS NOT NULL;
+  most integer := current_setting('max_prepared_transactions');
+BEGIN
+  IF octet_length(name) >= 200 THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('transaction identifier "%s" is too long', name);
+  ELSIF parked >= most / 2 THEN
+    RAISE out_of_memory USING MESSAGE = 'maximum number of prepared transactions reached',
+      DETAIL = 'Clients may use half of max_prepared_transactions: every COMMIT needs one of the others.',
+      HINT = format('Increase max_prepared_transactions (currently %s).', most);
+  END IF;
+  -- For the probe behind the deferred triggers.
+  PERFORM set_config('multimaster.parks', 'on', true);
+  -- A mark that shows in a copy of this server, where no log is at hand.
+  LOCK TABLE multimaster.held IN ROW SHARE MODE;
+  PERFORM pg_current_xact_id();
+  RETURN wrote;
+END
+$function$;
+
+-- Object ids of the sequences that the transaction has only taken values of, and that claim_values() would write about.
+CREATE OR REPLACE FUNCTION multimaster.unclaimed_sequences() RETURNS text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT string_agg(l.relation::text, ',')
+  FROM (
+    SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode <> 'AccessShareLock'
+    GROUP BY relation HAVING bool_and(mode = 'RowExclusiveLock')
+  ) l
+  JOIN multimaster.sequence_run k ON k.sequence = l.relation
+  WHERE CASE WHEN NOT {{was_set(l.relation)}} THEN k.filenode <> pg_relation_filenode(l.relation)
+    OR (pg_sequence_last_value(l.relation) BETWEEN k.quiet_low AND k.quiet_high) IS NOT TRUE END
+$function$;
+
+-- claim() in a transaction of the proxy's own. Returns an array like that of claim_values().
+DROP FUNCTION IF EXISTS multimaster.claim_apart(regclass, integer[]);
+CREATE OR REPLACE FUNCTION multimaster.claim_apart(relation regclass, was_set boolean, nodes integer[]) RETURNS text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $function$
+  SELECT jsonb_build_array(c)::text FROM multimaster.claim(relation, was_set, nodes) c WHERE c IS NOT NULL
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.parking_obstacle(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.refuse_parking(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.ready_to_park(text, integer) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.unclaimed_sequences() TO PUBLIC;
+
+-- @uninstall
+
+CREATE OR REPLACE VIEW pg_catalog.pg_prepared_xacts AS 
+  {{server_prepared_xacts}}
+
+-- @export client_prepared_gids
+-- The gids of the transactions that this server's clients have prepared, by the mark of ready_to_park().
+SELECT p.gid FROM pg_catalog.pg_prepared_xacts p
+  JOIN pg_catalog.pg_locks x ON x.transactionid = p.transaction AND x.granted
+  JOIN pg_catalog.pg_locks m ON m.virtualtransaction = x.virtualtransaction
+  WHERE m.relation = pg_catalog.to_regclass('multimaster.held') AND m.mode = 'RowShareLock'
+
+-- @define server_prepared_xacts
+-- As PostgreSQL defines the view.
+SELECT p.transaction, p.gid, p.prepared, u.rolname AS owner, d.datname AS database
+  FROM pg_prepared_xact() p LEFT JOIN pg_authid u ON p.ownerid = u.oid LEFT JOIN pg_database d ON p.dbid = d.oid
+
+-- @define client_prepared_json
+nullif(current_setting('{{PREPARED_SETTING}}', true), '')
+
+-- @define has_client_prepared_json
+-- Any other statement would find the answer to an earlier one.
+(SELECT {{client_prepared_json}} IS NOT NULL AND current_query() ~* 'pg_prepared_xacts')

@@ -1,0 +1,166 @@
+-- Transactions that PostgreSQL does not prepare: their sessions hold them open until the outcome is known, and commit
+-- them then (docs/internals/unprepared.md).
+
+-- @install
+
+CREATE TABLE IF NOT EXISTS multimaster.held (xid xid8 PRIMARY KEY);
+COMMENT ON TABLE multimaster.held IS 'Has a row for a moment when a transaction is held until its outcome is known.';
+CREATE TABLE IF NOT EXISTS multimaster.lent_origin (origin text PRIMARY KEY, xid xid8 NOT NULL, before pg_lsn NOT NULL, place pg_lsn NOT NULL);
+COMMENT ON TABLE multimaster.lent_origin IS 'Replication origins with which a held transaction is being committed.';
+
+CREATE TABLE IF NOT EXISTS multimaster.own_kind ();
+COMMENT ON TABLE multimaster.own_kind IS
+  'Always empty. It is read when a function begins to create something temporary, which PostgreSQL counts.';
+
+-- PostgreSQL refuses to prepare the transaction even if the statement then fails, or finds the object there.
+CREATE OR REPLACE FUNCTION multimaster.mark_own_kind() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM set_config('multimaster.has_temporary', 'on', false), set_config('multimaster.own_temporary', 'on', false);
+  PERFORM FROM multimaster.own_kind;
+END
+$function$;
+
+-- COMMIT must not fail once the cluster has decided. What PostgreSQL judges only then, if the transaction has done any of it.
+CREATE OR REPLACE FUNCTION multimaster.judged_at_commit() RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  RETURN CASE
+    WHEN current_setting('transaction_isolation') = 'serializable' THEN 'is SERIALIZABLE'
+    WHEN EXISTS (
+      SELECT FROM pg_cursors
+      WHERE is_holdable AND name <> 'multimaster gate' AND creation_time >= least(transaction_timestamp(), statement_timestamp())
+    ) THEN 'has a cursor WITH HOLD'
+    WHEN EXISTS (SELECT FROM pg_foreign_table) AND EXISTS (
+      SELECT FROM pg_locks l JOIN pg_foreign_table f ON f.ftrelid = l.relation
+      WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'
+    ) THEN 'has changed a foreign table'
+    -- ON COMMIT DELETE ROWS may be refused to their tables, and no catalog says which tables have that clause.
+    WHEN current_setting('multimaster.touches_own', true) = 'on' AND EXISTS (
+      SELECT FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid
+      WHERE k.contype = 'f' AND k.connamespace = pg_my_temp_schema() AND c.relpersistence = 't'
+    ) THEN 'has made temporary tables with foreign keys'
+  END;
+END
+$function$;
+
+-- Whether the transaction may have used temporary objects of PostgreSQL's own kind. A subtransaction that was rolled
+-- back leaves no lock, but its counts remain.
+CREATE OR REPLACE FUNCTION multimaster.may_use_own_kind(savepoints boolean) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  -- Every object that is made or dropped has rows in pg_depend.
+  RETURN {{changedRows('pg_depend'::regclass)}} > 0 OR current_setting('track_counts') <> 'on'
+    OR pg_stat_get_xact_numscans('multimaster.own_kind'::regclass) > 0 OR EXISTS (
+    SELECT FROM pg_depend d JOIN pg_class c ON c.oid = d.objid
+    WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = pg_my_temp_schema()
+      AND d.classid = 'pg_class'::regclass
+      AND c.relpersistence = 't' AND (savepoints
+        OR pg_stat_get_xact_numscans(c.oid) + pg_stat_get_xact_blocks_fetched(c.oid)
+        + pg_stat_get_xact_tuples_inserted(c.oid) > 0 OR multimaster.has_pending_triggers()));
+END
+$function$;
+
+-- The prefix of the commit level of a transaction that may have used such objects, or tables of postgres_fdw; '' for
+-- any other.
+CREATE OR REPLACE FUNCTION multimaster.held_mark(savepoints boolean) RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF NOT {{has_had_own_kind}} AND NOT {{uses_postgres_fdw}} THEN RETURN ''; END IF;
+  IF current_setting('multimaster.touches_own', true) IS DISTINCT FROM 'on' THEN
+    IF NOT ({{has_had_own_kind}} AND multimaster.may_use_own_kind(savepoints)) AND NOT EXISTS (
+      SELECT FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
+      WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND (c.relpersistence = 't' OR c.relkind = 'f')
+    ) THEN RETURN ''; END IF;
+  END IF;
+  -- PREPARE TRANSACTION knows for certain, and refuses what it must.
+  RETURN CASE WHEN multimaster.judged_at_commit() IS NULL THEN 'held ' ELSE '' END;
+END
+$function$;
+
+-- Marks the transaction if one of its deferred triggers may create a temporary table. Its value is null.
+CREATE OR REPLACE FUNCTION multimaster.expect_own_kind() RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.mark_own_kind() WHERE EXISTS ({{deferred_temporary_triggers}} AND t.tgrelid = ANY (ARRAY(
+    SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock')));
+  RETURN NULL;
+END
+$function$;
+
+-- Answers the transaction's id. From here on only the cluster ends it.
+CREATE OR REPLACE FUNCTION multimaster.ready_to_hold() RETURNS xid8
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  obstacle text := multimaster.judged_at_commit();
+BEGIN
+  IF obstacle IS NOT NULL THEN
+    RAISE EXCEPTION 'a transaction that % cannot be committed on all nodes from here', obstacle USING ERRCODE = 'feature_not_supported',
+      DETAIL = 'PostgreSQL does not prepare it, and could refuse its COMMIT after the other nodes have committed it.',
+      HINT = 'Let the client create its temporary tables and end the transaction.';
+  END IF;
+  PERFORM set_config('statement_timeout', '0', true), set_config('lock_timeout', '0', true), set_config('idle_in_transaction_session_timeout', '0', true);
+  IF current_setting('transaction_timeout', true) IS NOT NULL THEN PERFORM set_config('transaction_timeout', '0', true); END IF;
+  IF current_setting('synchronous_commit') = 'off' THEN PERFORM set_config('synchronous_commit', 'local', true); END IF;
+  -- PostgreSQL sends nothing of a running transaction whose last change is part of a row, as a failed INSERT leaves one in a TOAST table.
+  IF current_setting('transaction_read_only') = 'off' THEN
+    INSERT INTO multimaster.held VALUES (pg_current_xact_id());
+    DELETE FROM multimaster.held WHERE xid = pg_current_xact_id();
+  END IF;
+  RETURN pg_current_xact_id();
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.hold(message text) RETURNS pg_lsn
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+  SELECT pg_logical_emit_message(true, '{{HELD_PREFIX}}', message || repeat(repeat(' ', 1024), {{STREAM_FROM_KB}}))
+$function$;
+
+-- By the committer: PostgreSQL lets one session at a time have an origin. Answers the seal for take_origin().
+CREATE OR REPLACE FUNCTION multimaster.lend_origin(origin text, xid xid8, place pg_lsn) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM pg_replication_origin_session_reset(), set_config('synchronous_commit', 'off', true);
+  INSERT INTO multimaster.lent_origin VALUES (origin, xid, coalesce(pg_replication_origin_progress(origin, false), '0/0'), place);
+  RETURN multimaster.seal_of(concat_ws(' ', 'origin for', xid, origin, place));
+END
+$function$;
+
+-- What the session commits next has this position of the committer's origin, by which PostgreSQL knows after a crash what is committed.
+CREATE OR REPLACE FUNCTION multimaster.take_origin(origin text, place pg_lsn, at float8, seal text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF seal IS DISTINCT FROM multimaster.seal_of(concat_ws(' ', 'origin for', pg_current_xact_id_if_assigned(), origin, place)) THEN
+    RAISE EXCEPTION 'permission denied for replication origin "%"', origin USING ERRCODE = 'insufficient_privilege';
+  END IF;
+  PERFORM pg_replication_origin_session_setup(origin);
+  PERFORM pg_replication_origin_xact_setup(place, to_timestamp(at));
+END
+$function$;
+
+-- Answers what has become of the transaction. Null restores the value that the session began with, which is "on" for
+-- clients only, whatever a user's code has set since.
+CREATE OR REPLACE FUNCTION multimaster.release_origin(xid xid8) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF set_config('multimaster.proxy', NULL, true) = 'on' AND pg_replication_origin_session_is_setup() THEN
+    PERFORM pg_replication_origin_session_reset();
+  END IF;
+  RETURN pg_xact_status(xid);
+END
+$function$;
+
+-- @grants
+
+GRANT EXECUTE ON FUNCTION multimaster.held_mark(boolean) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.expect_own_kind() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.ready_to_hold() TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.hold(text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.take_origin(text, pg_lsn, float8, text) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.release_origin(xid8) TO PUBLIC;
+
+-- @export deferred_temporary_triggers
+-- The deferrable triggers `t` whose functions mention temporary objects.
+SELECT FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc p ON p.oid = t.tgfoid
+  WHERE t.tgdeferrable AND NOT t.tgisinternal AND p.pronamespace::pg_catalog.regnamespace::pg_catalog.text <> 'multimaster'
+    AND p.prosrc ~* '[[:<:]](pg_temp|temp|temporary)[[:>:]]'

@@ -1,0 +1,161 @@
+-- A trigger that is ENABLE ALWAYS or REPLICA fires for clients as on one server, and has a condition that keeps it from
+-- firing once more on replay. Rules and the triggers of foreign keys can't have one: their ENABLE ALWAYS is kept as
+-- "here, as ever", and ENABLE REPLICA as "never here". What an extension brings about without ALTER TABLE is refused.
+
+-- @install
+
+-- The user's own, without that of the proxy. Null where there is none.
+CREATE OR REPLACE FUNCTION multimaster.trigger_condition(trigger oid, OUT own text, OUT is_kept boolean)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET quote_all_identifiers = off
+SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 1 AS $function$
+  SELECT CASE WHEN whole = ours THEN NULL WHEN is_joined THEN substr(left(whole, -1), length(ours) + 7) ELSE whole END,
+    coalesce(whole = ours OR is_joined, false)
+  FROM (SELECT substring(pg_get_triggerdef(trigger) FROM {{condition_pattern}}), {{not_replayed}}) d (whole, ours),
+    starts_with(whole, '(' || ours || ' AND ') is_joined
+$function$;
+
+-- No statement changes the condition of a partition's trigger or of a constraint trigger: it is taken from one that is made for a moment.
+CREATE OR REPLACE FUNCTION multimaster.keep_from_replay(trigger oid, wanted boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+SET standard_conforming_strings = on SET datestyle = ISO SET intervalstyle = postgres AS $function$
+DECLARE
+  found_one pg_trigger;
+  condition record;
+  model pg_trigger;
+  relation regclass;
+  owner name;
+BEGIN
+  SELECT * INTO condition FROM multimaster.trigger_condition(trigger);
+  IF condition.is_kept = wanted THEN RETURN; END IF;
+  SELECT * INTO found_one FROM pg_trigger t WHERE t.oid = trigger;
+  IF wanted OR condition.own IS NOT NULL THEN
+    relation := found_one.tgrelid;
+    EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
+    -- The constants of a condition can run the constraints of domains, and a partition key can call functions.
+    IF condition.own IS NOT NULL OR (multimaster.current_class(relation)).relkind = 'p' THEN
+      owner := multimaster.owner_of(relation);
+    END IF;
+    {{begin_rolled_back}}
+    PERFORM multimaster.execute_quietly(format('GRANT TRIGGER ON %s TO %I', t.member, owner))
+    FROM (SELECT relation UNION SELECT p.relid FROM pg_partition_tree(relation) p WHERE owner IS NOT NULL) t (member)
+    WHERE CASE WHEN NOT has_table_privilege(owner, t.member, 'TRIGGER') THEN multimaster.owner_of(t.member) = owner END;
+    PERFORM multimaster.execute_quietly_as(owner, format(
+      'CREATE TRIGGER "pgmm: model" AFTER UPDATE ON %s FOR EACH %s WHEN (%s) EXECUTE FUNCTION suppress_redundant_updates_trigger()',
+      relation, CASE found_one.tgtype & 1 WHEN 1 THEN 'ROW' ELSE 'STATEMENT' END,
+      concat_ws(' AND ', CASE WHEN wanted THEN {{not_replayed}} END, '(' || condition.own || ')')));
+    -- A whole row has no pointers into the TOAST table, whose rows are about to be rolled back.
+    model := (SELECT t FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'pgmm: model');
+    {{end_rolled_back}}
+  END IF;
+  UPDATE pg_trigger t SET tgqual = model.tgqual WHERE t.oid = trigger;
+  -- So that every session reads the table's triggers anew.
+  UPDATE pg_class c SET relhastriggers = true WHERE c.oid = found_one.tgrelid;
+  PERFORM multimaster.explain_locks('{pg_trigger, pg_class}');
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.fix_firing(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  one record;
+BEGIN
+  -- Not pg_partition_tree(), which locks what the statement has left alone.
+  PERFORM multimaster.keep_from_replay(t.oid, {{fires_as_replica}}) FROM {{users_triggers}}
+  WHERE ({{fires_as_replica}} OR {{has_condition}}) AND t.tgrelid = ANY (ARRAY(
+    WITH RECURSIVE family (member) AS (
+      SELECT relation::oid UNION SELECT i.inhrelid FROM family JOIN pg_inherits i ON i.inhparent = member)
+    SELECT member FROM family));
+  FOR one IN
+    SELECT 'TRIGGER' AS kind, t.tgname AS name, t.tgenabled AS mode FROM pg_trigger t
+    WHERE t.tgrelid = relation AND {{fires_as_replica}} AND t.tgisinternal AND NOT {{checks_key}}
+    UNION ALL
+    SELECT 'RULE', r.rulename, r.ev_enabled FROM pg_rewrite r WHERE r.ev_class = relation AND r.ev_enabled IN ('A', 'R')
+  LOOP
+    PERFORM multimaster.execute_quietly(format('ALTER TABLE %s %s %s %I', relation,
+      CASE one.mode WHEN 'A' THEN 'ENABLE' ELSE 'DISABLE' END, one.kind, one.name));
+    RAISE NOTICE '% "%" of "%" does not fire where session_replication_role is "replica"', lower(one.kind), one.name, relation
+      USING DETAIL = 'It fires on the node of the client, and its changes are replicated as rows.';
+  END LOOP;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.refuse_firing_on_replay(tag text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+DECLARE
+  found_one text;
+BEGIN
+  PERFORM multimaster.fix_all_firing();
+  SELECT f.what INTO found_one FROM (
+{{firing_on_replay}}) f LIMIT 1;
+  IF NOT FOUND THEN RETURN; END IF;
+  RAISE EXCEPTION '% is not supported: % fires on replay', tag, found_one
+    USING ERRCODE = '0A000', DETAIL = 'Its effects would be repeated on every other node.';
+END
+$function$;
+
+-- Locks only the tables that have something to be fixed: see fixExisting in install.ts.
+CREATE OR REPLACE FUNCTION multimaster.fix_all_firing() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  PERFORM multimaster.keep_from_replay(t.oid, true) FROM {{users_triggers}} WHERE {{fires_as_replica}} AND NOT {{has_condition}};
+END
+$function$;
+
+-- @uninstall
+-- Gives triggers back the conditions that their owners gave them.
+
+DO $do$
+BEGIN
+  -- An earlier version has given none.
+  IF to_regproc('multimaster.keep_from_replay') IS NULL THEN RETURN; END IF;
+  PERFORM multimaster.keep_from_replay(t.oid, false) FROM {{users_triggers}} WHERE {{has_condition}};
+END
+$do$;
+
+-- @define fires_as_replica
+-- A trigger `t` that fires under session_replication_role = replica, and is not one of the proxy's checks.
+t.tgenabled IN ('A', 'R') AND NOT {{adds_checksums}} AND NOT {{calls_own(on_own_rows)}}
+
+-- @define checks_key
+-- Such a trigger checks a deferrable key.
+EXISTS (
+  SELECT FROM pg_catalog.pg_constraint k WHERE k.oid = t.tgconstraint AND k.conrelid = t.tgrelid AND k.contype IN ('p', 'u', 'x'))
+
+-- @export firing_on_replay
+-- What fires where another node's transaction is replayed (ENABLE ALWAYS and ENABLE REPLICA), and the statement that
+-- makes it fire on the origin only. Its work is in the replayed transaction already. What must fire is left out: the
+-- checks of deferrable keys and generated columns, and the event triggers that keep identities and sequences in order.
+-- So are the triggers that users make, which get a condition.
+SELECT pg_catalog.format('trigger %I of table %s', t.tgname, c.oid::pg_catalog.regclass) AS what,
+  pg_catalog.format('ALTER TABLE %s ENABLE TRIGGER %I', c.oid::pg_catalog.regclass, t.tgname) AS cure
+FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_class c ON c.oid = t.tgrelid
+WHERE {{fires_as_replica}} AND t.tgisinternal AND c.relpersistence <> 't' AND NOT {{checks_key}}
+UNION ALL
+SELECT pg_catalog.format('rule %I of table %s', r.rulename, c.oid::pg_catalog.regclass),
+  pg_catalog.format('ALTER TABLE %s ENABLE RULE %I', c.oid::pg_catalog.regclass, r.rulename)
+FROM pg_catalog.pg_rewrite r JOIN pg_catalog.pg_class c ON c.oid = r.ev_class
+WHERE r.ev_enabled IN ('A', 'R') AND c.relpersistence <> 't'
+UNION ALL
+SELECT pg_catalog.format('event trigger %I', e.evtname), pg_catalog.format('ALTER EVENT TRIGGER %I ENABLE', e.evtname)
+FROM pg_catalog.pg_event_trigger e WHERE e.evtenabled IN ('A', 'R') AND e.evtname NOT IN ({{TRIGGER_NAMES}})
+ORDER BY 1
+
+-- @define not_replayed
+-- False for the rows that the proxy writes itself, all under session_replication_role = replica: in a session that is
+-- no client's, or quietly in one that is. True on a server that is no node, where a dump may take it. Written as
+-- PostgreSQL writes it, so that it is known again.
+'((current_setting(''session_replication_role''::text) <> ''replica''::text) OR ((current_setting(''multimaster.proxy''::text, true) = ''on''::text) AND (current_setting(''multimaster.quiet''::text, true) IS DISTINCT FROM ''on''::text)) OR (to_regnamespace(''multimaster''::text) IS NULL))'
+
+-- @define has_condition
+-- Whether trigger `t` has that condition, by the bytes of its constant 'multimaster.quiet', as the catalog lists them.
+-- pg_get_triggerdef() could tell as well, but waits for a lock on the table.
+coalesce(t.tgqual::pg_catalog.text LIKE '% 109 117 108 116 105 109 97 115 116 101 114 46 113 117 105 101 116 %', false)
+
+-- @define users_triggers
+-- Triggers `t` that can have it. Nothing is replayed into views and foreign tables.
+pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid
+  AND NOT t.tgisinternal AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't'
+
+-- @define condition_pattern
+-- In what pg_get_triggerdef() answers: the condition. Names and constants may hold any words.
+E'^(?:[^"'']|"[^"]*"|''[^'']*'')* FOR EACH (?:ROW|STATEMENT) WHEN \\(((?:[^"'']|"[^"]*"|''[^'']*'')*)\\) EXECUTE FUNCTION '

@@ -1,0 +1,65 @@
+-- The proxy's triggers on the tables of users are marked as internal, and PostgreSQL lets only a superuser say DISABLE
+-- or ENABLE TRIGGER ALL of a table that has such. So they are ordinary ones while another role's statement runs, and
+-- are switched on again behind it. An event trigger is not told the table before the statement: it reads the text.
+
+-- @install
+
+-- Finds the table as the statement will: so it is not SECURITY DEFINER, and has no search_path of its own.
+CREATE OR REPLACE FUNCTION multimaster.on_all_triggers() RETURNS event_trigger
+LANGUAGE plpgsql AS $function$
+DECLARE
+  stack pg_catalog.text;
+BEGIN
+  IF tg_tag OPERATOR(pg_catalog.<>) 'ALTER TABLE' OR pg_catalog.current_setting('multimaster.quiet', true) OPERATOR(pg_catalog.=) 'on' THEN RETURN; END IF;
+  IF tg_event OPERATOR(pg_catalog.=) 'ddl_command_end' THEN
+    IF pg_catalog.current_setting('multimaster.shown_triggers', true) OPERATOR(pg_catalog.<>) '' THEN PERFORM multimaster.hide_own_triggers(); END IF;
+    RETURN;
+  END IF;
+  GET DIAGNOSTICS stack = PG_CONTEXT;
+  PERFORM multimaster.show_own_triggers(pg_catalog.to_regclass(m[1]))
+  FROM pg_catalog.regexp_matches(pg_catalog.concat(stack, ';', pg_catalog.current_query()), $pattern${{all_triggers_pattern}}$pattern$, 'gi') m;
+END
+$function$;
+
+CREATE OR REPLACE FUNCTION multimaster.show_own_triggers(relation regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  IF {{is_superuser_session}}
+    -- Past the proxy the guard stays out of reach.
+    OR multimaster.is_origin() AND current_setting('multimaster.proxy', true) IS DISTINCT FROM 'on'
+    OR NOT EXISTS (SELECT FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid
+      WHERE c.oid = relation AND {{is_own_trigger}} AND t.tgisinternal AND pg_has_role(session_user, c.relowner, 'MEMBER'))
+  THEN RETURN; END IF;
+  -- As the statement will: nobody else changes these rows then.
+  EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation);
+  UPDATE pg_trigger t SET tgisinternal = false WHERE t.tgrelid = relation AND {{is_own_trigger}};
+  PERFORM multimaster.explain_locks('{pg_trigger}'),
+    set_config('multimaster.shown_triggers', concat_ws(',', nullif(current_setting('multimaster.shown_triggers', true), ''), relation::oid), true);
+END
+$function$;
+
+-- That of generated columns is switched on by fix_generated().
+CREATE OR REPLACE FUNCTION multimaster.hide_own_triggers() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
+BEGIN
+  UPDATE pg_trigger t SET tgisinternal = true, tgenabled = CASE WHEN {{adds_checksums}} THEN t.tgenabled ELSE 'O' END
+  WHERE t.tgrelid = ANY (string_to_array(current_setting('multimaster.shown_triggers'), ',')::oid[]) AND {{is_own_trigger}} AND NOT t.tgisinternal;
+  PERFORM multimaster.explain_locks('{pg_trigger}'), set_config('multimaster.shown_triggers', '', true);
+END
+$function$;
+
+-- @grants
+
+-- The event trigger calls these as the statement's role.
+GRANT EXECUTE ON FUNCTION multimaster.show_own_triggers(regclass) TO PUBLIC;
+GRANT EXECUTE ON FUNCTION multimaster.hide_own_triggers() TO PUBLIC;
+
+-- @define is_own_trigger
+({{adds_checksums}} OR {{checks_exactness}} OR {{is_guard}})
+
+-- @define identifier_pattern
+(?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*)
+
+-- @define all_triggers_pattern
+-- Gives the name of the table.
+\malter\s+table\s+(?:if\s+exists\s+)?(?:only\s+)?({{identifier_pattern}}(?:\s*\.\s*{{identifier_pattern}})?)[^;]*able\s+trigger\s+all\M

@@ -1,0 +1,28 @@
+-- Fragments that recognize, name and drop the proxy's triggers on the tables of users.
+
+-- @define calls_own(name)
+-- Whether trigger `t` calls this function of the proxy, which need not be installed. A name proves nothing: an
+-- owner can rename any trigger of its table, but cannot create one with such a function.
+(t.tgfoid IS NOT DISTINCT FROM pg_catalog.to_regproc('multimaster.{{name}}'))
+
+-- @define adds_checksums
+{{calls_own(on_generated)}}
+
+-- @define checks_exactness
+{{calls_own(on_inexact)}}
+
+-- @define is_guard
+{{calls_own(on_bypass)}}
+
+-- @define is_final_check
+{{calls_own(on_last_look)}}
+
+-- @define free_trigger_name(name)
+-- This name for a new trigger of `relation`, with a suffix if a trigger of the owner has it.
+concat('{{name}}', (
+      SELECT '_' || gen_random_uuid() FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = '{{name}}'))
+
+-- @define drop_triggers(condition)
+-- PL/pgSQL: drops the triggers `t` of `relation` that meet the condition.
+PERFORM multimaster.execute_quietly(format('DROP TRIGGER %I ON %s', t.tgname, relation))
+    FROM pg_trigger t WHERE t.tgrelid = relation AND {{condition}};

@@ -1,0 +1,103 @@
+import { ESCAPE_BASE } from '../../postgres/encoding/codec.ts';
+import {
+  ALL_PREFIXES,
+  CHECKED_PREFIX,
+  DDL_PREFIX,
+  DIGEST_PREFIX,
+  END_PREFIX,
+  GENERATED_PREFIX,
+  GID_PREFIX,
+  HELD_PREFIX,
+  MAY_SKIP_PREFIX,
+  NOTIFY_PREFIX,
+  RESERVED_PREFIX,
+  SEQUENCES_PREFIX,
+  SUBSCRIBED_PREFIX,
+  UNCHECKED_PREFIX,
+} from '../../postgres/message-prefixes.ts';
+import { literal } from '../../runtime/sql-text.ts';
+import { RELEASED, SESSION_LOCK, UNLOCK } from '../../sql/advisory.ts';
+import { keptAsNotice } from '../../sql/event-triggers.ts';
+import { TAG_NOTICE } from '../../sql/kinds.ts';
+import { IS_UNKNOWN_CODE } from '../compiled-functions.ts';
+import { STREAM_FROM } from '../held-message.ts';
+import type { Values } from '../module.ts';
+import { SEQUENCES, STATEMENT_SETTINGS } from '../statement-settings.ts';
+import { changedRows, LARGE_OBJECT_ROWS, PROBED_CATALOGS, SCHEMA_CATALOGS, SHARED_ROWS } from './commit/row-counts.ts';
+import {
+  COPY_BLOCKED,
+  CRON_JOBS,
+  GATE_SQLSTATE,
+  GENERATED_DIFFERS,
+  GENERATED_TRIGGER,
+  IDENTITY_VALUES,
+  INSTALLING,
+  LATE_SEQUENCES,
+  LOCKED_ROWS_CURSOR,
+  PREPARED_SETTING,
+  PROXY_MARK,
+  ROLE_CHANGED,
+  SENDER_CHANNEL,
+  SLOT,
+  WRITER_DETAIL,
+  WRITER_HINT,
+} from './constants.ts';
+import { ALIAS_CLASS, ALIAS_COLUMNS } from './locks/locked-rows.ts';
+import { TRIGGER_NAMES } from './triggers/event-triggers.ts';
+
+/** The placeholders that TypeScript defines, because it uses the same value or computes the SQL. */
+export const VALUES: Values = {
+  ALL_PREFIXES: ALL_PREFIXES.join(','),
+  CHECKED_PREFIX,
+  DDL_PREFIX,
+  DIGEST_PREFIX,
+  END_PREFIX,
+  GENERATED_PREFIX,
+  GID_PREFIX,
+  HELD_PREFIX,
+  MAY_SKIP_PREFIX,
+  NOTIFY_PREFIX,
+  RESERVED_PREFIX,
+  SEQUENCES_PREFIX,
+  SUBSCRIBED_PREFIX,
+  UNCHECKED_PREFIX,
+
+  COPY_BLOCKED,
+  CRON_JOBS,
+  GATE_SQLSTATE,
+  GENERATED_DIFFERS,
+  GENERATED_TRIGGER,
+  IDENTITY_VALUES,
+  INSTALLING,
+  LATE_SEQUENCES,
+  LOCKED_ROWS_CURSOR,
+  PREPARED_SETTING,
+  PROXY_MARK,
+  ROLE_CHANGED,
+  SENDER_CHANNEL,
+  SLOT,
+  WRITER_DETAIL,
+  WRITER_HINT,
+  SEQUENCES,
+  TAG_NOTICE,
+
+  // The UTF-8 of an escape, as a number, is this plus the two high bits of its byte times 256, plus the other six.
+  ESCAPE_UTF8: Buffer.from(String.fromCodePoint(ESCAPE_BASE)).readUInt32BE(),
+  RELEASED_HINT: literal(RELEASED.hint),
+  RELEASED_REASON: literal(RELEASED.reason),
+  SESSION_LOCK: SESSION_LOCK.source,
+  STATEMENT_SETTINGS: `{${STATEMENT_SETTINGS.join(',')}}`,
+  STREAM_FROM_KB: STREAM_FROM / 1024,
+  UNLOCK: UNLOCK.source,
+
+  ALIAS_CLASS,
+  ALIAS_COLUMNS,
+  IS_UNKNOWN_CODE,
+  keptAsNotice,
+  changedRows,
+  LARGE_OBJECT_ROWS,
+  PROBED_CATALOGS,
+  SCHEMA_CATALOGS,
+  SHARED_ROWS,
+  TRIGGER_NAMES,
+};
