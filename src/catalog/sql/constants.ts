@@ -9,7 +9,7 @@ export const PROXY_MARK = ';/*pgmm*/';
 /** Of the notices by which a procedure talks to its proxy, and of the error by which the proxy ends it. */
 export const GATE_SQLSTATE = 'PGMM1';
 
-/** A setting of each connection that replays: its slot in the sense of run-as.ts. */
+/** A setting of each connection that replays: its slot in the sense of security/run-as.sql. */
 export const SLOT = 'multimaster.slot';
 
 /** The error of class Transaction Rollback by which a replay learns that a table or a role has changed. */

@@ -1,6 +1,6 @@
 -- Pins the settings on every function that has a SET clause. A function without one must stay so, because it reads the
 -- client's settings or runs the client's text; it must not have a backslash in a quoted string. The functions that
--- refresh a materialized view, and those of run-as.ts, run the user's statements.
+-- refresh a materialized view, and those of security/run-as.sql, run the user's statements.
 --
 -- A client, a role or a database may change these settings:
 --

@@ -38,7 +38,8 @@ BEGIN
     RETURN;
   END IF;
   PERFORM set_config('multimaster.catalog_rows', changed, true);
-  IF {{changedRows('pg_class'::regclass)}} < {{many_relations}} THEN
+  -- With more changed rows of pg_class, a transaction has so many locks that reading them all takes too long.
+  IF {{changedRows('pg_class'::regclass)}} < 2000 THEN
     PERFORM set_config('multimaster.locked_catalogs', ({{explained_locks}} || jsonb_object_agg(l.relation, {{changedRows(l.catalog)}}))::text, true)
     FROM ({{locked_catalogs}}) l HAVING count(*) > 0;
   ELSE
@@ -55,7 +56,32 @@ DECLARE
 BEGIN
   IF is_counted AND {{all_changed_rows}} = coalesce(nullif(current_setting('multimaster.catalog_rows', true), ''), '0')
   THEN RETURN; END IF;
-  {{refuse_unseen_drop}}
+  -- A function in C can drop an object without an event trigger, which leaves only a lock on what is gone. Schema
+  -- statements leave such locks too. So either the transaction has run none, or rows were deleted after the last one.
+  IF (CASE WHEN current_setting('multimaster.dropped_rows', true) <> ''
+    THEN {{dropped_rows}}::text <> current_setting('multimaster.dropped_rows', true)
+      AND {{statements_begun}} = current_setting('multimaster.begun', true)
+    ELSE {{dropped_rows}} > 0 OR NOT is_counted END) AND {{is_client}}
+  THEN
+    IF (
+      SELECT bool_or(l.mode = 'AccessExclusiveLock' AND CASE
+          WHEN l.locktype = 'relation' THEN pg_table_is_visible(l.relation) IS NULL
+          WHEN l.classid = ANY ({{SCHEMA_CATALOGS}}) THEN pg_describe_object(l.classid, l.objid, 0) IS NULL END)
+        AND bool_or(CASE l.mode
+          -- RESET ALL has cleared the count.
+          WHEN 'AccessShareLock' THEN l.relation = 'multimaster.begun'::regclass
+            AND coalesce(current_setting('multimaster.dropped_rows', true), '') = ''
+          -- DROP EVENT TRIGGER and CLUSTER fire no event trigger either.
+          WHEN 'AccessExclusiveLock' THEN l.classid = 'pg_event_trigger'::regclass
+            OR (SELECT i.indisclustered FROM pg_index i WHERE i.indexrelid = l.relation) END) IS NOT TRUE
+      FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype IN ('relation', 'object')
+    ) AND NOT {{has_discarded}}
+      AND EXISTS (SELECT FROM pg_proc p WHERE p.oid >= 16384 AND {{IS_UNKNOWN_CODE}})
+    THEN
+      RAISE feature_not_supported USING MESSAGE = 'a function cannot drop an object without a schema statement',
+        DETAIL = 'The other nodes would keep the object.', HINT = 'Use a DROP statement.';
+    END IF;
+  END IF;
   SELECT l.catalog INTO written FROM ({{locked_catalogs}}) l, LATERAL (SELECT ({{explained_locks}} -> l.relation::text)::bigint) e (rows)
   WHERE CASE WHEN e.rows IS NULL THEN {{changedRows(l.catalog)}} > coalesce(({{explained_locks}} -> l.catalog::text)::bigint, 0) OR NOT is_counted
       ELSE l.relation = l.catalog AND {{changedRows(l.catalog)}} > e.rows AND l.catalog <> 'pg_class'::regclass
@@ -65,7 +91,8 @@ BEGIN
         AND (l.catalog <> 'pg_description'::regclass OR pg_stat_get_xact_tuples_deleted('pg_largeobject_metadata'::regclass) = 0) END
     AND ({{explained_locks}} ? l.catalog::text OR NOT EXISTS (
       SELECT FROM pg_locks m WHERE m.pid = pg_backend_pid() AND m.relation = l.catalog AND m.mode = 'RowShareLock'))
-    -- REASSIGN OWNED keeps the locks of some catalogs that have owners, and the other nodes are told of it (owners.ts).
+    -- REASSIGN OWNED keeps the locks of some catalogs that have owners, and the other nodes are told of it
+    -- (roles/owners.sql).
     AND NOT (l.relation = l.catalog AND multimaster.owners_changed() AND l.relation <> 'pg_class'::regclass AND EXISTS (
       SELECT FROM pg_attribute a WHERE a.attrelid = l.relation AND a.attname ~ 'owner$'));
   IF FOUND THEN
@@ -153,40 +180,8 @@ IF coalesce(current_setting('multimaster.ddl_stack', true), '') = '' THEN
 (pg_stat_get_xact_tuples_deleted('pg_depend'::regclass)
   + pg_stat_get_xact_tuples_deleted('pg_namespace'::regclass))
 
--- @define refuse_unseen_drop
--- A function in C can drop an object without an event trigger, which leaves only a lock on what is gone. Schema
--- statements leave such locks too. So either the transaction has run none, or rows were deleted after the last one.
-IF (CASE WHEN current_setting('multimaster.dropped_rows', true) <> ''
-    THEN {{dropped_rows}}::text <> current_setting('multimaster.dropped_rows', true)
-      AND {{statements_begun}} = current_setting('multimaster.begun', true)
-    ELSE {{dropped_rows}} > 0 OR NOT is_counted END) AND {{is_client}}
-  THEN
-    IF (
-      SELECT bool_or(l.mode = 'AccessExclusiveLock' AND CASE
-          WHEN l.locktype = 'relation' THEN pg_table_is_visible(l.relation) IS NULL
-          WHEN l.classid = ANY ({{SCHEMA_CATALOGS}}) THEN pg_describe_object(l.classid, l.objid, 0) IS NULL END)
-        AND bool_or(CASE l.mode
-          -- RESET ALL has cleared the count.
-          WHEN 'AccessShareLock' THEN l.relation = 'multimaster.begun'::regclass
-            AND coalesce(current_setting('multimaster.dropped_rows', true), '') = ''
-          -- DROP EVENT TRIGGER and CLUSTER fire no event trigger either.
-          WHEN 'AccessExclusiveLock' THEN l.classid = 'pg_event_trigger'::regclass
-            OR (SELECT i.indisclustered FROM pg_index i WHERE i.indexrelid = l.relation) END) IS NOT TRUE
-      FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype IN ('relation', 'object')
-    ) AND NOT {{has_discarded}}
-      AND EXISTS (SELECT FROM pg_proc p WHERE p.oid >= 16384 AND {{IS_UNKNOWN_CODE}})
-    THEN
-      RAISE feature_not_supported USING MESSAGE = 'a function cannot drop an object without a schema statement',
-        DETAIL = 'The other nodes would keep the object.', HINT = 'Use a DROP statement.';
-    END IF;
-  END IF;
-
--- @define many_relations
--- Changed rows of pg_class from which on a transaction has so many locks that reading them all takes too long.
-2000
-
 -- @define has_changed_catalogs
--- Whether it has changed one of the catalogs that hold the schema, or one that unseen-changes.ts checks: by counters,
+-- Whether it has changed one of the catalogs that hold the schema, or one that unseen-changes.sql checks: by counters,
 -- for any search_path.
 EXISTS (
     SELECT FROM pg_catalog.unnest({{PROBED_CATALOGS}}) c WHERE {{changedRows(c)}} OPERATOR(pg_catalog.>) 0)

@@ -30,7 +30,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
   RETURN (
     SELECT jsonb_object_agg(t.oid,
-      (t.tgtype & {{on_insert}} <> 0)::int * pg_stat_get_xact_tuples_inserted(t.tgrelid)
+      -- Bits of pg_trigger.tgtype: 4 is INSERT, 8 is DELETE, and 16 is UPDATE.
+      (t.tgtype & 4 <> 0)::int * pg_stat_get_xact_tuples_inserted(t.tgrelid)
       + (t.tgtype & 8 <> 0)::int * pg_stat_get_xact_tuples_deleted(t.tgrelid)
       + CASE
         WHEN t.tgtype & 16 = 0 OR t.tgqual IS NOT NULL OR cardinality(t.tgattr::int2[]) > 0
@@ -148,7 +149,3 @@ GRANT EXECUTE ON FUNCTION multimaster.fire_listed(text) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.fire_deferred() TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.defers_locks(name[]) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.fire_locking_triggers(name[]) TO PUBLIC;
-
--- @define on_insert
--- Bits of pg_trigger.tgtype: 4 is INSERT, 8 is DELETE, and 16 is UPDATE.
-4

@@ -1,7 +1,8 @@
 -- What every transaction is asked before it is prepared, in one short call: an empty text when it wrote nothing but
--- temporary tables, which it may not from here on; else synchronous_commit, behind what held.ts says of it, and the
--- transaction's name stands in its WAL. Null when the session has to look closer (session/commit/probe.ts): it did what
--- must be attended to, or has used a sequence out of the range in which nothing is to be done.
+-- temporary tables, which it may not from here on; else synchronous_commit, behind what transactions/unprepared.sql
+-- says of it, and the transaction's name stands in its WAL. Null when the session has to look closer
+-- (session/commit/probe.ts): it did what must be attended to, or has used a sequence out of the range in which nothing
+-- is to be done.
 --
 -- Sessions call `probe`, which starts no query for a confined transaction (sql/reach.ts), but one for each sequence of
 -- `confined_to` that it has used. For all others that is null, and `written` goes through the counters of all catalogs
@@ -31,10 +32,13 @@ BEGIN
   IF {{needs_full_probe}} THEN RETURN NULL; END IF;
   -- The only query of most calls: to start one costs more than what it asks.
   SELECT {{has_changed_catalogs}},
-    CASE WHEN NOT ({{many_sequences}}) THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE {{may_be_used}}) END
+    -- Size of pg_sequence (2224, which never changes), with some 600 sequences: to go through all locks of the server
+    -- takes as long as to ask so many.
+    CASE WHEN NOT (pg_catalog.pg_relation_size(2224) OPERATOR(pg_catalog.>) 131072) THEN ARRAY(SELECT s.seqrelid FROM pg_catalog.pg_sequence s WHERE {{may_be_used}}) END
   INTO has_changed_catalogs, used;
   IF has_changed_catalogs THEN
-    IF {{unseen_rows(OPERATOR(pg_catalog.+))}} OPERATOR(pg_catalog.+) {{unreported_rows}} OPERATOR(pg_catalog.+) {{new_triggers}} OPERATOR(pg_catalog.>) 0 THEN RETURN NULL; END IF;
+    -- 2620 is pg_trigger: a new trigger may be deferred (final-check.sql).
+    IF {{unseen_rows(OPERATOR(pg_catalog.+))}} OPERATOR(pg_catalog.+) {{unreported_rows}} OPERATOR(pg_catalog.+) pg_catalog.pg_stat_get_xact_tuples_inserted(2620) OPERATOR(pg_catalog.>) 0 THEN RETURN NULL; END IF;
     PERFORM multimaster.refuse_catalog_writes();
     {{refuse_renamed_roles}}
     {{refuse_entered_schema}}
@@ -104,10 +108,6 @@ $function$;
 GRANT EXECUTE ON FUNCTION multimaster.written(text, boolean) TO PUBLIC;
 GRANT EXECUTE ON FUNCTION multimaster.probe(text, boolean, oid[]) TO PUBLIC;
 
--- @define new_triggers
--- Of pg_trigger: they may be deferred (last-look.ts).
-pg_catalog.pg_stat_get_xact_tuples_inserted(2620)
-
 -- @define was_read(sequence)
 -- A sequence's values are read from its page, unless the session has some in store.
 pg_catalog.pg_stat_get_xact_blocks_fetched({{sequence}}) OPERATOR(pg_catalog.>) 0
@@ -125,11 +125,6 @@ PERFORM FROM multimaster.sequence_run k
 -- @define is_own_write_lock
 -- The session has it locked, as nextval() leaves a sequence until the transaction ends.
 l.pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid() AND l.mode OPERATOR(pg_catalog.=) 'RowExclusiveLock' AND l.locktype OPERATOR(pg_catalog.=) 'relation'
-
--- @define many_sequences
--- Size of pg_sequence (2224, which never changes), with some 600 sequences: to go through all locks of the server takes
--- as long as to ask so many.
-pg_catalog.pg_relation_size(2224) OPERATOR(pg_catalog.>) 131072
 
 -- @define needs_full_probe
 pg_catalog.current_setting('session_replication_role') OPERATOR(pg_catalog.=) 'replica'

@@ -1,7 +1,7 @@
 -- What the open transaction changed that no decoder sees: large objects, and roles, databases and other objects of the
 -- whole server, whose statements fire no event triggers. The latter only inside a function, a DO block or by hand,
--- where the session did not announce them. The session has the other nodes told of those (shared-objects.ts); what can
--- be told at once is, as large objects are (large-objects.ts).
+-- where the session did not announce them. The session has the other nodes told of those (roles/shared-objects.sql);
+-- what can be told at once is, as large objects are (large-objects/capture.sql).
 --
 -- The backend's counters of changed rows say at little cost that nothing was. They may stem from an earlier transaction
 -- whose counts were not reported yet, and aren't kept without track_counts: then the functions look. `announced`: what

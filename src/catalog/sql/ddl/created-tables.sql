@@ -1,6 +1,6 @@
 -- Tables that a query has made which the other nodes can't run: it has the client's parameters, a prepared statement's
 -- name or the variables of a function in it. Or no event trigger has seen them, as those that EXPLAIN ANALYZE makes
--- inside a function. The others are told what was made, and get its rows behind that (rows.ts).
+-- inside a function. The others are told what was made, and get its rows behind that (rows.sql).
 
 -- @install
 

@@ -16,7 +16,7 @@
 --
 -- A client can set `multimaster.ddl` and `multimaster.of_temporary` too. So they count only for a top-level statement,
 -- before which the proxy overwrites them.
--- The stack is sealed (seal.ts), and a statement that ends without its entry is refused.
+-- The stack is sealed (security/seal.sql), and a statement that ends without its entry is refused.
 --
 -- None of this runs under session_replication_role = replica, which is how DDL is replayed; keeping identities and
 -- sequences in order (the ENABLE ALWAYS triggers) does.
@@ -158,7 +158,7 @@ BEGIN
     IF tg_tag ~ '^DROP (FUNCTION|PROCEDURE|ROUTINE)$' AND pg_my_temp_schema() <> 0 THEN
       PERFORM multimaster.set_sealed('passing_functions', statement_timestamp(), ARRAY(SELECT p.function FROM multimaster.passing_functions() p)::text);
     END IF;
-    -- For second-run.ts; without the line of this function.
+    -- For second-run.sql; without the line of this function.
     context := coalesce(substring(called FROM '\n.*'), '');
     IF {{runs_extension_script}} THEN
       state := 'e';
@@ -180,7 +180,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $function$
   WHERE s.refclassid = 'pg_namespace'::regclass AND s.refobjid = pg_my_temp_schema()
 $function$;
 
--- The schema in which the session is creating a temporary view (temporary-tables.ts), or null.
+-- The schema in which the session is creating a temporary view (temporary/tables.sql), or null.
 CREATE OR REPLACE FUNCTION multimaster.view_workshop() RETURNS oid
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
@@ -219,7 +219,8 @@ BEGIN
   IF tg_tag = 'CREATE VIEW' THEN PERFORM multimaster.allow_in_view_workshop(false); END IF;
   IF state IN ('a', '') THEN
     -- The statement has run a function that cleared the stack, or restored that of an announced statement.
-    IF (CASE WHEN {{is_nested}} THEN tg_tag <> 'REINDEX' ELSE state = '' AND NOT {{may_lose_stack}} END) THEN
+    -- A statement can lose `multimaster.ddl_stack` by committing on its way, and an extension's script by RESET ALL.
+    IF (CASE WHEN {{is_nested}} THEN tg_tag <> 'REINDEX' ELSE state = '' AND NOT tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CREATE|ALTER) EXTENSION)$' END) THEN
       IF multimaster.is_active() THEN PERFORM multimaster.refuse_nested(tg_tag); END IF;
     END IF;
     RETURN;
@@ -247,10 +248,10 @@ BEGIN
     IF EXISTS (
       SELECT FROM pg_event_trigger_ddl_commands() c LEFT JOIN pg_class r ON c.classid = 'pg_class'::regclass AND r.oid = c.objid
       WHERE c.schema_name = 'pg_temp' AND coalesce(r.relpersistence, 't') = 't'
-        -- Those of temporary-functions.ts can be prepared.
+        -- Those of temporary/functions.sql can be prepared.
         AND called !~ 'multimaster\.create_temporary_function'
     ) THEN
-      -- See held.ts.
+      -- See transactions/unprepared.sql.
       PERFORM multimaster.mark_own_kind(), set_config('multimaster.touches_own', 'on', true);
     END IF;
     PERFORM multimaster.refuse_mixed(c.objid) FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass;
@@ -419,7 +420,7 @@ DECLARE
   relation regclass;
 BEGIN
   IF NOT multimaster.is_active() THEN RETURN; END IF;
-  -- For catalog-writes.ts: DROP INDEX CONCURRENTLY has begun in an earlier transaction.
+  -- For commit/catalog-writes.sql: DROP INDEX CONCURRENTLY has begun in an earlier transaction.
   IF tg_tag = 'DROP INDEX' THEN PERFORM FROM multimaster.begun; END IF;
   FOR dropped IN
     SELECT d.classid, d.objid, d.object_type, d.address_names FROM pg_event_trigger_dropped_objects() d
@@ -464,7 +465,3 @@ called ~ '^[^\n]*\n(?!unnamed portal |portal ")'
 -- @define creates_temporary
 -- Matches such a call stack if a function runs CREATE TEMPORARY. An SQL function does not show its text there.
 \mcreate\s+(or\s+replace\s+)?((global|local)\s+)?temp(orary)?\M
-
--- @define may_lose_stack
--- A statement can lose `multimaster.ddl_stack` by committing on its way, and an extension's script by RESET ALL.
-tg_tag ~ '^((CREATE|DROP) INDEX|ALTER TABLE|REINDEX|(CREATE|ALTER) EXTENSION)$'

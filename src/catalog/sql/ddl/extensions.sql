@@ -2,7 +2,7 @@
 
 -- @install
 
--- pg_repack swaps the files of a table on its own node, which schema-digest.ts refuses. This stops it at its first
+-- pg_repack swaps the files of a table on its own node, which schema-digest.sql refuses. This stops it at its first
 -- step.
 CREATE OR REPLACE FUNCTION multimaster.refuse_repack() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $function$

@@ -1,5 +1,5 @@
 -- Changes of a table's rows by ALTER TABLE. They are not decoded: every node makes them itself when the statement is
--- replayed. Where that may come to other values, the origin sends its own behind it (rows.ts).
+-- replayed. Where that may come to other values, the origin sends its own behind it (rows.sql).
 
 -- @install
 
@@ -16,7 +16,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $f
   )
   SELECT CASE
     WHEN expression ~ '\{NEXTVALUEEXPR' OR bool_or(p.provolatile = 'v') THEN 'v'
-    WHEN expression ~ '\{SQLVALUEFUNCTION|{{oid_constant_pattern}} ' OR bool_or(p.provolatile = 's' OR {{is_user_function}}) THEN 's'
+    -- The types are regclass and its relatives, whose numbers are each node's own.
+    WHEN expression ~ '\{SQLVALUEFUNCTION|:consttype (24|220[2-6]|3734|3769|4089|4096|4191) ' OR bool_or(p.provolatile = 's' OR {{is_user_function}}) THEN 's'
     ELSE 'i'
   END::"char"
   FROM called LEFT JOIN pg_proc p USING (oid)
@@ -202,7 +203,7 @@ BEGIN
     OR reason & 4 <> 0 AND multimaster.may_read_moments({{running_text}})
   THEN
     PERFORM multimaster.set_sealed('rewritten', statement_timestamp(), ltrim(concat(multimaster.get_sealed('rewritten', statement_timestamp()), ' ', relation::oid)));
-    -- For second-run.ts; of the first table where the statement rewrites several.
+    -- For second-run.sql; of the first table where the statement rewrites several.
     PERFORM set_config('multimaster.inserted', coalesce(nullif(current_setting('multimaster.inserted', true), ''), {{inserted_rows}}), true);
   END IF;
 END
@@ -215,7 +216,3 @@ p.oid >= 16384 AND p.probin IS NULL
 -- @define exact_text_settings
 -- Values become the text that replay reads them from again, whatever the client has set.
 SET datestyle = ISO SET intervalstyle = postgres SET extra_float_digits = 3 SET lc_monetary = 'C'
-
--- @define oid_constant_pattern
--- regclass and its relatives, whose numbers are each node's own.
-:consttype (24|220[2-6]|3734|3769|4089|4096|4191)

@@ -90,7 +90,8 @@ DECLARE
   sees_all boolean := current_setting('transaction_isolation') = 'read committed';
   classes oid[] := ARRAY(SELECT c.oid FROM pg_class c WHERE {{may_have_changed(pg_class)}} AND {{is_own_row(c)}});
   redefined oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l
-    WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY ({{schema_locks}}));
+    -- Each of these modes conflicts with itself, so no other transaction changes the relation's parts meanwhile.
+    WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode = ANY ('{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'));
   swapped regclass;
 BEGIN
   -- No statement leaves a relation with the file of another one of its shape. Once OIDs have wrapped around, the
@@ -199,7 +200,3 @@ EXISTS (SELECT FROM {{catalog}} x WHERE x.{{column}} = c.oid AND {{is_own_row(x)
 -- @define relations_of(oids)
 -- The rows `c` of pg_class for an array of OIDs.
 unnest({{oids}}) u (oid), LATERAL (SELECT tableoid, ctid, xmin, x.* FROM pg_class x WHERE x.oid = u.oid OFFSET 0) c
-
--- @define schema_locks
--- Each of these conflicts with itself, so no other transaction changes the relation's parts meanwhile.
-'{ShareUpdateExclusiveLock,ShareRowExclusiveLock,ExclusiveLock,AccessExclusiveLock}'

@@ -1,5 +1,5 @@
 -- Schema statements that would come to something else when the other nodes run them, beside the rows and defaults that
--- rewrite.ts sends. Bounds of partitions are sent along (sql/partition-bounds.ts); the rest is refused.
+-- rewrite.sql sends. Bounds of partitions are sent along (sql/partition-bounds.ts); the rest is refused.
 
 -- @install
 

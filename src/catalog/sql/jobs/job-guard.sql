@@ -1,6 +1,6 @@
--- CREATE INDEX CONCURRENTLY and DETACH PARTITION CONCURRENTLY cannot run inside run-as.ts, and a function that they
--- call outside PostgreSQL's own security-restricted operation could reset the session user to the proxy's. A job
--- therefore runs them only if they call no such function.
+-- CREATE INDEX CONCURRENTLY and DETACH PARTITION CONCURRENTLY cannot run inside security/run-as.sql, and a function
+-- that they call outside PostgreSQL's own security-restricted operation could reset the session user to the proxy's. A
+-- job therefore runs them only if they call no such function.
 --
 -- That depends on what the statement's names mean. A _guard_ lists those names, and an event trigger checks it in the
 -- statement's own transaction, before parse analysis. The trigger locks the objects and their catalog rows, so nobody

@@ -1,4 +1,4 @@
--- Carries out what the rows of `multimaster.large_object` tell (large-objects.ts), as a superuser; this node's own WAL
+-- Carries out what the rows of `multimaster.large_object` tell (capture.sql), as a superuser; this node's own WAL
 -- tells it as well, for those who read its history.
 
 -- @install

@@ -1,5 +1,5 @@
 -- A deferred trigger whose source shows no advisory lock fires after the probe, when the proxy can no longer claim a
--- lock from the cluster. The trigger of last-look.ts fails the transaction if it has taken one nevertheless.
+-- lock from the cluster. The trigger of commit/final-check.sql fails the transaction if it has taken one nevertheless.
 --
 -- The parameter multimaster.probed_locks has the array of advisory locks that the probe has seen. It is empty if such
 -- locks are local.

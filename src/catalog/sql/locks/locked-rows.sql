@@ -29,7 +29,8 @@ BEGIN
   END IF;
   {{assign_column_texts}}
   -- The owner may lack the privilege for currtid2(), so a row can move between that call and the query.
-  FOR attempt IN 1..{{locked_row_attempts}} LOOP
+  -- How often the owner is asked for rows that other transactions keep updating.
+  FOR attempt IN 1..100 LOOP
     moved := ARRAY(SELECT currtid2(relation::text, p) FROM unnest(places) p);
     IF answer IS NULL OR moved <> places AND json_array_length(answer) < cardinality(places) THEN
       places := moved;
@@ -87,10 +88,6 @@ BEGIN
   OPEN locked NO SCROLL FOR EXECUTE format('SELECT %s FROM json_array_elements($1) r', fields) USING answer;
 END
 $function$;
-
--- @define locked_row_attempts
--- How often the owner is asked for rows that other transactions keep updating.
-100
 
 -- @define assign_column_texts
 -- Assigns `texts`, the expressions for the columns as text, and `fields`, which read those from a JSON array. concat()

@@ -1,5 +1,5 @@
 -- What the status says, for SQL: the proxy hands it to PostgreSQL before a statement that names one of these views
--- (session/features/questions.ts), as it does for the functions in outcome.ts.
+-- (session/features/questions.ts), as it does for the functions in transactions/outcome.sql.
 
 -- @install
 

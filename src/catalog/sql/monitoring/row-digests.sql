@@ -42,7 +42,8 @@ BEGIN
   END IF;
   RETURN json_build_object('through', through, 'buckets', multimaster.ask_owner(owner, relation, columns, format($query$
     SELECT coalesce(json_object_agg(b.number, json_build_array(b.content, b.version)), '{}') FROM (
-      SELECT hashtextextended(r.content, 0) & {{last_bucket}}, sum(hashtextextended(r.content, 1))::text,
+      -- There are 64 buckets. A change of one row leaves the digests of the other buckets as they are.
+      SELECT hashtextextended(r.content, 0) & 63, sum(hashtextextended(r.content, 1))::text,
         sum(hashtextextended(r.version, 0))::text
       FROM (SELECT content, version FROM source WHERE %s AND %s OFFSET 0) r GROUP BY 1
     ) b (number, content, version)$query$,
@@ -88,10 +89,6 @@ BEGIN
     ) o);
 END
 $function$;
-
--- @define last_bucket
--- There are 64 buckets. A change of one row leaves the digests of the other buckets as they are.
-63
 
 -- @define is_user_schema
 n.nspname !~ '^(pg_|multimaster$|information_schema$)'

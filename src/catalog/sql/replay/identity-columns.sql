@@ -47,7 +47,9 @@ DECLARE
   leaf oid;
 BEGIN
   EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', relation);
-  FOR leaf IN {{leaves}}
+  -- The table, or its partitions.
+  FOR leaf IN SELECT c.oid FROM pg_class c WHERE c.relkind = 'r'
+    AND c.oid = ANY (relation || ARRAY(SELECT p.relid FROM pg_partition_tree(relation) p))
   LOOP
     CONTINUE WHEN EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = leaf AND {{sets_identity}});
     UPDATE pg_class c SET relhastriggers = true WHERE c.oid = leaf AND NOT c.relhastriggers;
@@ -89,8 +91,3 @@ $function$;
 -- @define identity_trigger_name
 -- The name is unique among concurrent transactions, and records the version of the table's row `c` in `pg_class`.
 concat_ws(' ', 'multimaster_identity', pg_current_xact_id(), c.xmin)
-
--- @define leaves
--- The table, or its partitions.
-SELECT c.oid FROM pg_class c WHERE c.relkind = 'r'
-    AND c.oid = ANY (relation || ARRAY(SELECT p.relid FROM pg_partition_tree(relation) p))

@@ -8,7 +8,8 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mod
 BEGIN
   RETURN (
     SELECT string_agg(p.name[1], ', ' ORDER BY p.position)
-    FROM regexp_matches(path, {{schema_name_pattern}}, 'g') WITH ORDINALITY p (name, position)
+    -- Matches a schema in the text of a search path, as quote_ident() writes it.
+    FROM regexp_matches(path, '"(?:[^"]|"")*"|[^ ,]+', 'g') WITH ORDINALITY p (name, position)
     WHERE (
       SELECT bool_and(c.creator <> 0 AND pg_has_role(multimaster.true_owner(c.creator), role, 'USAGE'))
       FROM pg_namespace n, LATERAL (
@@ -84,7 +85,3 @@ BEGIN
   WHERE t.tgrelid = relation AND t.tgenabled = 'A' AND t.tgisinternal AND t.tgfoid = 'unique_key_recheck'::regproc;
 END
 $function$;
-
--- @define schema_name_pattern
--- A schema in the text of a search path, as quote_ident() writes it.
-'"(?:[^"]|"")*"|[^ ,]+'

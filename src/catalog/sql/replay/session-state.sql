@@ -50,10 +50,6 @@ $function$;
 -- Every session calls this at COMMIT.
 GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO PUBLIC;
 
--- @define current_setting_pattern
--- What an expression of the catalog calls by number: current_setting(text) and current_setting(text, boolean).
-:funcid (2077|3294)
-
 -- @define text_of_any
 -- These turn what they are given into text, as COERCEVIAIO does: `text || anynonarray`, and the other way round. A
 -- pattern in session_dependence has the same OIDs.
@@ -62,10 +58,6 @@ GRANT EXECUTE ON FUNCTION multimaster.tell_session(text[], boolean, name[]) TO P
 -- @define clock_functions
 -- now() and its relatives give a point in time, which depends on no session.
 1299, 2647, 2648, 2649
-
--- @define value_of_session
--- CURRENT_DATE, CURRENT_USER and so on; all but CURRENT_TIMESTAMP.
-\{SQLVALUEFUNCTION :op ([0-25-9]|1\d)
 
 -- @define text_depends(tree)
 -- Whether a tree has a value that is turned into text, or read from it, by settings or the search_path: functions of
@@ -109,7 +101,8 @@ WITH expression (content, is_generated) AS MATERIALIZED (
   SELECT e.content, e.is_generated FROM (
   {{row_expressions}}) e WHERE {{only}}
 ), dependent (content) AS MATERIALIZED (
-  SELECT e.content FROM expression e WHERE e.content ~ '{{value_of_session}} '
+  -- CURRENT_DATE, CURRENT_USER and so on; all but CURRENT_TIMESTAMP.
+  SELECT e.content FROM expression e WHERE e.content ~ '\{SQLVALUEFUNCTION :op ([0-25-9]|1\d) '
     OR e.content ~ '\{COERCEVIAIO |:(funcid|opfuncid) (2003|2004) ' AND {{text_depends(e.content)}} OR EXISTS (
     SELECT FROM pg_catalog.regexp_matches(e.content, ':(?:funcid|opfuncid) (\d+)', 'g') m
     JOIN pg_catalog.pg_proc p ON p.oid = m[1]::pg_catalog.oid JOIN pg_catalog.pg_language l ON l.oid = p.prolang
@@ -131,7 +124,8 @@ WITH expression (content, is_generated) AS MATERIALIZED (
       FROM pg_catalog.regexp_split_to_table(pg_catalog.btrim(m[1]), ' ') WITH ORDINALITY b (code, n)
       WHERE b.n > 4 AND b.code::pg_catalog.int4 BETWEEN 33 AND 126)
     FROM tree t, pg_catalog.regexp_matches(t.content, ':consttype 25 [^{}]*:constvalue \d+ \[([-\d ]+)\]', 'g') m
-    WHERE t.content ~ '{{current_setting_pattern}} '
+    -- What an expression of the catalog calls by number: current_setting(text) and current_setting(text, boolean).
+    WHERE t.content ~ ':funcid (2077|3294) '
   UNION
   SELECT m[1] FROM body b, pg_catalog.regexp_matches(b.content, 'current_setting\s*\(\s*''([^'']+)''', 'gi') m
 )

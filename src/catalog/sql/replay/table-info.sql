@@ -14,7 +14,29 @@ DECLARE
 BEGIN
   IF EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.contype = 'f') THEN
     keys := (
-  {{foreign_keys}});
+  -- `conenforced` and `conperiod` exist from PostgreSQL 18 on.
+  SELECT json_agg(json_build_object(
+    'oid', k.oid,
+    'name', k.conname,
+    'columns', {{column_names(k.conrelid, k.conkey)}},
+    'parentSchema', pn.nspname,
+    'parent', p.relname,
+    'parentPartitioned', p.relkind = 'p',
+    'parentAccess', {{table_access(p, NULL::name[])}},
+    'parentColumns', {{column_names(k.confrelid, k.confkey)}},
+    'parentOperators', {{operator_names(k.conpfeqop)}},
+    'childOperators', {{operator_names(k.conffeqop)}},
+    'period', to_jsonb(k) @> '{"conperiod": true}'
+  ))
+  FROM pg_constraint k
+  JOIN pg_class p ON p.oid = k.confrelid
+  JOIN pg_namespace pn ON pn.oid = p.relnamespace
+  -- A partitioned parent has one more constraint per partition, of the same child: the root's is enough.
+  LEFT JOIN pg_constraint root ON root.oid = k.conparentid AND root.conrelid = k.conrelid
+  WHERE k.conrelid = relation AND k.contype = 'f' AND root.oid IS NULL AND NOT to_jsonb(k) @> '{"conenforced": false}'
+    -- ALTER TABLE ... DISABLE TRIGGER ALL
+    AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
+      AND t.tgenabled = 'D' AND t.tgfoid = '"RI_FKey_check_ins"'::regproc));
   END IF;
   RETURN (SELECT json_build_object(
     'oid', c.oid,
@@ -71,7 +93,12 @@ BEGIN
         AND NOT {{has_condition}}),
     'hasChecksums', EXISTS (
       SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND {{adds_checksums}}),
-    'callsFunctions', {{calls_functions}}
+    -- Whether table `c` may call functions of users: most do not, and an exact answer takes a millisecond.
+    'callsFunctions', c.relchecks > 0
+  OR EXISTS (SELECT FROM pg_attribute a
+    WHERE a.attrelid = c.oid AND (a.attgenerated <> '' OR a.atttypid >= 16384))
+  OR EXISTS (SELECT FROM pg_index i
+    WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
   )::text FROM pg_class c WHERE c.oid = relation);
 END
 $function$;
@@ -135,42 +162,9 @@ WITH RECURSIVE below (type, modifier, domain) AS (
   SELECT format_type(b.type, b.modifier) FROM below b JOIN pg_type t ON t.oid = b.type
   WHERE t.typtype <> 'd'
 
--- @define foreign_keys
--- `conenforced` and `conperiod` exist from PostgreSQL 18 on.
-SELECT json_agg(json_build_object(
-    'oid', k.oid,
-    'name', k.conname,
-    'columns', {{column_names(k.conrelid, k.conkey)}},
-    'parentSchema', pn.nspname,
-    'parent', p.relname,
-    'parentPartitioned', p.relkind = 'p',
-    'parentAccess', {{table_access(p, NULL::name[])}},
-    'parentColumns', {{column_names(k.confrelid, k.confkey)}},
-    'parentOperators', {{operator_names(k.conpfeqop)}},
-    'childOperators', {{operator_names(k.conffeqop)}},
-    'period', to_jsonb(k) @> '{"conperiod": true}'
-  ))
-  FROM pg_constraint k
-  JOIN pg_class p ON p.oid = k.confrelid
-  JOIN pg_namespace pn ON pn.oid = p.relnamespace
-  -- A partitioned parent has one more constraint per partition, of the same child: the root's is enough.
-  LEFT JOIN pg_constraint root ON root.oid = k.conparentid AND root.conrelid = k.conrelid
-  WHERE k.conrelid = relation AND k.contype = 'f' AND root.oid IS NULL AND NOT to_jsonb(k) @> '{"conenforced": false}'
-    -- ALTER TABLE ... DISABLE TRIGGER ALL
-    AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
-      AND t.tgenabled = 'D' AND t.tgfoid = '"RI_FKey_check_ins"'::regproc)
-
 -- @define from_deferrable_keys
 FROM pg_constraint k JOIN pg_trigger t ON t.tgconstraint = k.oid AND t.tgrelid = k.conrelid
   WHERE k.conrelid = c.oid AND k.contype IN ('p', 'u', 'x') AND k.condeferrable
-
--- @define calls_functions
--- Whether table `c` may call functions of users: most do not, and an exact answer takes a millisecond.
-c.relchecks > 0
-  OR EXISTS (SELECT FROM pg_attribute a
-    WHERE a.attrelid = c.oid AND (a.attgenerated <> '' OR a.atttypid >= 16384))
-  OR EXISTS (SELECT FROM pg_index i
-    WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL))
 
 -- @define before_insert_of_row
 -- Bits of `pg_trigger.tgtype`.

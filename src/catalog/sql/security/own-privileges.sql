@@ -2,7 +2,7 @@
 --
 -- A database's default privileges can give any role any privilege on a new object, so all privileges are revoked.
 -- `pg_read_all_data` and `pg_write_all_data` need no privileges, but they are subject to row security, and a table
--- without policies has no rows for them. Dumps leave these tables out (own-objects.ts), so pg_dump does not mind.
+-- without policies has no rows for them. Dumps leave these tables out (base/own-objects.sql), so pg_dump does not mind.
 
 -- @install
 

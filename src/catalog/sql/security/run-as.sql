@@ -131,8 +131,10 @@ DECLARE
 BEGIN
   FOR relation IN SELECT c.oid FROM {{role_tables(prefix, prefix || '~')}}
   LOOP
-    IF slot !~ '{{private_slot}}' THEN
-      CONTINUE WHEN NOT pg_try_advisory_xact_lock({{role_table_lock_key}}, relation::integer);
+    -- The slots that match belong to one connection each.
+    IF slot !~ '^(apply|subscription)' THEN
+      -- The first key of the advisory locks by which transactions claim role tables: "pgmm" in ASCII.
+      CONTINUE WHEN NOT pg_try_advisory_xact_lock(1885826413, relation::integer);
     END IF;
     -- The transaction that had claimed the table may have dropped it.
     SELECT i.indexrelid INTO index FROM pg_index i WHERE i.indrelid = relation;
@@ -248,11 +250,3 @@ multimaster.seal_of(concat_ws(' ', 'run_as', {{role}}, pg_backend_pid(), extract
 pg_class c
     WHERE c.relname > ({{from}})::name AND c.relname < ({{to}})::name
       AND c.relnamespace = 'multimaster'::regnamespace AND c.relkind = 't'
-
--- @define private_slot
--- The slots that belong to one connection each.
-^(apply|subscription)
-
--- @define role_table_lock_key
--- The first key of the advisory locks by which transactions claim role tables: "pgmm" in ASCII.
-1885826413

@@ -1,6 +1,6 @@
 -- How the proxy's functions read and alter a user's table. Planning any query of a table runs the functions in its
--- indexes and statistics, so the query runs as the owner (run-as.ts) unless the table has no such code (user-code.ts).
--- A role of null stands for the proxy's own.
+-- indexes and statistics, so the query runs as the owner (run-as.sql) unless the table has no such code
+-- (user-code.sql). A role of null stands for the proxy's own.
 
 -- @install
 

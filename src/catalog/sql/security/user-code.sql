@@ -1,4 +1,4 @@
--- Decides whether a statement about a relation needs run-as.ts. Most tables reach no code that an ordinary role can
+-- Decides whether a statement about a relation needs run-as.sql. Most tables reach no code that an ordinary role can
 -- have written, and the proxy then uses its own role, which is faster.
 --
 -- The answer is valid only while the relation is locked. ROW SHARE suffices for queries, because `exclude_lockers`

@@ -8,7 +8,7 @@
 -- that one node uses counts on without a gap; and who holds what is decided as conflicts over a row are, one row a
 -- node.
 --
--- Near the end of a block the proxy takes the next one in a separate transaction (sequence-renewal.ts). If another
+-- Near the end of a block the proxy takes the next one in a separate transaction (renewal.sql). If another
 -- node uses the values that follow, the sequence continues behind all blocks.
 --
 -- To have one direction only, positions are values times the sign of the increment, as numeric, in ranges without their
@@ -406,7 +406,7 @@ BEGIN
   FROM jsonb_array_elements(blocks) b
   ON CONFLICT (sequence, node) DO UPDATE SET (held, used) = (excluded.held, excluded.used);
   SELECT * INTO own FROM multimaster.sequence_block b WHERE b.sequence = relation AND b.node = multimaster.own_node();
-  -- This node may be moving at the same time (sequence-order.ts), so only the rows that were just written count.
+  -- This node may be moving at the same time (order.sql), so only the rows that were just written count.
   IF own.used AND NOT is_fresh
     AND (own.node = ANY (told) OR NOT EXISTS (SELECT FROM multimaster.sequence_run k WHERE k.sequence = relation))
   THEN PERFORM multimaster.keep_used(relation, before.held, own.held); END IF;

@@ -1,4 +1,4 @@
--- New bounds for a sequence in blocks (sequence-blocks.ts). PostgreSQL refuses bounds that a sequence has gone beyond
+-- New bounds for a sequence in blocks (blocks.sql). PostgreSQL refuses bounds that a sequence has gone beyond
 -- already. A node that has used no value stands at the beginning of its block, far ahead of all that was handed out,
 -- and must not be in the way: for the statement it stands where the sequence starts. Afterwards what lies beyond the
 -- bounds is nobody's, and who has lost its block gets another one, with the same transaction where there is room.

@@ -1,8 +1,8 @@
--- Converts sequences that count in steps (sequences.ts) to blocks (sequence-blocks.ts).
+-- Converts sequences that count in steps (steps.sql) to blocks (blocks.sql).
 
 -- @install
 
--- A sequence that counted in steps (sequences.ts) is again as its owner declared it.
+-- A sequence that counted in steps (steps.sql) is again as its owner declared it.
 CREATE OR REPLACE FUNCTION multimaster.leave_steps(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 DECLARE

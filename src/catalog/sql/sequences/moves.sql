@@ -1,4 +1,4 @@
--- Moves this server's sequence to another block (sequence-blocks.ts) without disturbing other transactions.
+-- Moves this server's sequence to another block (blocks.sql) without disturbing other transactions.
 --
 -- Only a _rewrite_ by ALTER SEQUENCE can be rolled back. PostgreSQL does not protect others from it: a concurrent scan
 -- of the sequence finds no row, and a concurrent GRANT fails. A _skip_ by setval() needs no lock, but it outlives a

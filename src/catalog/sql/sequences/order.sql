@@ -1,4 +1,4 @@
--- Keeps the values of a sequence in time order, by moving the blocks of sequence-blocks.ts. Uniqueness does not depend
+-- Keeps the values of a sequence in time order, by moving the blocks of blocks.sql. Uniqueness does not depend
 -- on it. The _front_ is the node with the highest used block, and a _reserve_ is another node's unused block.
 --
 -- Before a node takes a value, the front hands over the rest of its block in exchange for the reserve, which skips no

@@ -1,4 +1,4 @@
--- New blocks for a node whose sequence nears or has passed the end of its block (sequence-blocks.ts). The proxy calls
+-- New blocks for a node whose sequence nears or has passed the end of its block (blocks.sql). The proxy calls
 -- these functions in transactions of its own (sequences/sequence-keeper.ts). They return the claims for the other
 -- nodes, or null if there is nothing to do.
 

@@ -1,7 +1,7 @@
--- Replay of "these are now all the rows of this relation" (rows.ts). One server sends a consumer of its changes nothing
--- for a rewritten table or a refreshed view. So where such a consumer has a slot, the relation is marked as the target
--- of a rewrite, which no output plugin sees, and emptied by DELETE. Nodes that catch up from this one get the rows in
--- the form that the origin has sent. A slot that is created later waits for this transaction.
+-- Replay of "these are now all the rows of this relation" (ddl/rows.sql). One server sends a consumer of its changes
+-- nothing for a rewritten table or a refreshed view. So where such a consumer has a slot, the relation is marked as the
+-- target of a rewrite, which no output plugin sees, and emptied by DELETE. Nodes that catch up from this one get the
+-- rows in the form that the origin has sent. A slot that is created later waits for this transaction.
 
 -- @install
 

@@ -111,7 +111,8 @@ $function$;
 CREATE OR REPLACE FUNCTION multimaster.on_subscription() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $function$
 BEGIN
-  -- See job-guard.ts. It has no event trigger of its own, because an older proxy does not start beside an unknown one.
+  -- See jobs/job-guard.sql. It has no event trigger of its own, because an older proxy does not start beside an unknown
+  -- one.
   IF tg_event = 'ddl_command_start' AND current_setting('multimaster.job_guard', true) <> '' THEN
     PERFORM multimaster.check_job_guard();
   END IF;

@@ -7,7 +7,7 @@
 CREATE OR REPLACE FUNCTION multimaster.create_temporary_function(before text, definition text) RETURNS void
 LANGUAGE plpgsql AS $function$
 BEGIN
-  -- For two-phase.ts: no lock shows it.
+  -- For transactions/two-phase.sql: no lock shows it.
   PERFORM pg_catalog.set_config('multimaster.temporary_function', 'on', true);
   EXECUTE pg_catalog.concat(before, ' ', coalesce(
     (SELECT pg_catalog.quote_ident(n.nspname) FROM pg_catalog.pg_namespace n WHERE n.oid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()), 'pg_temp'

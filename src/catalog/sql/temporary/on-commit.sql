@@ -1,4 +1,4 @@
--- ON COMMIT DROP and DELETE ROWS for the tables of temporary-tables.ts. A table depends on the function that carries
+-- ON COMMIT DROP and DELETE ROWS for the tables of tables.sql. A table depends on the function that carries
 -- out its clause, so the clause is stored in the catalog and ends with the table.
 
 -- @install

@@ -10,7 +10,10 @@ BEGIN
   RETURN (
     SELECT pg_catalog.string_agg(
       pg_catalog.encode(pg_catalog.convert_to(c.statement, pg_catalog.pg_client_encoding()), 'hex'), ',')
-    FROM {{pending_cursors}});
+    -- The cursors `c` whose queries COMMIT will run. A procedure's later transactions begin after its statement.
+    FROM pg_catalog.pg_cursor() c
+      WHERE c.is_holdable AND c.name OPERATOR(pg_catalog.<>) 'multimaster gate'
+        AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp()));
 END
 $function$;
 
@@ -78,9 +81,3 @@ GRANT EXECUTE ON FUNCTION multimaster.keep_cursor(refcursor, boolean, int, text)
 -- The probe may make the transaction read-only.
 (pg_catalog.pg_current_xact_id_if_assigned() IS NULL OR {{has_had_temporary}})
     AND pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off'
-
--- @define pending_cursors
--- The cursors `c` whose queries COMMIT will run. A procedure's later transactions begin after its statement.
-pg_catalog.pg_cursor() c
-      WHERE c.is_holdable AND c.name OPERATOR(pg_catalog.<>) 'multimaster gate'
-        AND c.creation_time OPERATOR(pg_catalog.>=) least(pg_catalog.now(), pg_catalog.statement_timestamp())

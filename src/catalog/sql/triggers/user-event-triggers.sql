@@ -1,5 +1,5 @@
 -- Statements about event triggers fire none. Where a function or a DO block runs them, the other nodes are told what
--- has come of it, together with roles: see shared-objects.ts, also for `known`.
+-- has come of it, together with roles: see roles/shared-objects.sql, also for `known`.
 
 -- @install
 
